@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
     /// Write a report to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Write the results to this file, in the form of docs/museum.md
+    /// Write the results to this file, in the form of tests/golden/museum.md
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
     /// Write the shortest scenario that shows each bug to this folder
@@ -205,7 +205,7 @@ fn as_json(findings: &[Finding]) -> serde_json::Value {
     findings.iter().map(row).collect()
 }
 
-/// Formats the findings as docs/museum.md.
+/// Formats the findings as tests/golden/museum.md.
 fn table(findings: &[Finding]) -> String {
     let mut page = HEAD.to_owned();
     for Finding { bug, seeds, wall, caught } in findings {
@@ -234,22 +234,14 @@ fn table(findings: &[Finding]) -> String {
 }
 
 const HEAD: &str = "\
-# The museum of bugs
+# What the museum's search found
 
-A build with the feature `museum` can reintroduce known bugs, one at a time: bugs that other Raft
-implementations had, and common mistakes of students. The simulation must find each of them. If it
-missed one, it would not check that part of the protocol. `scripts/museum` runs the search and writes
-this page. Each test run tries the seed in this table first.
+`jangada museum --table` writes this file, and `--known` tries its seeds first. docs/museum.md
+explains the museum.
 
-`JANGADA_BUG=votes-twice` enables a bug, for any command of such a build and for any test:
-
-```console
-$ JANGADA_BUG=votes-twice cargo run --features museum -- sim
-```
-
-- *Source*: the rule that it breaks, or an implementation that had it. TRAPS 8 stands for the tests
-  `trap_08_...`.
-- *Caught by*: the first [property](testing.md#what-must-always-hold) that was violated.
+- *Source*: the rule that the bug breaks, or an implementation that had it. docs/traps.md has the
+  numbers of TRAPS.
+- *Caught by*: the first property that was violated.
 - *Seeds*, *seconds*: how many seeds were run until then, starting with 0, and how long that took on
   one thread.
 - *Orders*: the number of commands in the shortest scenario that shows it, without waits.

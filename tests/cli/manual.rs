@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use jangada::museum::Bug;
+
 use crate::{console, jangada_in, text};
 
 const README: &str = include_str!("../../README.md");
@@ -11,6 +13,7 @@ const CONSOLE: &str = include_str!("../../docs/console.md");
 const LEARNING: &str = include_str!("../../docs/learning.md");
 const SIMULATION: &str = include_str!("../../docs/simulation.md");
 const EXPLORATION: &str = include_str!("../../docs/exploration.md");
+const MUSEUM: &str = include_str!("../../docs/museum.md");
 
 #[test]
 fn readme_session_matches() {
@@ -101,5 +104,13 @@ fn documented_commands_succeed() {
             assert_eq!(output.status.code(), Some(success), "{command}: {stderr}");
             assert_eq!(stderr, "", "{command}");
         }
+    }
+}
+
+/// The error for an unknown bug sends its reader to this page.
+#[test]
+fn the_museum_page_names_every_bug() {
+    for bug in Bug::ALL {
+        assert!(MUSEUM.contains(&format!("`{bug}`")), "docs/museum.md lacks `{bug}`");
     }
 }
