@@ -1,4 +1,4 @@
-//! Every queue and buffer respects its bound (docs/architecture.md lists them).
+//! Every queue and buffer respects its bound (docs/limits.md lists them).
 
 use super::violation::{Check, Property};
 use crate::raft::ServerId;
