@@ -1,5 +1,9 @@
 //! A server in its own process. It reaches the others through a [`PeerTransport`], and other
 //! threads reach it through its [`ReplicaHandle`].
+//!
+//! Outgoing messages pass the same link rules as in a sandbox. Concurrent calls from the clients of
+//! one thread are handed over together, because waking a thread costs more than the rest of a small
+//! call.
 
 mod batching;
 mod disturb;

@@ -1,4 +1,6 @@
 //! The cluster as seen in the recordings: the monitor, the trace, and which messages were sent.
+//!
+//! Durable copies are counted only once all recordings cover a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;

@@ -88,7 +88,7 @@ fn finds_recovery_that_is_not_saved() {
     assert_eq!(property, Property::StableStorage, "{path:#?}");
 }
 
-/// The figures are in docs/exploration.md.
+/// docs/exploration.md names these bounds.
 #[cfg(feature = "museum")]
 #[test]
 fn bugs_of_membership_are_found() {

@@ -4,6 +4,9 @@
 //! Content is requested page by page, and no request says that it is the last one. So a file of
 //! which some was read, but not the end, is kept until it has not been read for a while. Each
 //! server does this on its own: applying entries does not depend on it.
+//!
+//! The storage keeps the chunks of such a file, though no snapshot refers to them. A full disk
+//! keeps none, because deletions are to free space there.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;

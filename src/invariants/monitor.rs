@@ -1,4 +1,9 @@
 //! The monitor, which checks all properties after every fact.
+//!
+//! Logs are compared by one number: each entry has a hash over itself and the hash of the entry
+//! before. A crash does not take back a vote or an answer that was sent. Durable copies are counted
+//! from the writes, and majorities from the configurations in the logs, not from what a core
+//! believes.
 
 use std::sync::Arc;
 

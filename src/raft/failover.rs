@@ -4,6 +4,9 @@
 //! It campaigns as soon as no lease can still be valid: the remaining voter with the lowest ID
 //! first, each further one a little later, to avoid split votes. Nobody is overruled, because
 //! servers that still hear from the leader do not vote.
+//!
+//! The hint is a connection that the leader closed, with nobody listening there afterwards. A wrong
+//! hint costs an election at most.
 
 use std::time::Duration;
 

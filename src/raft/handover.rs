@@ -9,6 +9,9 @@
 //! A failed campaign costs the cluster its leader, too. So a server of a higher priority must pass
 //! a trial first: an entry must reach its disk and be committed within the time that a vote may
 //! take. It then asks for pre-votes, because it may hear from nobody but the leader.
+//!
+//! Because the leader does not wait for the target's acknowledgement, writes stop for less than two
+//! round trips. A disk or a state machine counts as stalled after the maximum election timeout.
 
 use std::time::Duration;
 

@@ -3,6 +3,14 @@
 //! A change goes through several configurations, each a log entry. The latest one determines the
 //! next, so a new leader continues where the old one stopped, and a crash at any time leaves a
 //! working configuration.
+//!
+//! A new member has caught up when the entries that the leader had at the start of a round reach it
+//! in less than the minimum election timeout. All new members begin to vote at the same time. No
+//! change begins while the latest configuration is joint, uncommitted or not the expected one, or
+//! before the leader has committed an entry of its term.
+//!
+//! The leader goes on sending to a removed server until that has applied its removal, but no longer
+//! than four election timeouts. Later, pre-vote and leader stickiness keep it from disrupting.
 
 use std::sync::Arc;
 

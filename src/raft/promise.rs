@@ -1,6 +1,10 @@
 //! The promise of a server to the leader that it has heard from: to elect no other for a while
 //! (leader stickiness, thesis 4.2.3). The leader's lease (thesis 6.4.1) relies on it, so it remains
 //! in force in a new term and after a restart.
+//!
+//! A server whose timeouts are shortened keeps the longer promise. The lease ends 0.9 of the
+//! minimum election timeout after the latest confirmed round began, and a leader that hands over
+//! has none.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,9 @@
 //! Log replication and commitment: sections 5.3 and 5.4.2.
+//!
+//! Few entries are in flight while a majority answers late: on a slow link, heartbeats would wait
+//! behind them, and a leader would be deposed by its own writes. An entry is in flight until the
+//! follower has acknowledged it, or has answered a later heartbeat. So a follower with a full disk,
+//! which acknowledges nothing, still receives the deletions that free its space.
 
 use super::node::{Context, Node};
 use super::progress::{InFlight, MIN_WINDOW_BYTES, Progress};

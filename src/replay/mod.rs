@@ -8,6 +8,9 @@
 //! A line is executed when nothing is left to do at its moment, and a replayer stops only then. So
 //! neither stopping nor looking changes what comes after, and a replay has the same trace. That is
 //! checked whenever a timeline is followed again.
+//!
+//! Commands that look but would have side effects, such as reading a file, run on a copy that is
+//! thrown away.
 
 mod debugger;
 mod fingerprint;

@@ -1,5 +1,7 @@
 //! Salvages a cluster that has permanently lost its majority: the disk of one server becomes a
 //! cluster of its own.
+//!
+//! The new cluster has a new uuid, so servers of the old one are ignored until they join it.
 
 use std::fmt;
 

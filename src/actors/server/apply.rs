@@ -1,4 +1,7 @@
 //! Hands committed entries to the state machine: `lastApplied` follows `commitIndex` (section 5.3).
+//!
+//! Waking an actor dominates the cost of a write. So the state machine answers clients itself, and
+//! a follower collects committed entries before it applies them, if more are on their way.
 
 use actix::prelude::{Context, Handler};
 

@@ -1,5 +1,8 @@
 //! The calls of clients: writes are proposed to the node, reads are confirmed by it, and both are
 //! answered by the state machine.
+//!
+//! The server takes thousands of calls from its inbox at once, and makes of them one proposal, one
+//! write, and one message to each follower.
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;

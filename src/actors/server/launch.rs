@@ -1,4 +1,6 @@
 //! Starts a server from what its disk holds, and from nothing else.
+//!
+//! This is why `actix::Supervisor` is not used: it restarts the same value, with all its memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

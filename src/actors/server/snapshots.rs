@@ -3,6 +3,15 @@
 //! Everything is done chunk by chunk, with one message for each, so that other work gets its turn
 //! in between: large contents delay neither heartbeats nor writes. Only the list of chunks is saved
 //! in one step.
+//!
+//! A small state is saved sooner, because its log would otherwise take many times its memory. An
+//! idle server takes a snapshot, too: otherwise the latest writes would stay in memory, and each
+//! start would apply them again. On a full disk it waits, because what is left there is for
+//! deletions.
+//!
+//! The leader offers its snapshot to a follower whose next entry is compacted, or that has a full
+//! disk and lacks more than 8 MiB. Meanwhile it takes no other, until its log has four times the
+//! usual size.
 
 mod replacement;
 

@@ -16,6 +16,10 @@
 //!
 //! Every `select!` is biased: a random polling order would make runs over a simulated network
 //! irreproducible.
+//!
+//! Entries and heartbeats share a connection, because a heartbeat that overtook its entries would
+//! look like a loss. A writer encodes everything in its queue into one buffer, while the next batch
+//! gathers.
 
 mod accept;
 mod backoff;
