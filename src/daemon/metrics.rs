@@ -1,4 +1,4 @@
-//! The metrics of a server, as OpenMetrics text. `docs/operations.md` lists them.
+//! The metrics of a server, as OpenMetrics text. `docs/operations.md` says which to watch.
 
 use std::fmt;
 use std::sync::Arc;
