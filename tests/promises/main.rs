@@ -1,4 +1,25 @@
 //! What programs, scripts and dashboards that were written against a release rely on. A later
 //! release may add to it, but neither removes nor changes anything.
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "processes take real time, and are waited for"
+)]
 
 mod api;
+mod command_line;
+mod exit_codes;
+mod facts;
+mod fingerprints;
+mod log_filters;
+mod metrics;
+#[path = "../daemon/process.rs"]
+#[allow(dead_code, reason = "the tests of the servers use the rest of it")]
+mod process;
+#[path = "../http/raw_client.rs"]
+#[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
+mod raw_client;
+mod routes;
+mod settings;

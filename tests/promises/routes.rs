@@ -1,0 +1,58 @@
+//! The paths of the HTTP API, with their methods and their parameters.
+
+use crate::process::{Cluster, until};
+use crate::raw_client::{RawClient, ask, get};
+
+/// Requests in the order in which they are sent: method, target, body, and the answer's status.
+/// Unknown parameters are refused, so each one that is named here is known.
+const REQUESTS: &[(&str, &str, &str, u16)] = &[
+    ("PUT", "/v1/files/a/b?replace=false&redirect=true", "text", 201),
+    ("PUT", "/v1/files/a/b", "text", 200),
+    ("POST", "/v1/files/a/b/append?by=name&redirect=false", "more", 200),
+    ("GET", "/v1/files/a/b?consistency=linearizable&by=any&redirect=true", "", 200),
+    ("GET", "/v1/files/a/b?consistency=lease", "", 200),
+    ("GET", "/v1/files/a/b?at=1", "", 404),
+    ("GET", "/v1/files/a/b/stat?consistency=stale&by=any&redirect=true", "", 200),
+    ("GET", "/v1/files/a/b/stat?at=1", "", 404),
+    ("GET", "/v1/files?after=a&limit=1&consistency=stale&redirect=true", "", 200),
+    ("POST", "/v1/files/a/b/rename?by=any&redirect=true", r#"{"to":"a/c"}"#, 200),
+    ("POST", "/v1/files/a/rename", r#"{"to":"d","folder":true}"#, 204),
+    ("DELETE", "/v1/files/d/c?by=any&redirect=true", "", 204),
+    ("GET", "/v1/cluster", "", 200),
+    ("POST", "/v1/cluster/members?redirect=true", r#"{"add":{"id":2,"learner":true}}"#, 202),
+    // There is no other voter.
+    ("POST", "/v1/cluster/transfer?redirect=true", r#"{"to":3}"#, 409),
+    ("POST", "/v1/cluster/snapshot", "", 202),
+    ("GET", "/v1/cluster/why?q=why+no-leader", "", 200),
+    ("POST", "/v1/chaos", "heal", 202),
+    ("GET", "/livez", "", 200),
+    ("GET", "/readyz", "", 200),
+    ("GET", "/metrics", "", 200),
+    ("GET", "/version", "", 200),
+    ("GET", "/openapi.json", "", 200),
+];
+
+#[test]
+fn routes_stay() {
+    let cluster = Cluster::alone(&["--chaos"]);
+    until("it is ready", || (get(&cluster, 1, "/readyz").status == 200).then_some(()));
+    for &(method, target, body, status) in REQUESTS {
+        for method in [method].into_iter().chain((method == "GET").then_some("HEAD")) {
+            let answer = ask(&cluster, 1, method, target, &[], body.as_bytes());
+            let said = String::from_utf8_lossy(&answer.body);
+            assert_eq!(answer.status, status, "{method} {target}: {said}");
+        }
+    }
+}
+
+/// The answer has no end, so only its first line is read.
+#[test]
+fn the_route_of_watches_stays() {
+    let cluster = Cluster::alone(&[]);
+    for method in ["GET", "HEAD"] {
+        let mut client = RawClient::connect(&cluster, 1);
+        let host = cluster.http(1);
+        client.send(format!("{method} /v1/watch?from=0&prefix=a HTTP/1.1\r\nHost: {host}\r\n\r\n"));
+        assert_eq!(client.line().unwrap(), "HTTP/1.1 200 OK\r\n", "{method}");
+    }
+}
