@@ -69,37 +69,229 @@
 
 #![forbid(unsafe_code)]
 
-/// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
-/// all that it shows.
-macro_rules! impl_debug {
-    ($($handle:ty),+) => {$(
-        impl std::fmt::Debug for $handle {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.debug_struct(stringify!($handle)).finish_non_exhaustive()
-            }
-        }
-    )+};
+// Names are listed, never `*`: the crates share more with each other than is promised to programs.
+
+/// The actors that run a cluster, and the orders they take. No other module has actors.
+///
+/// [`jangada_actors`] has the introduction.
+pub mod actors {
+    pub use jangada_actors::{
+        CallError, Client, ClientError, ClientResponse, Clock, ClockKind, ClockSkew, ClusterStatus,
+        ClusterView, Condition, Connection, Consistency, DisturbError, Event, EventKind, LogLine,
+        Meant, Membership, MetricsSink, NotDone, Observation, Order, OrderError, PeerTransport,
+        Proposer, Recorder, Replica, ReplicaHandle, ReplicaOptions, RequestError, Response,
+        Sandbox, SandboxOptions, ServerStatus, Servers, SnapshotPolicy, Source, StartError,
+        StateMachine, StateMachineClient, StateMachineFactory, StateRestorer, StateSnapshot,
+        Traffic, run,
+    };
 }
 
-pub mod actors;
-pub mod blackbox;
-pub mod client;
-pub mod console;
-pub mod daemon;
-pub mod diagram;
-pub mod explore;
-pub mod files;
-pub mod fleet;
-pub mod http;
-pub mod invariants;
-pub mod museum;
-pub mod net;
-pub mod raft;
-pub mod replay;
-pub mod script;
-pub mod sim;
-pub mod storage;
-pub mod why;
+/// The black box: records the inputs of a server's core, and replays them.
+///
+/// [`jangada_invariants::blackbox`] has the introduction.
+pub mod blackbox {
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_invariants::blackbox::fuzz;
+    pub use jangada_invariants::blackbox::{
+        BlackBox, FOLDER, MIN_BYTES, Recording, RecordingError, RecordingMetrics, Report, replay,
+    };
+}
+
+/// A client for programs that use a cluster over HTTP.
+///
+/// [`jangada_client`] has the introduction.
+pub mod client {
+    pub use jangada_client::{
+        Appended, Backup, BackupEntry, Change, ChangeMembers, Client, Content, DEFAULT_ENDPOINTS,
+        Download, Endpoint, EndpointError, Error, FileInfo, FileList, Member, Membership,
+        NewMember, Options, Precondition, Priority, Progress, ReadOptions, Refusal, Renamed,
+        RestoreSummary, Status, Watch, for_each, read_token, run,
+    };
+}
+
+/// The console: a prompt for a live cluster.
+///
+/// [`jangada_console`] has the introduction.
+pub mod console {
+    pub use jangada_console::{
+        ColorChoice, Options, PlainScreen, SessionOptions, main, replay, watch_notices,
+    };
+}
+
+/// A server process: `jangada serve`.
+///
+/// [`jangada_daemon`] has the introduction.
+pub mod daemon {
+    pub use jangada_daemon::{
+        BootstrapError, PeerAddresses, Server, ServerError, bootstrap, check, config, join, rejoin,
+        rejoin_instructions, salvage, serve, server_ids, start_logging,
+    };
+}
+
+/// Sequence diagrams of a run, drawn from its trace.
+///
+/// [`jangada_lab::diagram`] has the introduction.
+pub mod diagram {
+    pub use jangada_lab::diagram::{Diagram, View, draw};
+}
+
+/// Explores every schedule of a few servers, within bounds. It does not check a model of the
+/// protocol, but the production core, [`raft::Node`](crate::raft::Node), with the production
+/// checks, the monitor of [`invariants`](crate::invariants).
+///
+/// [`jangada_lab::explore`] has the introduction.
+pub mod explore {
+    pub use jangada_lab::explore::{Bounds, Progress, Report, Verdict, explore};
+}
+
+/// The replicated file store: the state machine behind the log.
+///
+/// [`jangada_files`] has the introduction.
+pub mod files {
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_files::snapshot;
+    pub use jangada_files::{
+        Answer, BatchPart, ByteSize, CHUNK_BYTES, Change, ChangeKind, ChunkStore, Command,
+        ContentHash, FileInfo, FileName, FileStore, FrozenStore, HistoryLimits, IdempotencyKey,
+        KEY_WINDOW, Limits, MAX_BATCH, MAX_DATA, MAX_FOLDER, MAX_PAGE, MAX_READ, MAX_VERSIONS,
+        NameError, PendingUploads, Query, Refusal, Reply, Request, Restore, RestoreError,
+        VersionInfo, close_session, escape_control, makes_room, open_session,
+    };
+}
+
+/// Clusters of server processes, for scenarios and the console.
+///
+/// [`jangada_console::fleet`] has the introduction.
+pub mod fleet {
+    pub use jangada_console::fleet::{
+        Credentials, LocalCluster, LocalClusterOptions, RemoteCluster, RemoteClusterOptions,
+        unsupported_lines,
+    };
+}
+
+/// The HTTP API of a server process.
+///
+/// [`jangada_daemon::http`] has the introduction.
+pub mod http {
+    #[doc(inline)]
+    pub use jangada_client::api::{
+        Appended, ChangeEvent, ChangeMembers, File, Member, Membership, NewMember, Priority,
+        Progress, Renamed, Status,
+    };
+    pub use jangada_daemon::http::{Limits, Tokens, hash_token};
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_daemon::http::{http_body, http_path};
+}
+
+/// The properties that must always hold, one per file.
+///
+/// [`jangada_invariants`] has the introduction.
+pub mod invariants {
+    pub use jangada_invariants::{
+        Answer, AnsweredBeforeInvoked, Call, Content, History, LinearizabilityError,
+        NotLinearizable, Operation, Outcome, PendingCall, Property, Summary, Undecided, Violation,
+        check_linearizable,
+    };
+}
+
+/// Known bugs of Raft implementations, which a build with the feature `museum` can put back.
+///
+/// [`jangada_museum`] has the introduction.
+pub mod museum {
+    pub use jangada_museum::{Bug, BugInfo, FOUND_BY_TEST, UnknownBug, unavailable};
+    #[cfg(feature = "museum")]
+    pub use jangada_museum::{switch_off, switch_on};
+}
+
+/// The network, without actors: what a link does to a message, and connections between processes.
+///
+/// [`jangada_net`] has the introduction.
+pub mod net {
+    pub use jangada_net::{
+        AdvertisedAddresses, Attachment, Audit, BoxFuture, ByteStream, CallError, Caller,
+        Consistency, Delivery, LinkRule, Listener, PeerStats, Peers, PeersConfig, PeersError,
+        Request, Response, Role, Security, Tcp, TokenCheck, Transport, frame, handshake, packet,
+        tls,
+    };
+}
+
+/// The Raft protocol as a plain value that is advanced step by step: no clock, no randomness, no
+/// disk, no network, no actors. A driver tells a [`Node`] what happened ([`Input`]) and carries out
+/// the [`Effect`]s that it returns, in their order.
+///
+/// [`jangada_raft`] has the introduction.
+pub mod raft {
+    pub use jangada_raft::{
+        AppendEntries, AppendEntriesReply, AppendOutcome, Change, ChangeRefusal, ChangeRequest,
+        ChunkId, Configuration, DEFAULT_PRIORITY, Effect, Entries, Entry, EntryMeta, Fetched,
+        ForcedBy, HandoverReason, HandoverRefusal, Index, Input, InstallSnapshot,
+        InstallSnapshotReply, Limits, Message, Node, Options, Payload, PeerStatus, PersistentState,
+        Position, RandomSource, ReadIndex, ReadIndexReply, Refusal, Rejoin, RejoinReply,
+        RequestVote, RequestVoteReply, RoleChangeReason, RoleKind, Round, ServerId, SnapshotMeta,
+        SnapshotPart, Status, Term, Ticket, Time, TimeoutNow, Timing, TimingError, VoteRefusal,
+    };
+}
+
+/// Time travel: a run is determined by what was ordered and when, so going back means replaying it.
+///
+/// [`jangada_lab::replay`] has the introduction.
+pub mod replay {
+    pub use jangada_lab::replay::{
+        Fingerprint, Replayer, Step, StopReason, Timeline, Until, header,
+    };
+}
+
+/// The language of the console and of the scenarios: text in, typed statements out.
+///
+/// [`jangada_script`] has the introduction.
+pub mod script {
+    pub use jangada_lab::run::{
+        Cluster, Failure, Progress, Runner, Screen, Table, UnmetExpectation, read_scenario,
+    };
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_script::check_line;
+    pub use jangada_script::{
+        Inquiry, LineError, ParseError, Question, Scenario, ScenarioError, Snapshots, Step,
+        parse_duration,
+    };
+}
+
+/// Deterministic simulation: worlds of overlapping faults, run in virtual time and checked.
+///
+/// [`jangada_lab::sim`] has the introduction.
+pub mod sim {
+    pub use jangada_lab::sim::{
+        Batch, FailedWorld, Fault, Outcome, PassesWithoutBug, Profile, Report, Shrunk, Tally,
+        Violation, World, WorldOptions, run, run_scenario, shrink,
+    };
+}
+
+/// Durable server state: the term and the vote, the log, and the snapshot that replaces its prefix.
+///
+/// [`jangada_storage`] has the introduction.
+pub mod storage {
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use jangada_storage::log_recovery;
+    pub use jangada_storage::{
+        ChunkReader, ChunkWrite, DataDir, DataDirError, DiskError, DiskFault, DiskKind,
+        DiskMetrics, DiskSpeed, DiskUsage, Durable, ExpectedIdentity, FileId, Identity, Inspection,
+        LogDumpLine, LogSummary, MAX_CHUNK_BYTES, MemoryDisk, Recovered, Reserve, Salvage,
+        Snapshot, Storage, StorageError, TornTail, WriteId, inspect,
+    };
+}
+
+/// Explains a symptom: which orders caused it, and how it came about.
+///
+/// [`jangada_why`] has the introduction.
+pub mod why {
+    pub use jangada_lab::why::{explain, explain_trace};
+    pub use jangada_why::{Answer, Cause, ChainLink, Verdict};
+}
 
 /// Tests the programs in README.md, as those in this crate's documentation are.
 #[cfg(doctest)]

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use actix::Addr;
 use bytes::Bytes;
+use jangada_net::{CallError, Consistency, Request, Response, lock};
+use jangada_raft::Refusal;
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::CallsQueued;
 use super::server::Server;
-use crate::net::{CallError, Caller, Consistency, Request, Response, lock};
-use crate::raft::Refusal;
 
 /// A request to one server. The `reply` is used exactly once, or dropped by a server that dies,
 /// which leaves the outcome unknown.
@@ -34,8 +34,8 @@ pub(crate) struct Call {
 /// use std::time::Duration;
 ///
 /// use bytes::Bytes;
-/// use jangada::actors::{CallError, ReplicaHandle, Response};
-/// use jangada::raft::Refusal::{ElectionRunning, HandingOver, NotLeader};
+/// use jangada_actors::{CallError, ReplicaHandle, Response};
+/// use jangada_raft::Refusal::{ElectionRunning, HandingOver, NotLeader};
 ///
 /// async fn apply(handle: &ReplicaHandle, command: Bytes) -> Result<Response, CallError> {
 ///     loop {
@@ -100,7 +100,8 @@ pub(crate) enum Reply {
     /// To a caller on another thread, where a task hands out answers in batches.
     OtherThread(ReplySender, mpsc::UnboundedSender<(ReplySender, Result<Response, CallError>)>),
     /// To the process that sent the call over a connection.
-    Remote(Caller),
+    #[cfg(feature = "tcp")]
+    Remote(jangada_net::Caller),
 }
 
 impl From<ReplySender> for Reply {
@@ -195,6 +196,7 @@ pub(crate) fn answer(reply: Reply, result: Result<Response, CallError>) {
     match reply {
         Reply::SameThread(waiting) => drop(waiting.send(result)),
         Reply::OtherThread(waiting, thread) => drop(thread.send((waiting, result))),
+        #[cfg(feature = "tcp")]
         Reply::Remote(caller) => caller.answer(result),
     }
 }

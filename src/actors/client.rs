@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+
 pub use state_machine::{RequestError, StateMachineClient};
 use tokio::sync::{MutexGuard, SemaphorePermit, oneshot};
 pub(super) use upload::WINDOW;
@@ -22,10 +23,10 @@ use uuid::Uuid;
 use super::call::Call;
 use super::client_transport::ClientTransport;
 use super::clock::Clock;
-use crate::files::{self, Answer, CHUNK_BYTES, Command, IdempotencyKey, Query};
-use crate::museum::{Bug, enabled};
-use crate::net::{CallError, Consistency, Request, Response};
-use crate::raft::{Index, Refusal, ServerId, Time, majority};
+use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, Query};
+use jangada_museum::{Bug, enabled};
+use jangada_net::{CallError, Consistency, Request, Response};
+use jangada_raft::{Index, Refusal, ServerId, Time, majority};
 
 /// A client with its own session. Clones share the session, and stay on its thread.
 ///
@@ -39,7 +40,7 @@ use crate::raft::{Index, Refusal, ServerId, Time, majority};
 ///
 /// Keep a client, and clone it: each new one opens a session, and the cluster forgets all but the
 /// 4,096 that were used last. A change in a forgotten session is refused once, with
-/// [`SessionExpired`](files::Refusal::SessionExpired), and can be sent again.
+/// [`SessionExpired`](jangada_files::Refusal::SessionExpired), and can be sent again.
 #[derive(Clone)]
 pub struct Client {
     shared: Rc<Shared>,
@@ -116,7 +117,7 @@ pub struct ClientResponse {
 pub enum ClientError {
     /// The file store refused: a committed answer, the same on every server. Nothing was changed.
     #[error(transparent)]
-    Refused(#[from] files::Refusal),
+    Refused(#[from] jangada_files::Refusal),
     /// The cluster did not accept the command: it did not happen, and will not.
     #[error("not done: {0}")]
     NotDone(NotDone),
@@ -239,7 +240,8 @@ impl Client {
     }
 
     /// Returns a client with the same transport and a session of its own.
-    pub(crate) fn with_new_session(&self) -> Client {
+    #[doc(hidden)]
+    pub fn with_new_session(&self) -> Client {
         let rng = ChaCha8Rng::from_rng(&mut *self.shared.rng.borrow_mut());
         let another = Self::new(self.shared.transport.clone(), self.shared.clock, rng);
         another.set_timeout(self.shared.timeout.get());
@@ -253,13 +255,15 @@ impl Client {
 
     /// Like [`at`](Self::at), but waits for the whole timeout: the server may have to read its
     /// snapshot first.
-    pub(crate) fn waiting_at(&self, server: ServerId) -> Client {
+    #[doc(hidden)]
+    pub fn waiting_at(&self, server: ServerId) -> Client {
         Client { at_most_once: true, ..self.at(server) }
     }
 
     /// Returns the same client, which retries refusals only for this long. It still goes on to a
     /// leader that is named, waits for its answer, and retries a write that may have been applied.
-    pub(crate) fn with_patience(self, patience: Duration) -> Client {
+    #[doc(hidden)]
+    pub fn with_patience(self, patience: Duration) -> Client {
         Client { patience, ..self }
     }
 
@@ -282,7 +286,8 @@ impl Client {
 
     /// Whether the session may soon have no space for another answer, because many requests are
     /// under way, or one for long. Every clone counts, because it may be about to send one.
-    pub(crate) fn is_session_nearly_full(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_session_nearly_full(&self) -> bool {
         let Serials { last, open } = &*self.shared.serials.borrow();
         Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
             || open.front().is_some_and(|first| last - first >= MAX_OPEN_REQUESTS)
@@ -295,7 +300,8 @@ impl Client {
 
     /// Sends one request in eight twice from now on, as an impatient program or a network that
     /// duplicates packets would.
-    pub(crate) fn duplicate_requests(&self) {
+    #[doc(hidden)]
+    pub fn duplicate_requests(&self) {
         self.shared.duplicates_requests.set(true);
     }
 
@@ -306,7 +312,7 @@ impl Client {
     /// As [`ClientError`] says.
     pub async fn check_writable(&self) -> Result<(), ClientError> {
         match self.close_session(NO_SESSION).await {
-            Err(ClientError::Refused(files::Refusal::SessionExpired { .. })) => Ok(()),
+            Err(ClientError::Refused(jangada_files::Refusal::SessionExpired { .. })) => Ok(()),
             touched => touched.map(|_| ()),
         }
     }
@@ -361,7 +367,8 @@ impl Client {
 
     /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
     /// the file may be gone: it may have existed when the change was first made.
-    pub(crate) async fn append_target(
+    #[doc(hidden)]
+    pub async fn append_target(
         &self,
         file: &str,
         keyed: bool,
@@ -378,8 +385,9 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
-    pub(crate) async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
-        self.call(Request::Write(files::close_session(session)), None).await.into_response()
+    #[doc(hidden)]
+    pub async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
+        self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
     }
 
     /// Reads a whole file as of when its size was requested, and passes it on chunk by chunk. The
@@ -525,24 +533,26 @@ impl Client {
         }
     }
 
-    /// Returns every file, by name. If there are more than [`MAX_PAGE`](files::MAX_PAGE), some may
+    /// Returns every file, by name. If there are more than [`MAX_PAGE`](jangada_files::MAX_PAGE), some may
     /// be slightly older than others.
     ///
     /// # Errors
     /// As [`ClientError`] says.
-    pub async fn list(&self) -> Result<Vec<files::FileInfo>, ClientError> {
+    pub async fn list(&self) -> Result<Vec<jangada_files::FileInfo>, ClientError> {
         self.list_with_index().await.map(|(_, files)| files)
     }
 
     /// Returns every file, by name, and an index that every page includes.
-    pub(crate) async fn list_with_index(
+    #[doc(hidden)]
+    pub async fn list_with_index(
         &self,
-    ) -> Result<(Index, Vec<files::FileInfo>), ClientError> {
-        let mut all: Vec<files::FileInfo> = Vec::new();
+    ) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
+        let mut all: Vec<jangada_files::FileInfo> = Vec::new();
         let mut seen = None;
         loop {
             let after = all.last().map(|info| info.name.as_str().to_owned());
-            let page = self.query(Query::List { after, limit: files::MAX_PAGE as u64 }).await?;
+            let page =
+                self.query(Query::List { after, limit: jangada_files::MAX_PAGE as u64 }).await?;
             let seen = *seen.get_or_insert(page.index);
             let Answer::List { files, more } = page.answer else { return Ok((seen, all)) };
             all.extend(files);
@@ -556,8 +566,8 @@ impl Client {
     /// content that the command adds, and empty for most commands.
     ///
     /// ```
-    /// # use jangada::actors::{Client, ClientError};
-    /// use jangada::files::{Answer, Command, Query};
+    /// # use jangada_actors::{Client, ClientError};
+    /// use jangada_files::{Answer, Command, Query};
     ///
     /// # async fn tidy_up(client: &Client) -> Result<(), ClientError> {
     /// let (file, name) = ("draft.txt".to_owned(), "notes.txt".to_owned());
@@ -599,7 +609,7 @@ impl Client {
         let session = self.session().await?;
         let serial = Serial::begin(&self.shared.serials);
         let Serial { number, acknowledged, .. } = serial;
-        let request = files::Request { session, serial: number, acknowledged, command };
+        let request = jangada_files::Request { session, serial: number, acknowledged, command };
         let payload = match key {
             Some(key) => request.encode_keyed(key, data.as_ref()),
             None => request.encode(data.as_ref()),
@@ -613,14 +623,14 @@ impl Client {
         let maybe_applied = outcome.maybe_applied;
         let result = outcome.into_response();
         let Err(ClientError::Refused(refusal)) = &result else { return result };
-        let expired = matches!(refusal, files::Refusal::SessionExpired { .. });
+        let expired = matches!(refusal, jangada_files::Refusal::SessionExpired { .. });
         if expired {
             // The next command opens a new one.
             self.shared.session.lock().await.take_if(|open| *open == session);
         }
         // The lost attempt may have been applied before the session expired, or may still be when
         // the session has space for its answer.
-        let full = matches!(refusal, files::Refusal::TooManyUnacknowledged { .. });
+        let full = matches!(refusal, jangada_files::Refusal::TooManyUnacknowledged { .. });
         if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
     }
 
@@ -634,7 +644,8 @@ impl Client {
     }
 
     /// Returns a random uuid.
-    pub(crate) fn new_uuid(&self) -> Uuid {
+    #[doc(hidden)]
+    pub fn new_uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
         self.shared.rng.borrow_mut().fill_bytes(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
@@ -662,10 +673,10 @@ impl Client {
         }
         // Opening a session twice is harmless, because an unused one expires. So the command that
         // needed it has not happened, even if it is unknown whether the session is open.
-        let outcome = self.call(Request::Write(files::open_session()), None).await;
+        let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
         let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
         let Answer::SessionOpened { session: id } = done.answer else {
-            return Err(files::Refusal::UnknownAnswer { bytes: 0 }.into());
+            return Err(jangada_files::Refusal::UnknownAnswer { bytes: 0 }.into());
         };
         *session = Some(id);
         Ok(id)

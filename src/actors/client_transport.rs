@@ -1,9 +1,9 @@
 //! How a client reaches the servers.
 
+use jangada_raft::ServerId;
 use tokio::sync::Semaphore;
 
 use super::call::Call;
-use crate::raft::ServerId;
 
 /// Sends calls to the servers of one cluster.
 pub(crate) trait ClientTransport {

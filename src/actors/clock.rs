@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::raft::Time;
+use jangada_raft::Time;
 
 /// The time since the sandbox was started. This is tokio's clock, which runs by itself or, if it is
 /// paused, jumps from timer to timer.
@@ -49,7 +49,8 @@ const INITIAL_TIME: Duration = Duration::from_secs(1_000_000_000);
 
 impl Clock {
     /// Starts a clock. Call it inside the runtime that drives the actors.
-    pub(crate) fn start() -> Self {
+    #[doc(hidden)]
+    pub fn start() -> Self {
         Self { epoch: tokio::time::Instant::now() }
     }
 

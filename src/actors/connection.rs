@@ -4,14 +4,15 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
+use jangada_raft::ServerId;
+
 use super::call::{Call, Proposer};
 use super::client::{Client, StateMachineClient};
 use super::client_transport::ClientTransport;
 use super::clock::Clock;
 use super::pending_calls::PendingCalls;
 use super::random::{RngStream, seeded_rng};
-use crate::net::{Delivery, Peers, PeersConfig, PeersError};
-use crate::raft::ServerId;
 
 /// Sends calls to servers over connections.
 struct RemoteTransport {
@@ -26,15 +27,15 @@ struct RemoteTransport {
 ///
 /// Calls that arrive during a write are written together next, and answered in any order, so
 /// throughput comes from many concurrent calls: from clones of one [`Client`], which share its
-/// session ([`Limits::unacknowledged`](crate::files::Limits::unacknowledged) changes under way at
+/// session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes under way at
 /// most), and from several clients.
 ///
 /// ```no_run
 /// use std::collections::BTreeMap;
 ///
-/// use jangada::actors::{ClockKind, Connection, run};
-/// use jangada::net::{PeersConfig, Role, Security};
-/// use jangada::raft::ServerId;
+/// use jangada_actors::{ClockKind, Connection, run};
+/// use jangada_net::{PeersConfig, Role, Security};
+/// use jangada_raft::ServerId;
 /// use uuid::Uuid;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -118,7 +119,8 @@ impl Connection {
     }
 
     /// Sets how many voters are up, and how many there are, so that clients do not try in vain.
-    pub(crate) fn set_voters_up(&self, up: usize, voters: usize) {
+    #[doc(hidden)]
+    pub fn set_voters_up(&self, up: usize, voters: usize) {
         self.transport.up.set(Some((up, voters)));
     }
 }

@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_files::{Answer, ChunkStore, ContentHash, FileName, FileStore, RestoreError};
+use jangada_raft::{ChunkId, Index, Payload, Time};
+use jangada_storage::{ChunkReader, Snapshot, Storage, StorageError};
 
 use super::state_machine::{StateMachine, StateRestorer, StateSnapshot, TrackingChunkReader};
-use crate::files::{self, Answer, ChunkStore, ContentHash, FileName, FileStore, RestoreError};
-use crate::raft::{ChunkId, Index, Payload, Time};
-use crate::storage::{ChunkReader, Snapshot, Storage, StorageError};
 
 impl StateMachine for FileStore {
     fn apply(&mut self, index: Index, command: &Bytes) -> Bytes {
@@ -54,7 +54,7 @@ impl StateMachine for FileStore {
     }
 
     fn makes_room(&self) -> fn(&Bytes) -> bool {
-        files::makes_room
+        jangada_files::makes_room
     }
 
     fn skip(&mut self, index: Index) {
@@ -104,32 +104,32 @@ impl ChunkStore for Chunks {
     }
 }
 
-impl StateSnapshot for files::FrozenStore {
+impl StateSnapshot for jangada_files::FrozenStore {
     fn prepare(&mut self) -> bool {
-        files::FrozenStore::prepare(self)
+        jangada_files::FrozenStore::prepare(self)
     }
 
     fn next_chunk(&mut self) -> Option<(ChunkId, Option<Bytes>)> {
-        files::FrozenStore::next_chunk(self).map(|(hash, bytes)| (ChunkId(hash.0), bytes))
+        jangada_files::FrozenStore::next_chunk(self).map(|(hash, bytes)| (ChunkId(hash.0), bytes))
     }
 
     fn mark_durable(self: Box<Self>) {
-        files::FrozenStore::mark_durable(*self);
+        jangada_files::FrozenStore::mark_durable(*self);
     }
 }
 
-impl StateRestorer for files::Restore {
+impl StateRestorer for jangada_files::Restore {
     fn skip(&mut self, id: ChunkId) -> Result<bool, String> {
-        files::Restore::skip(self, ContentHash(id.0)).map_err(|error| error.to_string())
+        jangada_files::Restore::skip(self, ContentHash(id.0)).map_err(|error| error.to_string())
     }
 
     fn feed(&mut self, id: ChunkId, chunk: &Bytes) -> Result<(), String> {
-        let fed = files::Restore::feed(self, ContentHash(id.0), chunk);
+        let fed = jangada_files::Restore::feed(self, ContentHash(id.0), chunk);
         fed.map_err(|error| error.to_string())
     }
 
     fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String> {
-        match files::Restore::finish(*self, index.0) {
+        match jangada_files::Restore::finish(*self, index.0) {
             Ok(store) => Ok(Box::new(store)),
             Err(error) => Err(error.to_string()),
         }
@@ -143,7 +143,8 @@ impl StateRestorer for files::Restore {
 /// # Errors
 /// If the server needs another lost chunk: one that describes sessions or uploads, or the content
 /// of a file that an entry of the log appends to.
-pub(crate) fn recover_files(
+#[doc(hidden)]
+pub fn recover_files(
     storage: &mut dyn Storage,
     lost: &[ChunkId],
 ) -> Result<(u64, Vec<FileName>), StorageError> {
@@ -206,11 +207,11 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::files::{Command, Request, open_session};
-    use crate::raft::{
+    use jangada_files::{Command, Request, open_session};
+    use jangada_raft::{
         Configuration, Entry, PersistentState, Position, ServerId, SnapshotMeta, Term,
     };
-    use crate::storage::{DiskKind, Identity, ServerDisk};
+    use jangada_storage::{DiskKind, Identity, ServerDisk};
 
     fn request(serial: u64, command: Command, data: &[u8]) -> Bytes {
         Request { session: 1, serial, acknowledged: serial, command }.encode(data)

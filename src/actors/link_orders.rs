@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jangada_net::LinkRule;
+use jangada_raft::ServerId;
+
 use super::network::Network;
 use super::{Order, OrderError, Servers};
-use crate::net::LinkRule;
-use crate::raft::ServerId;
 
 impl Network {
     /// Carries out an order about links, as far as these `senders` are concerned: the rule of a

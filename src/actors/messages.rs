@@ -22,21 +22,21 @@ use std::time::Duration;
 
 use actix::Message;
 use bytes::Bytes;
+use jangada_net::{Attachment, Audit};
+use jangada_raft::{
+    ChangeRequest, ChunkId, Entries, Index, ServerId, Status, Time, TimeoutNow, Timing,
+};
 use tokio::sync::oneshot;
 
 use super::call::Reply;
 use super::supervisor::OrderError;
-use crate::net::{Attachment, Audit};
-use crate::raft::{
-    self, ChangeRequest, ChunkId, Entries, Index, ServerId, Status, Time, TimeoutNow, Timing,
-};
 
 /// A Raft message from another server, such as `RequestVote` or `AppendEntries`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FromPeer {
     pub(crate) from: ServerId,
-    pub(crate) message: raft::Message,
+    pub(crate) message: jangada_raft::Message,
     pub(crate) attachment: Attachment,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::raft::Refusal;
+use jangada_raft::Refusal;
 
 /// Receives the measurements of one server. Called in the middle of its turns, so it must be quick.
 pub trait MetricsSink {

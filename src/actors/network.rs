@@ -8,6 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
+#[cfg(feature = "tcp")]
+use jangada_net::Peers;
+use jangada_net::{Attachment, Audit, CallError, LinkOutcome, LinkRule, Request};
+use jangada_raft::{
+    Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
+};
+use jangada_storage::StorageError;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
@@ -22,11 +29,6 @@ use super::shared_status::SharedStatus;
 use super::state_machine::StateMachineActor;
 use super::supervisor::OrderError;
 use super::traffic::Traffic;
-use crate::net::{Attachment, Audit, CallError, LinkOutcome, LinkRule, Peers, Request};
-use crate::raft::{
-    Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
-};
-use crate::storage::StorageError;
 
 /// A handle to the network of one sandbox.
 #[derive(Clone)]
@@ -78,6 +80,7 @@ pub trait PeerTransport: Send + Sync {
     fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError>;
 }
 
+#[cfg(feature = "tcp")]
 impl PeerTransport for Peers {
     fn message(&self, to: ServerId, message: Message, attachment: Attachment) {
         self.send(to, message, attachment);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use jangada_raft::{ServerId, Timing};
+use jangada_storage::DiskFault;
+
 use super::OrderError;
-use crate::raft::{ServerId, Timing};
-use crate::storage::DiskFault;
 
 /// The servers that an order is for, resolved when it is carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,7 +24,8 @@ pub enum Servers {
 impl Servers {
     /// Returns the servers that are meant, each once: starting one twice would run two incarnations
     /// at a time. `all` are those that exist.
-    pub(crate) fn resolve(
+    #[doc(hidden)]
+    pub fn resolve(
         &self,
         all: Vec<ServerId>,
         leader: Option<ServerId>,
@@ -44,7 +46,8 @@ impl Servers {
 
     /// Returns what `get` has for each of the servers that are `meant`. Naming one that it has
     /// nothing for is an error, but `all` means only the others.
-    pub(crate) fn select<T>(
+    #[doc(hidden)]
+    pub fn select<T>(
         &self,
         meant: Vec<ServerId>,
         get: impl Fn(ServerId) -> Option<T>,
@@ -74,7 +77,8 @@ pub struct Meant(pub(super) Vec<(Servers, Vec<ServerId>)>);
 
 impl Meant {
     /// Resolves the words now. One that cannot be resolved is left out: such an order is refused.
-    pub(crate) fn by(
+    #[doc(hidden)]
+    pub fn by(
         order: &Order,
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
     ) -> Self {
@@ -267,7 +271,8 @@ impl Order {
     ///
     /// # Errors
     /// If the result is inconsistent.
-    pub(crate) fn change_timing(&self, timing: Timing) -> Result<Timing, OrderError> {
+    #[doc(hidden)]
+    pub fn change_timing(&self, timing: Timing) -> Result<Timing, OrderError> {
         let timing = match *self {
             Order::ElectionTimeout { min, max } => {
                 Timing { election_timeout_min: min, election_timeout_max: max, ..timing }
@@ -280,7 +285,8 @@ impl Order {
     }
 
     /// Returns every selection of servers in the order.
-    pub(crate) fn servers_mut(&mut self) -> Vec<&mut Servers> {
+    #[doc(hidden)]
+    pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
             Order::Speed { servers, .. }
             | Order::Crash(servers)

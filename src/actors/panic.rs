@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::panic;
 use std::sync::Once;
 
-use crate::invariants::panic_message;
+use jangada_invariants::panic_message;
 
 thread_local! {
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use jangada_net::{CallError, Response, lock};
+use jangada_raft::{Refusal, ServerId};
+
 use super::call::{Call, Reply, answer};
 use super::network::PeerTransport;
-use crate::net::{CallError, Response, lock};
-use crate::raft::{Refusal, ServerId};
 
 /// The calls of this process that other servers have not answered yet, by number.
 #[derive(Debug)]

@@ -1,10 +1,9 @@
 //! The random numbers of one seed, in separate streams, so that drawing from one does not change
 //! another.
 
+use jangada_raft::ServerId;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-
-use crate::raft::ServerId;
 
 /// What a stream of random numbers is for. Each purpose has its own stream.
 pub(crate) enum RngStream {

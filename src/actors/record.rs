@@ -8,15 +8,16 @@ use std::io::Write;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::clock::Clock;
-use super::panic::last_panic_message;
-use super::{MetricsSink, Order, OrderError};
-use crate::invariants::{Fact, Monitor, Property, Violation};
-use crate::raft::{
+use jangada_invariants::{Fact, Monitor, Property, Violation};
+use jangada_raft::{
     ChunkId, Configuration, HandoverReason, Index, Position, RequestVoteReply, RoleChangeReason,
     RoleKind, Seconds, ServerId, Term, Time,
 };
-use crate::storage::{Salvage, StorageError, TornTail};
+use jangada_storage::{Salvage, StorageError, TornTail};
+
+use super::clock::Clock;
+use super::panic::last_panic_message;
+use super::{MetricsSink, Order, OrderError};
 
 /// Something that happened, and when.
 #[derive(Clone, PartialEq, Debug)]
@@ -213,7 +214,8 @@ pub(crate) struct PanicGuard {
 const MAX_EVENTS: usize = 10_000;
 
 impl Recorder {
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         clock: Clock,
         commands: bool,
         trace: Option<Box<dyn Write>>,
@@ -254,11 +256,13 @@ impl Recorder {
     }
 
     /// Returns the clock that times the events.
-    pub(crate) fn clock(&self) -> Clock {
+    #[doc(hidden)]
+    pub fn clock(&self) -> Clock {
         self.record.borrow().clock
     }
 
-    pub(crate) fn record(&self, kind: EventKind) {
+    #[doc(hidden)]
+    pub fn record(&self, kind: EventKind) {
         let lost = kind.server_with_loss().filter(|_| self.has_monitor());
         let lost = lost.map(|server| (server, kind.to_string()));
         self.record.borrow_mut().add(kind);
@@ -268,7 +272,8 @@ impl Recorder {
     }
 
     /// Returns the latest votes and refusals as lines of a trace, oldest first.
-    pub(crate) fn votes(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn votes(&self) -> Vec<String> {
         self.record.borrow().votes.iter().cloned().collect()
     }
 
@@ -293,7 +298,8 @@ impl Recorder {
 
     /// Reports a fact to the monitor, if there is one.
     #[inline]
-    pub(crate) fn report(&self, fact: &Fact<'_>) {
+    #[doc(hidden)]
+    pub fn report(&self, fact: &Fact<'_>) {
         if self.monitor.is_some() {
             self.report_to_monitor(fact);
         }
@@ -322,7 +328,8 @@ impl Recorder {
     }
 
     /// Returns the first violation of an invariant.
-    pub(crate) fn violation(&self) -> Option<Violation> {
+    #[doc(hidden)]
+    pub fn violation(&self) -> Option<Violation> {
         self.record.borrow().violation.clone()
     }
 
@@ -428,7 +435,8 @@ impl EventKind {
 
 impl Event {
     /// Formats the event as a line of the trace.
-    pub(crate) fn trace_line(&self) -> String {
+    #[doc(hidden)]
+    pub fn trace_line(&self) -> String {
         format!("{} {}", Seconds(self.at), self.kind)
     }
 }

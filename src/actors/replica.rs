@@ -15,6 +15,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use actix::Addr;
+use batching::BatchingTransport;
+use jangada_files::FileStore;
+use jangada_invariants::blackbox::BlackBox;
+use jangada_net::{CallError, Delivery, lock};
+use jangada_raft::{ChangeRequest, ServerId, Timing};
+use jangada_storage::{Identity, Storage};
 use tokio::sync::{Semaphore, oneshot};
 use uuid::Uuid;
 
@@ -32,12 +38,7 @@ use super::random::{RngStream, seeded_rng};
 use super::record::{EventKind, Recorder};
 use super::server::{Launch, Server, launch};
 use super::{MetricsSink, OrderError, SnapshotPolicy, StartError, StateMachineFactory};
-use crate::blackbox::BlackBox;
-use crate::files::FileStore;
-use crate::net::{CallError, Delivery, lock};
-use crate::raft::{self, ChangeRequest, ServerId, Timing};
-use crate::storage::{Identity, Storage};
-use batching::BatchingTransport;
+
 pub use disturb::DisturbError;
 
 /// What a [`Replica`] is started with.
@@ -49,7 +50,7 @@ pub struct ReplicaOptions {
     /// The seed of its random numbers. Every incarnation needs another one.
     pub seed: u64,
     /// The options of its Raft core.
-    pub raft: raft::Options,
+    pub raft: jangada_raft::Options,
     /// When it takes snapshots by itself.
     pub snapshots: SnapshotPolicy,
     /// In which time it reads all contents on its disk once, to find damage and get from others
@@ -73,7 +74,7 @@ impl ReplicaOptions {
             id: identity.server,
             cluster: identity.cluster,
             seed,
-            raft: raft::Options::default(),
+            raft: jangada_raft::Options::default(),
             snapshots: SnapshotPolicy::default(),
             scrub_period: None,
             storage,
@@ -87,8 +88,8 @@ impl ReplicaOptions {
 /// A server in its own process. It runs on the thread and in the actor system in which it was
 /// started; other threads reach it through its [`ReplicaHandle`].
 ///
-/// `examples/own_servers.rs` builds one from its disk, a [`DataDir`](crate::storage::DataDir), and
-/// its connections, [`Peers`](crate::net::Peers). [`daemon::Server`](crate::daemon::Server) is a
+/// `examples/own_servers.rs` builds one from its disk, a [`DataDir`](jangada_storage::DataDir), and
+/// its connections, [`Peers`](jangada_net::Peers). [`daemon::Server`](jangada_daemon::Server) is a
 /// complete file server, with HTTP and metrics.
 ///
 /// It runs until it is [ended](Self::end), even if this value is dropped, or until its actor system
@@ -212,7 +213,8 @@ impl Replica {
         self.clock
     }
 
-    pub(crate) fn timing(&self) -> Timing {
+    #[doc(hidden)]
+    pub fn timing(&self) -> Timing {
         self.timing.get()
     }
 
@@ -224,7 +226,7 @@ impl Replica {
 
     /// Ends the server when it no longer leads and its disk has synced everything, but after
     /// `timeout` at the latest. From then on, nothing of it uses its disk. Its connections end when
-    /// they are [closed](crate::net::Peers::close).
+    /// they are [closed](jangada_net::Peers::close).
     pub async fn end(&self, timeout: Duration) {
         let in_order = async {
             // It may lead again since it stepped down: others hand over to the highest priority.

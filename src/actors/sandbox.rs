@@ -7,6 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Addr};
+use jangada_files::FileStore;
+use jangada_invariants::{Monitor, Violation};
+use jangada_raft::{Index, MAX_MEMBERS, ServerId, TimingError};
+use jangada_storage::DiskKind;
 
 use super::call::Proposer;
 use super::client::{Client, StateMachineClient};
@@ -24,10 +28,6 @@ use super::supervisor::{
 use super::traffic::Traffic;
 use super::virtual_time::VirtualTime;
 use super::{Meant, Order, Servers};
-use crate::files::FileStore;
-use crate::invariants::{Monitor, Violation};
-use crate::raft::{self, Index, MAX_MEMBERS, ServerId, TimingError};
-use crate::storage::DiskKind;
 
 /// What a [`Sandbox`] is started with.
 pub struct SandboxOptions {
@@ -36,7 +36,7 @@ pub struct SandboxOptions {
     /// The seed of all random numbers.
     pub seed: u64,
     /// The options of the servers' Raft cores.
-    pub raft: raft::Options,
+    pub raft: jangada_raft::Options,
     /// The kind of disks that they have.
     pub disks: DiskKind,
     /// When servers take snapshots by themselves.
@@ -116,7 +116,7 @@ impl Default for SandboxOptions {
         Self {
             servers: 5,
             seed: 0,
-            raft: raft::Options::default(),
+            raft: jangada_raft::Options::default(),
             disks: DiskKind::default(),
             snapshots: SnapshotPolicy::default(),
             announces_exits: false,
@@ -201,7 +201,8 @@ impl Sandbox {
     }
 
     /// As [`order`](Self::order), but returns the servers that were meant.
-    pub(crate) async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
+    #[doc(hidden)]
+    pub async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
         self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
     }
 
@@ -352,7 +353,8 @@ impl Sandbox {
     }
 
     /// Whether servers are notified when the process of another one ends.
-    pub(crate) fn announces_exits(&self) -> bool {
+    #[doc(hidden)]
+    pub fn announces_exits(&self) -> bool {
         self.network.announces_exits()
     }
 

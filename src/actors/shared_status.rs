@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::raft::{Index, RoleKind, Term};
+use jangada_raft::{Index, RoleKind, Term};
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.

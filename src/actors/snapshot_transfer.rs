@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_raft::{ChunkId, Fetched, Position, SnapshotMeta, SnapshotPart, Time};
+use jangada_storage::Snapshot;
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{ChunkId, Fetched, Position, SnapshotMeta, SnapshotPart, Time};
-use crate::storage::Snapshot;
 
 /// Chunk hashes on one page of a list.
 const CHUNKS_PER_PAGE: usize = 8192;
@@ -208,7 +207,7 @@ impl SnapshotDownload {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{Index, Term};
+    use jangada_raft::{Index, Term};
 
     fn chunk(number: usize) -> (ChunkId, Bytes) {
         let bytes = Bytes::from(format!("chunk {number}"));

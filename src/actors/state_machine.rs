@@ -11,6 +11,11 @@ use actix::prelude::{
     Actor, ActorContext, Addr, AsyncContext, Context, Handler, MessageResult, WrapFuture,
 };
 use bytes::Bytes;
+use jangada_invariants::{EntryDigest, Fact};
+use jangada_museum::{Bug, enabled};
+use jangada_net::{CallError, Response};
+use jangada_raft::{ChunkId, Entry, Index, Payload, Refusal, RoleKind, ServerId, Time};
+use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
 use tokio::time::{Instant, sleep};
 
 use super::call::answer;
@@ -21,11 +26,6 @@ use super::messages::{
 use super::record::{EventKind, PanicGuard, Recorder};
 use super::server::Server;
 use super::shared_status::SharedStatus;
-use crate::invariants::{EntryDigest, Fact};
-use crate::museum::{Bug, enabled};
-use crate::net::{CallError, Response};
-use crate::raft::{ChunkId, Entry, Index, Payload, Refusal, RoleKind, ServerId, Time};
-use crate::storage::{ChunkReader, MAX_CHUNK_BYTES};
 
 /// The replicated state: a deterministic function of the commands applied to it. The same commands
 /// must lead every server to the same state and the same answers, so nothing may depend on what
@@ -33,8 +33,8 @@ use crate::storage::{ChunkReader, MAX_CHUNK_BYTES};
 ///
 /// ```
 /// use bytes::Bytes;
-/// use jangada::actors::{ClockKind, Sandbox, SandboxOptions, StateMachine, run};
-/// use jangada::raft::Index;
+/// use jangada_actors::{ClockKind, Sandbox, SandboxOptions, StateMachine, run};
+/// use jangada_raft::Index;
 ///
 /// #[derive(Default)]
 /// struct Count(u64);

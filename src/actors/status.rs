@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use jangada_net::LinkRule;
+use jangada_raft::{
+    Configuration, Index, Position, RoleKind, ServerId, Status, Term, Time, Timing,
+};
+use jangada_storage::{DiskSpeed, DiskUsage, StorageError};
+
 use super::clock::ClockSkew;
-use crate::net::LinkRule;
-use crate::raft::{Configuration, Index, Position, RoleKind, ServerId, Status, Term, Time, Timing};
-use crate::storage::{DiskSpeed, DiskUsage, StorageError};
 
 /// The status of every server at one time.
 #[derive(Clone, Debug)]
@@ -106,7 +109,8 @@ pub struct LogLine {
 }
 
 impl ClusterStatus {
-    pub(crate) fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
+    #[doc(hidden)]
+    pub fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
         let latest = servers.iter().filter(|server| server.leads()).map(|server| server.term).max();
         for server in &mut servers {
             server.stale = server.leads() && Some(server.term) < latest;
@@ -171,7 +175,8 @@ impl ClusterStatus {
 
 impl ServerStatus {
     /// Returns the status of a server about which nothing else is known.
-    pub(crate) fn new(id: ServerId, condition: Condition) -> Self {
+    #[doc(hidden)]
+    pub fn new(id: ServerId, condition: Condition) -> Self {
         Self {
             id,
             condition,
@@ -208,7 +213,8 @@ impl ServerStatus {
 
     /// Returns why nothing can be read from its log, if that is so: then `term`, `voted_for` and
     /// `last_log` are unknown, and not what their values say.
-    pub(crate) fn lost_log(&self) -> Option<&StorageError> {
+    #[doc(hidden)]
+    pub fn lost_log(&self) -> Option<&StorageError> {
         let unread = self.last_log.index == Index(0);
         self.failure.as_ref().filter(|failure| unread && failure.must_join_again())
     }
@@ -219,7 +225,8 @@ impl ServerStatus {
     }
 
     /// Adds what the running server reports, and the time until its timer fires, if that is known.
-    pub(crate) fn update(&mut self, raft: Status, applied: Index, timer: Option<Duration>) {
+    #[doc(hidden)]
+    pub fn update(&mut self, raft: Status, applied: Index, timer: Option<Duration>) {
         self.role = Some(raft.role);
         self.term = raft.term;
         self.voted_for = raft.voted_for;
@@ -232,10 +239,11 @@ impl ServerStatus {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl ServerStatus {
     /// A running server in a cluster of five voters, with all 14 entries of the log.
-    pub(crate) fn example(id: u64, role: RoleKind) -> Self {
+    #[doc(hidden)]
+    pub fn example(id: u64, role: RoleKind) -> Self {
         let (id, term) = (ServerId(id), Term(2));
         let last_log = Position::new(term, Index(14));
         let raft = Status {
@@ -263,7 +271,8 @@ impl ServerStatus {
     }
 
     /// The same server, down.
-    pub(crate) fn down(self, condition: Condition) -> Self {
+    #[doc(hidden)]
+    pub fn down(self, condition: Condition) -> Self {
         let (commit_index, applied_index) = (Index(0), Index(0));
         Self { condition, role: None, timer: None, raft: None, commit_index, applied_index, ..self }
     }

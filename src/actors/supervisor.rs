@@ -9,6 +9,14 @@ use actix::prelude::{
     Actor, ActorContext, ActorFutureExt, Context, Handler, Message as ActixMessage, MessageResult,
     ResponseActFuture, ResponseFuture, WrapFuture, fut::ready,
 };
+use jangada_invariants::Fact;
+use jangada_raft::{
+    Change, ChangeRefusal, ChangeRequest, Configuration, Entry, HandoverRefusal, Index, Payload,
+    PersistentState, ServerId, Time, Timing, TimingError,
+};
+use jangada_storage::{
+    DiskFault, DiskSpeed, Identity, SalvageError, ServerDisk, ServerDiskError, StorageError,
+};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -25,14 +33,6 @@ use super::state_machine::{StateMachine, restorable_snapshot};
 use super::status::{ClusterStatus, Condition, LogLine, ServerStatus};
 use super::text::format_ranges;
 use super::{Meant, Order, SandboxOptions, Servers};
-use crate::invariants::Fact;
-use crate::raft::{
-    Change, ChangeRefusal, ChangeRequest, Configuration, Entry, HandoverRefusal, Index, Payload,
-    PersistentState, ServerId, Time, Timing, TimingError,
-};
-use crate::storage::{
-    DiskFault, DiskSpeed, Identity, SalvageError, ServerDisk, ServerDiskError, StorageError,
-};
 
 /// Builds an empty state machine for a server that is starting.
 pub type StateMachineFactory = Rc<dyn Fn() -> Box<dyn StateMachine>>;

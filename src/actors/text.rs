@@ -4,13 +4,14 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use jangada_raft::ServerId;
+use jangada_storage::DiskFault;
+
 use super::{Meant, Order, Servers};
-use crate::raft::ServerId;
-use crate::storage::DiskFault;
 
 /// The units of time, in nanoseconds. Durations are written in the first unit of each length, from
 /// `s` down.
-pub(crate) const UNITS: [(&str, u64); 8] = [
+pub const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
     ("min", 60_000_000_000),
     ("m", 60_000_000_000),
@@ -22,8 +23,8 @@ pub(crate) const UNITS: [(&str, u64); 8] = [
 ];
 
 /// The latencies called `normal` and `slow`; `fast` is zero.
-pub(crate) const NORMAL: Duration = Duration::from_millis(500);
-pub(crate) const SLOW: Duration = Duration::from_secs(1);
+pub const NORMAL: Duration = Duration::from_millis(500);
+pub const SLOW: Duration = Duration::from_secs(1);
 
 /// The keywords for disk faults.
 const DISK_FAULTS: [(&str, DiskFault); 11] = [
@@ -48,7 +49,7 @@ impl Display for Order {
 }
 
 /// Writes an order, with this arrow between the two sides of its links.
-pub(crate) fn write_order(f: &mut Formatter<'_>, order: &Order, arrow: &str) -> fmt::Result {
+pub fn write_order(f: &mut Formatter<'_>, order: &Order, arrow: &str) -> fmt::Result {
     let link = |from: &Servers, to: &Servers| format!("{from} {arrow} {to}");
     match order {
         Order::Speed { servers, latency } => match *latency {
@@ -119,12 +120,13 @@ pub(crate) fn write_order(f: &mut Formatter<'_>, order: &Order, arrow: &str) -> 
 }
 
 /// Formats a latency, with zero as `fast`.
-pub(crate) fn format_latency(latency: Duration) -> String {
+#[doc(hidden)]
+pub fn format_latency(latency: Duration) -> String {
     if latency.is_zero() { "fast".to_owned() } else { Time(latency).to_string() }
 }
 
 /// Formats servers as a list, such as `1,2`.
-pub(crate) fn numbers(servers: &[ServerId]) -> String {
+pub fn numbers(servers: &[ServerId]) -> String {
     let numbers: Vec<String> = servers.iter().map(|server| server.0.to_string()).collect();
     numbers.join(",")
 }
@@ -160,7 +162,7 @@ impl Display for Servers {
 }
 
 /// Writes a duration in the largest unit that needs no fraction.
-pub(crate) struct Time(pub(crate) Duration);
+pub struct Time(pub Duration);
 
 impl Display for Time {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -176,7 +178,7 @@ impl Display for Time {
 
 /// Writes a probability in percent, or as a plain number where percent would not parse to the same
 /// one.
-pub(crate) struct Percent(pub(crate) f64);
+pub struct Percent(pub f64);
 
 impl Display for Percent {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {

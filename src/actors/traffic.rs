@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::raft::{AppendOutcome, Message, RoleKind, ServerId, Time};
+use jangada_raft::{AppendOutcome, Message, RoleKind, ServerId, Time};
 
 /// Counts of the messages between the servers of a sandbox, and a digest of them.
 #[derive(Clone, Default, Debug)]

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use actix_rt::SystemRunner;
-
-use crate::net::lock;
+use jangada_net::lock;
 
 /// An actor system whose virtual time passes only inside [`block_on`](Self::block_on), and stands
 /// still between two calls. Dividing a run into several calls does not change it: tokio polls the
 /// future of `block_on` before the tasks that are ready, so the tasks run in the same order whether
 /// it stops there or not.
-pub(crate) struct VirtualTime {
+#[doc(hidden)]
+pub struct VirtualTime {
     system: SystemRunner,
     idle: Arc<Mutex<IdleState>>,
 }
@@ -30,7 +30,7 @@ impl VirtualTime {
     ///
     /// # Errors
     /// If the runtime cannot be created.
-    pub(crate) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let idle = Arc::<Mutex<IdleState>>::default();
         let hook = idle.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -50,14 +50,14 @@ impl VirtualTime {
     }
 
     /// Lets time pass until `main` has completed.
-    pub(crate) fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
         self.system.block_on(main)
     }
 
     /// Waits until nothing is left to do at the current time. Looking at the actors then, with
     /// messages that change nothing, does not affect the rest of the run. Only one task can wait at
     /// a time: a second one replaces the first.
-    pub(crate) async fn until_idle(&self) {
+    pub async fn until_idle(&self) {
         let mut awaited = None;
         poll_fn(|cx| {
             let idle = &mut *lock(&self.idle);

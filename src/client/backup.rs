@@ -18,6 +18,8 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use jangada_actors::Consistency;
+use jangada_files::FileName;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use uuid::Uuid;
@@ -30,8 +32,6 @@ use super::error::{Error, Refusal};
 use super::files::Precondition;
 use super::watch::WatchEvent;
 use super::{Change, FileInfo};
-use crate::actors::Consistency;
-use crate::files::FileName;
 
 /// The manifest of a backup, `manifest.json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

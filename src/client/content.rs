@@ -8,9 +8,9 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_files::{ByteSize, Limits};
 
 use super::error::Error;
-use crate::files::{ByteSize, Limits};
 
 /// A content to upload. Clones share the source.
 #[derive(Clone, Debug)]

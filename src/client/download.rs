@@ -4,14 +4,14 @@ use std::ops::Range;
 
 use awc::http::header::{IF_MATCH, RANGE};
 use bytes::Bytes;
+use jangada_actors::Consistency;
+use jangada_files::Limits;
 use uuid::Uuid;
 
 use super::call::{Answer, Client, Request};
 use super::error::{Error, Refusal};
 use super::files::{self, query};
-use crate::actors::Consistency;
-use crate::files::Limits;
-use crate::http::{etag, file_path};
+use crate::api::{etag, file_path};
 
 /// What to read of a file.
 #[derive(Clone, Debug, Default)]

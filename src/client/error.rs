@@ -83,7 +83,8 @@ pub struct Refusal {
 
 /// How an attempt failed, which decides what to do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum FailureKind {
+#[doc(hidden)]
+pub enum FailureKind {
     /// The server cannot be reached: try another.
     Unreachable,
     /// The server rejects the client, or is no jangada server: try another. Its tokens may be
@@ -125,7 +126,8 @@ impl Error {
 impl Refusal {
     /// Parses an error response. If it does not have problem details, it comes from something in
     /// between, such as a proxy, and its first line is quoted.
-    pub(super) fn of(status: u16, body: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn of(status: u16, body: &[u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_else(|_| {
             let said = String::from_utf8_lossy(&body[..body.len().min(200)]);
             let said = match said.lines().next() {
@@ -138,7 +140,8 @@ impl Refusal {
         })
     }
 
-    pub(super) fn kind(&self) -> FailureKind {
+    #[doc(hidden)]
+    pub fn kind(&self) -> FailureKind {
         match (self.code.as_str(), self.status) {
             ("outcome_unknown", _) => FailureKind::MaybeApplied,
             // A full store stays full for a while. `not_ready` answers a readiness check.
@@ -192,27 +195,5 @@ mod tests {
         let refusal = Refusal::of(404, b"");
         assert_eq!(refusal.kind(), FailureKind::Unauthorized);
         assert!(refusal.to_string().ends_with("jangada server"), "{refusal}");
-    }
-
-    #[test]
-    fn every_server_code_has_a_failure_kind() {
-        use crate::http::Code;
-        for code in Code::ALL {
-            let status = code.status().as_u16();
-            let refusal = Refusal {
-                status,
-                code: code.to_string(),
-                detail: String::new(),
-                retry_after: None,
-            };
-            let expected = match code {
-                Code::OutcomeUnknown => FailureKind::MaybeApplied,
-                Code::TooManyRequests | Code::TooSlow => FailureKind::NotApplied,
-                _ if status == 401 || status == 403 => FailureKind::Unauthorized,
-                _ if status == 503 && *code != Code::NotReady => FailureKind::NotApplied,
-                _ => FailureKind::Permanent,
-            };
-            assert_eq!(refusal.kind(), expected, "{code}");
-        }
     }
 }

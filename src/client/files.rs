@@ -5,6 +5,8 @@ use std::rc::Rc;
 
 use awc::http::Method;
 use awc::http::header::{IF_MATCH, IF_NONE_MATCH};
+use jangada_actors::Consistency;
+use jangada_files::FileName;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -14,9 +16,7 @@ use super::call::{Client, Request};
 use super::content::Content;
 use super::error::Error;
 use super::{Appended, FileInfo, Renamed};
-use crate::actors::Consistency;
-use crate::files::FileName;
-use crate::http::{Page, encode, etag, file_path};
+use crate::api::{Page, encode, etag, file_path};
 
 /// A list of files, read page by page. See [`Client::list`].
 pub struct FileList<'a> {
@@ -323,7 +323,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::client::{Options, run};
+    use crate::{Options, run};
 
     #[test]
     fn a_name_is_one_segment() {

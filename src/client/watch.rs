@@ -10,7 +10,7 @@ use super::Change;
 use super::call::{Answer, Client, Request};
 use super::error::Error;
 use super::files::query;
-use crate::http::Page;
+use crate::api::Page;
 
 /// A stream of changes, each exactly once and in order, even if the server changes. See
 /// [`Client::watch`].

@@ -4,15 +4,15 @@ use std::borrow::Cow;
 use std::fs;
 use std::sync::{Arc, Mutex};
 
+use jangada_files::escape_control;
+use jangada_net::lock;
+use jangada_script::{Completion, CompletionContext, MaybeQuoted};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::{Hint, Hinter};
 use rustyline::{Context, Helper};
 
 use super::paint::{Color, Paint};
-use crate::files::escape_control;
-use crate::net::lock;
-use crate::script::{self, Completion, CompletionContext, MaybeQuoted};
 
 /// The names in the cluster to complete from, kept up to date by the session.
 #[derive(Clone, Default)]
@@ -41,7 +41,7 @@ impl SharedContext {
     }
 
     fn complete(&self, line: &str, cursor: usize) -> Completion {
-        script::complete(line, cursor, &lock(&self.0))
+        jangada_script::complete(line, cursor, &lock(&self.0))
     }
 }
 
@@ -114,12 +114,12 @@ fn usage(line: &str, candidates: &[String]) -> Option<UsageHint> {
     let typed: Vec<&str> = line.split(blank).filter(|word| !word.is_empty()).collect();
     let (first, arguments) = typed.split_first()?;
     if line.ends_with(blank) {
-        let shown = remaining_usage(script::usage(first)?, arguments.len())?;
+        let shown = remaining_usage(jangada_script::usage(first)?, arguments.len())?;
         return Some(UsageHint { shown, insertable: 0 });
     }
     let ([], [only]) = (arguments, candidates) else { return None };
     let ending = only.strip_prefix(first)?;
-    let next = script::usage(only).and_then(|usage| remaining_usage(usage, 0));
+    let next = jangada_script::usage(only).and_then(|usage| remaining_usage(usage, 0));
     let shown = match next {
         Some(next) => format!("{ending} {next}"),
         None => ending.to_owned(),
@@ -152,7 +152,7 @@ fn highlighted(line: &str, paint: Paint) -> String {
     if word.starts_with('#') {
         return paint.paint(Color::Grey, line);
     }
-    let word = match script::usage(word) {
+    let word = match jangada_script::usage(word) {
         Some(_) => paint.paint(Color::Cyan, word),
         None if !rest.is_empty() => paint.paint(Color::Red, word),
         None => word.to_owned(),
@@ -220,7 +220,7 @@ impl Helper for LineHelper {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::ServerId;
+    use jangada_raft::ServerId;
 
     fn helper() -> LineHelper {
         let context = SharedContext::default();

@@ -4,9 +4,10 @@
 use std::cmp::Reverse;
 use std::iter::once;
 
+use jangada_actors::{LogLine, ServerStatus};
+use jangada_raft::Index;
+
 use super::table::{self, Column};
-use crate::actors::{LogLine, ServerStatus};
-use crate::raft::Index;
 
 /// A server, and the part of its log that is shown.
 type Log = (ServerStatus, Vec<LogLine>);
@@ -176,8 +177,8 @@ fn placeholder((server, lines): &Log, index: Index) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{Position, RoleKind, Term};
-    use crate::storage::StorageError;
+    use jangada_raft::{Position, RoleKind, Term};
+    use jangada_storage::StorageError;
 
     /// A log with entries of these terms from `first` on.
     fn log(id: u64, first: u64, terms: &[u64], committed: u64) -> Log {

@@ -1,9 +1,10 @@
 //! The table of the cluster's members.
 
+use jangada_actors::{ClusterStatus, Condition, Membership, ServerStatus};
+use jangada_raft::{Configuration, Fetched, Index, PeerStatus, RoleKind, ServerId};
+
 use super::paint::{Color, Paint};
 use super::table::{self, Column};
-use crate::actors::{ClusterStatus, Condition, Membership, ServerStatus};
-use crate::raft::{Configuration, Fetched, Index, PeerStatus, RoleKind, ServerId};
 
 const COLUMNS: [Column<'static>; 6] = [
     Column::left("server"),
@@ -138,7 +139,7 @@ fn dash() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{Time, Timing};
+    use jangada_raft::{Time, Timing};
 
     fn peer(id: u64, matched: u64, fetched: Option<(u64, u64)>) -> PeerStatus {
         PeerStatus {

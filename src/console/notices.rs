@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use jangada_actors::{Event, EventKind, Recorder};
+use jangada_raft::{RoleKind, ServerId};
+use jangada_script::pluralize;
+
 use super::paint::Paint;
 use super::render;
-use crate::actors::{Event, EventKind, Recorder};
-use crate::raft::{RoleKind, ServerId};
-use crate::script::pluralize;
 
 const QUEUE_CAPACITY: usize = 1024;
 /// Notices that arrive within this time of the previous one are printed together.
@@ -153,7 +154,7 @@ fn summarized(batch: &[Notice]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{Index, RoleChangeReason, Term, Time};
+    use jangada_raft::{Index, RoleChangeReason, Term, Time};
 
     fn notice(filter: &mut NoticeFilter, kind: EventKind) -> Option<Notice> {
         filter.notice(&Event { at: Time::default(), kind }, Paint::PLAIN)

@@ -4,11 +4,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::PathBuf;
 
+use jangada_client::{Endpoint, read_token};
+use jangada_script::DISK_KINDS;
+use jangada_storage::DiskKind;
+
 use super::paint::ColorChoice;
-use crate::client::{Endpoint, read_token};
 use crate::fleet::{Credentials, RemoteClusterOptions};
-use crate::script::DISK_KINDS;
-use crate::storage::DiskKind;
 
 /// The options of the console.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Args)]

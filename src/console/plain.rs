@@ -3,11 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::io::Write;
 
+use jangada_files::escape_control;
+use jangada_lab::run::{Screen, Table};
+use jangada_script::Step;
+
 use super::paint::Paint;
 use super::render;
 use super::screen::COLUMNS;
-use crate::files::escape_control;
-use crate::script::{Screen, Step, Table};
 
 /// Writes results as plain text, without live notices or progress.
 pub struct PlainScreen<W> {

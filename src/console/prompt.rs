@@ -8,6 +8,8 @@ use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 
+use jangada_net::lock;
+use jangada_script::MAX_LINE;
 use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
@@ -15,8 +17,6 @@ use rustyline::{ColorMode, Config, Editor};
 use tokio::sync::mpsc as tokio_mpsc;
 
 use super::helper::LineHelper;
-use crate::net::lock;
-use crate::script::MAX_LINE;
 
 const MAX_HISTORY: usize = 1000;
 /// The longest line that is read from a pipe, in bytes. It is a little more than the language

@@ -1,14 +1,16 @@
 //! Results and events as text.
 
+use jangada_actors::{Event, EventKind, LogLine, ServerStatus};
+use jangada_files::{ByteSize, FileInfo, escape_control};
+use jangada_lab::run::Table;
+use jangada_raft::{Index, RoleKind};
+use jangada_script::pluralize;
+use jangada_storage::DiskUsage;
+
 use super::logs::{self, RowKind};
 use super::paint::{Color, Paint};
 use super::table::{self, Column};
 use super::{members, status};
-use crate::actors::{Event, EventKind, LogLine, ServerStatus};
-use crate::files::{ByteSize, FileInfo, escape_control};
-use crate::raft::{Index, RoleKind};
-use crate::script::{Table, pluralize};
-use crate::storage::DiskUsage;
 
 /// Formats a table. That of the servers is no wider than `width` columns, if that is possible.
 pub(crate) fn text(table: &Table, width: usize, paint: Paint) -> String {
@@ -175,9 +177,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::actors::Condition;
-    use crate::files::{ContentHash, FileName};
-    use crate::raft::{Position, ServerId, Term, Time};
+    use jangada_actors::Condition;
+    use jangada_files::{ContentHash, FileName};
+    use jangada_raft::{Position, ServerId, Term, Time};
 
     fn server() -> ServerStatus {
         let server = ServerStatus::example(2, RoleKind::Leader);

@@ -6,13 +6,14 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use jangada_files::escape_control;
+use jangada_lab::run::{Failure, Progress, Screen, Table};
+use jangada_net::lock;
+use jangada_script::Step;
 
 use super::notices::{Notice, NoticeSender};
 use super::paint::{Color, Paint};
 use super::render;
-use crate::files::escape_control;
-use crate::net::lock;
-use crate::script::{Failure, Progress, Screen, Step, Table};
 
 pub(crate) struct Terminal {
     output: Paint,

@@ -5,6 +5,12 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_actors::{Client, ClockKind, Event, Sandbox, SandboxOptions, Servers};
+use jangada_files::{Answer, Query, escape_control};
+use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
+use jangada_lab::why::LiveRun;
+use jangada_raft::ServerId;
+use jangada_script::{Inquiry, Statement, Variables, Wait, pluralize};
 use rustyline::ExternalPrinter;
 use tokio::sync::oneshot;
 
@@ -14,14 +20,7 @@ use super::paint::Color;
 use super::prompt::{self, Lines, Prompt};
 use super::screen::{NoticeSink, SharedProgressBar, Terminal};
 use super::{Options, SessionOptions, virtual_session};
-use crate::actors::{self, Client, ClockKind, Event, Sandbox, SandboxOptions, Servers};
-use crate::files::{Answer, Query, escape_control};
 use crate::fleet::RemoteCluster;
-use crate::raft::ServerId;
-use crate::script::{
-    self, Cluster, Failure, Flow, Inquiry, Runner, Screen, Statement, Variables, Wait, pluralize,
-};
-use crate::why::{self, LiveRun};
 
 /// The exit status after a line that could not be carried out.
 const EXIT_FAILED: u8 = 1;
@@ -60,7 +59,7 @@ pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
         return virtual_session::open(options);
     }
-    exit_code(actors::run(ClockKind::Real, run(options)).and_then(|status| status))
+    exit_code(jangada_actors::run(ClockKind::Real, run(options)).and_then(|status| status))
 }
 
 /// Returns the exit code of a session that ended with this result.
@@ -235,7 +234,9 @@ impl<C: Explain> Session<C> {
 
     /// Answers a `why`, or executes the line.
     async fn execute_line(&mut self, text: &str) -> Result<Flow, Failure> {
-        let Ok(Some(Statement::Why(inquiry))) = script::parse(text, self.runner.variables()) else {
+        let Ok(Some(Statement::Why(inquiry))) =
+            jangada_script::parse(text, self.runner.variables())
+        else {
             return self.runner.run_line(text).await;
         };
         let answer = C::explain(&self.runner, inquiry).await?;
@@ -274,7 +275,7 @@ impl Explain for Sandbox {
         // The servers keep running meanwhile.
         #[expect(clippy::disallowed_methods, reason = "runs other clusters, in virtual time")]
         std::thread::spawn(move || {
-            let answer = why::explain_live(&|| done.is_closed(), live, &inquiry);
+            let answer = jangada_lab::why::explain_live(&|| done.is_closed(), live, &inquiry);
             // The question may have been interrupted.
             let _ = done.send(answer);
         });
@@ -292,7 +293,7 @@ impl Explain for RemoteCluster {
 }
 
 pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
-    match script::parse(text, variables) {
+    match jangada_script::parse(text, variables) {
         Ok(Some(Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call))) => {
             call.command.is_write()
         }

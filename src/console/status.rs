@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use jangada_actors::text::format_latency;
+use jangada_actors::{ClusterStatus, Condition, ServerStatus};
+use jangada_net::LinkRule;
+use jangada_raft::{Index, RoleKind, ServerId};
+use jangada_script::{NORMAL, Percent, SLOW, Time};
+use jangada_storage::DiskSpeed;
+
 use super::members;
 use super::paint::{Color, Paint};
 use super::table::{self, Column};
-use crate::actors::text::format_latency;
-use crate::actors::{ClusterStatus, Condition, ServerStatus};
-use crate::net::LinkRule;
-use crate::raft::{Index, RoleKind, ServerId};
-use crate::script::{NORMAL, Percent, SLOW, Time};
-use crate::storage::DiskSpeed;
 
 const COLUMNS: [Column<'static>; 14] = [
     Column::left("server"),
@@ -241,9 +242,9 @@ fn painted(line: &str, server: &ServerStatus, role: &str, paint: Paint) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::ClockSkew;
-    use crate::raft::{Configuration, Position, Term, Time as Moment, Timing};
-    use crate::storage::StorageError;
+    use jangada_actors::ClockSkew;
+    use jangada_raft::{Configuration, Position, Term, Time as Moment, Timing};
+    use jangada_storage::StorageError;
 
     /// One server of every kind.
     fn cluster() -> ClusterStatus {

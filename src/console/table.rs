@@ -1,8 +1,7 @@
 //! Plain tables: a title over each column, no lines, two blanks between columns.
 
 use comfy_table::{CellAlignment, Table, presets};
-
-use crate::files::escape_control;
+use jangada_files::escape_control;
 
 /// A column, and the alignment of its cells.
 #[derive(Clone, Copy)]

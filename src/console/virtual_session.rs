@@ -7,6 +7,15 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_actors::ClockKind;
+use jangada_files::escape_control;
+use jangada_lab::replay::{
+    Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
+};
+use jangada_lab::run::{Failure, Flow, Screen};
+use jangada_raft::{ServerId, Time};
+use jangada_script::{LineError, Scenario, Statement, TimeTravel, pluralize};
+
 use super::helper::SharedContext;
 use super::notices::NoticeFilter;
 use super::options::{Options, SessionOptions};
@@ -15,16 +24,6 @@ use super::prompt::Prompt;
 use super::screen::Terminal;
 use super::session::{OUTCOME_UNKNOWN, end_line, exit_code, may_change_files, open_terminal};
 use super::wall_clock::WallClock;
-use crate::actors::ClockKind;
-use crate::files::escape_control;
-use crate::raft::{ServerId, Time};
-use crate::replay::{
-    Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
-};
-use crate::script::{
-    self, Failure, Flow, LineError, Scenario, Screen, Statement, TimeTravel, pluralize,
-};
-use crate::why;
 
 /// How much virtual time passes between checks for Ctrl-C, at the highest pace.
 const SLICE: Duration = Duration::from_secs(1);
@@ -99,7 +98,7 @@ impl Session {
 
     /// Executes a line. The outer error ends the session.
     fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
-        let statement = match script::parse(text, self.debugger.variables()) {
+        let statement = match jangada_script::parse(text, self.debugger.variables()) {
             Ok(None) => return Ok(Ok(Flow::Next)),
             Ok(Some(Statement::Quit)) => return Ok(Ok(Flow::Quit)),
             Ok(Some(statement)) => statement,
@@ -113,7 +112,7 @@ impl Session {
                 let now = self.debugger.now();
                 let given_up = || self.wall_clock.take_interrupt();
                 let timeline = self.debugger.timeline();
-                match why::explain_unless(&given_up, timeline, None, &inquiry, now) {
+                match jangada_lab::why::explain_unless(&given_up, timeline, None, &inquiry, now) {
                     Ok(answer) => self.screen.print(answer.to_string().trim_end()),
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                         self.screen.interrupted("interrupted");

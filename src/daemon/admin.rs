@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use jangada_actors::{Observation, Order, OrderError, Replica, ReplicaHandle};
+use jangada_client::api::{ChangeMembers, Member, Membership, Progress, Status};
+use jangada_net::Peers;
+use jangada_raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
+use jangada_script::{Statement, Variables, parse};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -11,14 +16,7 @@ use super::health::HealthMonitor;
 use super::jobs::{Job, run_job};
 use super::metrics::encode;
 use super::why;
-use crate::actors::{Observation, Order, OrderError, Replica, ReplicaHandle};
-use crate::http::{
-    self, Admin, AdminFuture, ChangeMembers, Code, Leader, Member, Membership, Problem, Progress,
-    Status,
-};
-use crate::net::Peers;
-use crate::raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
-use crate::script::{Statement, Variables, parse};
+use crate::http::{self, Admin, AdminFuture, Code, Leader, Problem};
 
 /// Administers the server. Shared by all workers of the HTTP server.
 pub(super) struct AdminService {
@@ -303,10 +301,10 @@ fn faults(line: &str) -> Result<Vec<Order>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::{ClockKind, ReplicaOptions, run};
-    use crate::net::{PeersConfig, Role, Security};
-    use crate::raft::{Configuration, PersistentState};
-    use crate::storage::{Identity, MemoryDisk};
+    use jangada_actors::{ClockKind, ReplicaOptions, run};
+    use jangada_net::{PeersConfig, Role, Security};
+    use jangada_raft::{Configuration, PersistentState};
+    use jangada_storage::{Identity, MemoryDisk};
 
     /// A client that is told that nothing was changed would retry, and could have it done twice.
     #[test]

@@ -3,12 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use jangada_actors::recover_files;
+use jangada_files::FileName;
+use jangada_raft::{Configuration, PersistentState, ServerId};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, Salvage};
 use uuid::Uuid;
-
-use crate::actors::recover_files;
-use crate::files::FileName;
-use crate::raft::{Configuration, PersistentState, ServerId};
-use crate::storage::{DataDir, DataDirError, ExpectedIdentity, Identity, Salvage};
 
 /// Why a data directory was not created. Nothing was changed.
 #[derive(Debug, thiserror::Error)]

@@ -1,11 +1,12 @@
 //! Checks the settings of a server, for `jangada serve --check`.
 
+use jangada_net::Role;
+use jangada_net::tls::{Tls, TlsFiles};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+
 use super::config::Settings;
 use super::error::ServerError;
 use super::serve::check_http;
-use crate::net::Role;
-use crate::net::tls::{Tls, TlsFiles};
-use crate::storage::{DataDir, DataDirError, ExpectedIdentity};
 
 /// Checks the certificates, the tokens and the access to HTTP as [`serve`](super::serve()) does,
 /// but starts nothing. Logs a warning if there is no data directory yet.

@@ -11,16 +11,16 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jangada_actors::SnapshotPolicy;
+use jangada_invariants::blackbox::MIN_BYTES;
+use jangada_net::Role;
+use jangada_net::tls::{IdentityFiles, TlsFiles};
+use jangada_raft::{ServerId, Timing};
+use jangada_script::parse_duration;
 use uuid::Uuid;
 
 use super::peers::{PeerAddresses, address, server_id};
-use crate::actors::SnapshotPolicy;
-use crate::blackbox::MIN_BYTES;
 use crate::http;
-use crate::net::Role;
-use crate::net::tls::{IdentityFiles, TlsFiles};
-use crate::raft::{ServerId, Timing};
-use crate::script::parse_duration;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]

@@ -3,10 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use jangada_net::PeersError;
+use jangada_net::tls::TlsError;
+use jangada_storage::{DataDirError, Identity, StorageError};
+
 use super::config::ConfigError;
-use crate::net::PeersError;
-use crate::net::tls::TlsError;
-use crate::storage::{DataDirError, Identity, StorageError};
 
 /// Why a server cannot start, or has failed.
 #[derive(Debug, thiserror::Error)]

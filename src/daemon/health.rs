@@ -4,12 +4,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use jangada_actors::{Observation, ReplicaHandle};
+use jangada_net::{Peers, lock};
+use jangada_raft::{Configuration, ServerId, Status};
+use jangada_storage::{DataDir, DiskUsage};
 use tokio::time::Instant;
-
-use crate::actors::{Observation, ReplicaHandle};
-use crate::net::{Peers, lock};
-use crate::raft::{Configuration, ServerId, Status};
-use crate::storage::{DataDir, DiskUsage};
 
 /// The latest sample, shared between the server's thread and those that read it.
 #[derive(Clone, Default)]

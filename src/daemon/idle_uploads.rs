@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use jangada_actors::ReplicaHandle;
+use jangada_files::{Answer, ByteSize, PendingUploads, Query};
 use tokio::time::Instant;
 
 use super::grace_period::expired;
-use crate::actors::ReplicaHandle;
-use crate::files::{Answer, ByteSize, PendingUploads, Query};
 
 /// How long a session may be idle before its uploads are dropped. Up to twice that after a change
 /// of leader.
@@ -54,10 +54,10 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::actors::{ClockKind, Replica, ReplicaOptions, run};
-    use crate::files::CHUNK_BYTES;
-    use crate::raft::{Configuration, PersistentState, ServerId};
-    use crate::storage::{Identity, MemoryDisk};
+    use jangada_actors::{ClockKind, Replica, ReplicaOptions, run};
+    use jangada_files::CHUNK_BYTES;
+    use jangada_raft::{Configuration, PersistentState, ServerId};
+    use jangada_storage::{Identity, MemoryDisk};
 
     /// One client dies in the middle of an upload, while another continues slowly.
     #[test]
@@ -68,9 +68,9 @@ mod tests {
             let disk = Box::new(MemoryDisk::new(&founding));
             let server = Replica::start(ReplicaOptions::new(identity, 1, disk)).unwrap();
             actix_rt::spawn(drop_abandoned(server.handle()));
-            let stage = async |client: &crate::actors::Client, upload, offset| {
+            let stage = async |client: &jangada_actors::Client, upload, offset| {
                 let upload = Uuid::from_u128(upload);
-                let command = crate::files::Command::Stage { upload, offset, onto: None };
+                let command = jangada_files::Command::Stage { upload, offset, onto: None };
                 client.change(command, &vec![7; CHUNK_BYTES]).await.unwrap();
             };
             let (gone, slow) = (server.handle().client(), server.handle().client());

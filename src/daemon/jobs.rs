@@ -1,8 +1,7 @@
 //! Runs functions on the server's thread, for requests that the HTTP server's threads answer.
 
+use jangada_actors::Replica;
 use tokio::sync::{mpsc, oneshot};
-
-use crate::actors::Replica;
 
 /// A function that runs on the server's thread.
 pub(super) type Job = Box<dyn FnOnce(&Replica) + Send>;

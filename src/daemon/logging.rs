@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex};
 
 use env_logger::Logger;
 use env_logger::fmt::Formatter;
+use jangada_actors::{Event, EventKind, Recorder};
+use jangada_files::is_control;
+use jangada_net::lock;
+use jangada_raft::{RoleKind, Term};
 use log::kv::{self, Key, Value, VisitSource};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde_json::{Map, json};
 
 use super::config::LogFormat;
-use crate::actors::{Event, EventKind, Recorder};
-use crate::files::is_control;
-use crate::net::lock;
-use crate::raft::{RoleKind, Term};
 
 /// Begins to log what `filter` selects: a level, or one for each module, as in `RUST_LOG`.
 pub fn start(filter: &str, format: LogFormat) {
@@ -33,7 +33,7 @@ pub(super) fn set_filter(filter: &str, format: LogFormat) {
     builder("info", format).build().log(
         &Record::builder()
             .level(Level::Info)
-            .target(module_path!())
+            .target(log::target!())
             .args(format_args!("log filter reloaded"))
             .key_values(&[("filter", filter)])
             .build(),
@@ -185,7 +185,7 @@ fn log_event(Event { kind, .. }: &Event) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{RoleChangeReason, ServerId};
+    use jangada_raft::{RoleChangeReason, ServerId};
 
     /// Anyone can send any number of them.
     #[test]

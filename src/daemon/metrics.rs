@@ -4,6 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_actors::{EventKind, MetricsSink, Recorder};
+use jangada_files::Limits;
+use jangada_invariants::blackbox::RecordingMetrics;
+use jangada_net::tls::Tls;
+use jangada_net::{PeerStats, Peers};
+use jangada_raft::{Refusal, RoleKind};
+use jangada_storage::DiskMetrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -14,13 +21,6 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
 use super::health::{HealthMonitor, HealthSample};
-use crate::actors::{EventKind, MetricsSink, Recorder};
-use crate::blackbox::RecordingMetrics;
-use crate::files::Limits;
-use crate::net::tls::Tls;
-use crate::net::{PeerStats, Peers};
-use crate::raft::{Refusal, RoleKind};
-use crate::storage::DiskMetrics;
 
 /// The metrics that a server updates while it works. Clones share their values.
 #[derive(Clone, Debug)]
@@ -125,6 +125,7 @@ impl MetricsSink for Metrics {
         self.bytes.set(bytes as i64);
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn record_refusal(&self, refusal: Refusal) {
         let reason = match refusal {
             Refusal::NotLeader(_) => "not_leader",
@@ -134,6 +135,7 @@ impl MetricsSink for Metrics {
             Refusal::HandingOver(_) => "handing_over",
             Refusal::DiskFull => "disk_full",
             Refusal::TooLarge => "too_large",
+            _ => unreachable!("invariant: the lint finds a variant that is not listed"),
         };
         self.refusals.get_or_create(&Reason { reason }).inc();
     }
@@ -154,7 +156,7 @@ pub(super) struct StateCollector {
     pub(super) tls: Option<Arc<Tls>>,
 }
 
-impl_debug!(StateCollector);
+jangada_actors::impl_debug!(StateCollector);
 
 impl Collector for StateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::raft::ServerId;
+use jangada_raft::ServerId;
 
 /// The addresses of servers, as in `1=host:4001,2=host:4002`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

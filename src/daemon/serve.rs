@@ -9,6 +9,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
+use jangada_actors::{ClockKind, EventKind, Recorder, Replica, ReplicaOptions, run};
+use jangada_files::{FileStore, HistoryLimits};
+use jangada_invariants::blackbox::{self, BlackBox};
+use jangada_net::tls::Tls;
+use jangada_net::{Peers, PeersConfig, Role, Security, TokenCheck};
+use jangada_raft::{Limits, Options};
+use jangada_storage::{DataDir, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
@@ -27,14 +34,7 @@ use super::metrics::{Metrics, StateCollector};
 use super::signals::Signals;
 use super::stale_peers;
 use super::why::initial_members;
-use crate::actors::{ClockKind, EventKind, Recorder, Replica, ReplicaOptions, run};
-use crate::blackbox::{self, BlackBox};
-use crate::files::{FileStore, HistoryLimits};
 use crate::http::{self, Http, Tokens};
-use crate::net::tls::Tls;
-use crate::net::{Peers, PeersConfig, Role, Security, TokenCheck};
-use crate::raft::{Limits, Options};
-use crate::storage::{DataDir, ExpectedIdentity};
 
 /// Serves until a signal stops the process, or the server fails.
 ///
@@ -570,9 +570,9 @@ fn read_tokens(path: &Path) -> Result<Tokens, ServerError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::bootstrap;
-    use crate::raft::ServerId;
-    use crate::storage::Identity;
+    use crate::bootstrap;
+    use jangada_raft::ServerId;
+    use jangada_storage::Identity;
 
     /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
     #[test]

@@ -3,13 +3,13 @@
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
+use jangada_actors::ReplicaHandle;
 use tokio::sync::oneshot;
 
 use super::admin::Links;
 use super::config::Settings;
 use super::error::ServerError;
 use super::serve::{Process, run_in_system, unexpected_end};
-use crate::actors::ReplicaHandle;
 
 /// A file server embedded in another program. It is the same that [`serve`](super::serve()) runs,
 /// with the HTTP API, on its own threads. It handles no signals, and never exits the process.
@@ -103,9 +103,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::daemon::bootstrap;
-    use crate::raft::ServerId;
-    use crate::storage::Identity;
+    use crate::bootstrap;
+    use jangada_raft::ServerId;
+    use jangada_storage::Identity;
 
     /// To retry with another address, the data directory and the other ports must be free.
     #[test]

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use jangada_actors::ReplicaHandle;
+use jangada_net::Peers;
+use jangada_raft::ServerId;
 use tokio::time::Instant;
 
 use super::grace_period::expired;
-use crate::actors::ReplicaHandle;
-use crate::net::Peers;
-use crate::raft::ServerId;
 
 /// How long a server that is not a member may be unreachable before it is forgotten. It becomes
 /// known again when it connects.

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use jangada_actors::{Event, EventKind, Replica, ReplicaHandle};
+use jangada_raft::{Index, Status, Time};
+use jangada_script::{Inquiry, Question};
+use jangada_why::explain_events;
 use tokio::sync::mpsc;
 
 use super::admin::unanswered;
 use super::jobs::{Job, run_job};
-use crate::actors::{Event, EventKind, Replica, ReplicaHandle};
 use crate::http::{Code, Problem};
-use crate::raft::{Index, Status, Time};
-use crate::script::{Inquiry, Question};
-use crate::why::explain_events;
 
 /// Answers a question such as `why no-leader`. The orders behind a fault are not known here, so the
 /// answer names no cause: it lists the events that led to what the question is about, as far as
@@ -106,8 +106,8 @@ pub(super) fn initial_members(raft: &Status) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::ServerStatus;
-    use crate::raft::RoleKind;
+    use jangada_actors::ServerStatus;
+    use jangada_raft::RoleKind;
 
     #[test]
     fn a_leader_names_itself_if_its_own_disk_lacks_the_entry() {

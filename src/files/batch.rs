@@ -1,5 +1,6 @@
 //! Commands with conditions, and batches of commands.
 
+use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 use super::command::BatchPart;
@@ -8,7 +9,6 @@ use super::limits::{MAX_BATCH, MAX_VERSIONS};
 use super::name::truncated_name;
 use super::refusal::Refusal;
 use super::reply::{Answer, Reply};
-use crate::museum::{Bug, enabled};
 
 impl Files {
     pub(super) fn check_revision(&self, file: &str, expected: u64) -> Result<(), Refusal> {

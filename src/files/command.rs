@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::limits::{ByteSize, MAX_BATCH, MAX_DATA};
+
 #[cfg(doc)]
 use super::limits::{KEY_WINDOW, MAX_FOLDER, MAX_VERSIONS};
 use super::name::printable;

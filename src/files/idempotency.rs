@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
 use smallvec::SmallVec;
 
 use super::checksum;
@@ -11,7 +12,6 @@ use super::command::IdempotencyKey;
 use super::limits::{KEY_WINDOW, Limits};
 use super::refusal::Refusal;
 use super::reply::{EncodedReply, encode_inline, memory_cost};
-use crate::museum::{Bug, enabled};
 
 /// The latest requests of a client.
 #[derive(Clone, Debug, Default)]

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
+
 use super::checksum;
 use super::command::Request;
 use super::limits::Limits;
 use super::refusal::Refusal;
 use super::reply::{EncodedReply, memory_cost};
-use crate::museum::{Bug, enabled};
 
 #[derive(Clone, Debug)]
 pub(super) struct Session {

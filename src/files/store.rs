@@ -226,7 +226,8 @@ impl FileStore {
     }
 
     /// Returns the names of the files whose content includes one of these chunks.
-    pub(crate) fn files_with_chunks(&self, chunks: &BTreeSet<ContentHash>) -> Vec<FileName> {
+    #[doc(hidden)]
+    pub fn files_with_chunks(&self, chunks: &BTreeSet<ContentHash>) -> Vec<FileName> {
         let files = self.files.catalogue.after(None).map(|(_, file)| file);
         let found = files.filter(|file| {
             file.content().pieces_from(0).any(|piece| chunks.contains(&piece.hash()))

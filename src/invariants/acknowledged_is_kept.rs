@@ -1,10 +1,11 @@
 //! An acknowledged command is committed, and remains on the disks of a majority forever (section 8:
 //! the leader responds once the command is committed and applied).
 
+use jangada_raft::{Index, ServerId};
+
 use super::cluster::{Cluster, Shortfall};
 use super::configurations::voter_sets;
 use super::violation::{Check, Property};
-use crate::raft::{Index, ServerId};
 
 /// The last entry that was acknowledged to a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

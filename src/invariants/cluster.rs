@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use jangada_raft::{Configuration, Index, Position, ServerId, Term};
+
 use super::configurations::{Configurations, IndexedConfiguration, majority};
 use super::fact::{DiskState, EntryDigest};
 use super::server::Server;
-use crate::raft::{Configuration, Index, Position, ServerId, Term};
 
 /// All servers and committed entries. Takes 16 bytes for each entry of each log, and 16 more for
 /// each committed entry.

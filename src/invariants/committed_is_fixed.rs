@@ -1,11 +1,12 @@
 //! The first server to commit an entry determines the entry at that index: no server ever commits a
 //! different one, and no server that knows of the commit removes it (section 5.4).
 
+use jangada_raft::{Index, Position, ServerId};
+
 use super::cluster::Cluster;
 use super::fact::DiskState;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Index, Position, ServerId};
 
 /// Checks a server that is about to commit its entries up to `index`.
 pub(super) fn committed(cluster: &Cluster, server: &Server, index: Index) -> Check {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{ServerId, Term};
+
 use super::cluster::{Cluster, Vote};
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{ServerId, Term};
 
 /// The leader of each term that some server has not left yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

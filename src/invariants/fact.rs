@@ -1,16 +1,17 @@
 //! The facts that a cluster reports to the monitor.
 
+use jangada_raft::{
+    Configuration, Entry, Index, Message, Payload, Position, RoleKind, ServerId, Term, Ticket,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::cluster::Vote;
-use crate::raft::{
-    Configuration, Entry, Index, Message, Payload, Position, RoleKind, ServerId, Term, Ticket,
-};
 
 /// Something that a server, its disk or its state machine did. Facts must be reported in the order
 /// in which they happen, and those of a server only while it is running.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fact<'a> {
+#[doc(hidden)]
+pub enum Fact<'a> {
     /// A server starts from the state of its disk.
     Started { server: ServerId, disk: DiskState<'a> },
     /// The server is not observed until it [starts](Self::Started) again, or, if it is recovering
@@ -88,25 +89,27 @@ pub(crate) enum Fact<'a> {
 
 /// The state of a server's disk when it starts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DiskState<'a> {
-    pub(crate) term: Term,
-    pub(crate) voted_for: Option<ServerId>,
+#[doc(hidden)]
+pub struct DiskState<'a> {
+    pub term: Term,
+    pub voted_for: Option<ServerId>,
     /// The last entry that the snapshot covers; 0 without one.
-    pub(crate) snapshot: Index,
+    pub snapshot: Index,
     /// The configuration at that point, with its index.
-    pub(crate) configuration: (Index, &'a Configuration),
+    pub configuration: (Index, &'a Configuration),
     /// The entry before the first of `log`.
-    pub(crate) base: Position,
-    pub(crate) log: &'a [EntryDigest],
+    pub base: Position,
+    pub log: &'a [EntryDigest],
     /// The server does not know what it voted for or acknowledged before its disk was formatted.
-    pub(crate) recovering: bool,
+    pub recovering: bool,
 }
 
 /// Identifies an entry by its term and a hash of its payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct EntryDigest {
+#[doc(hidden)]
+pub struct EntryDigest {
     /// The term of the leader that created it.
-    pub(crate) term: Term,
+    pub term: Term,
     /// A hash of its payload.
     pub(crate) payload: u64,
 }
@@ -136,7 +139,7 @@ impl DiskState<'_> {
 
 impl EntryDigest {
     /// Computes the digest of an entry, which reads its entire payload.
-    pub(crate) fn of(entry: &Entry) -> Self {
+    pub fn of(entry: &Entry) -> Self {
         let payload = match &entry.payload {
             Payload::NoOp => 0,
             Payload::Configuration(configuration) => xxh3_64(configuration.to_string().as_bytes()),

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Index, ServerId, Ticket};
+
 use super::violation::{Check, Property};
-use crate::raft::{Index, ServerId, Ticket};
 
 /// What was committed when each read began that has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -1,9 +1,10 @@
 //! A leader never overwrites or deletes entries in its log; it only appends (section 5.3).
 
+use jangada_raft::{Index, RoleKind};
+
 use super::fact::EntryDigest;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Index, RoleKind};
 
 /// Checks the entries that a server is about to write.
 pub(super) fn check(server: &Server, first: Index, entries: &[EntryDigest]) -> Check {

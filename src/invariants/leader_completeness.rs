@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Index, RoleKind, Term};
+
 use super::cluster::{Cluster, Shortfall};
 use super::configurations::{majority, voter_sets};
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Index, RoleKind, Term};
 
 /// The last entry that was committed in each term that some server has not left yet, and in the
 /// last term before those.

@@ -1,12 +1,12 @@
 //! If two logs contain an entry with the same index and term, then the logs are identical in all
 //! entries up through the given index (section 5.3).
 
+use jangada_raft::{Index, Term};
 use smallvec::{SmallVec, smallvec};
 
 use super::cluster::Link;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Index, Term};
 
 /// All entries that have ever been in a log. Most indexes take 24 bytes; those with entries of
 /// several terms take more.

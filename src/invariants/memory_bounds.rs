@@ -1,7 +1,8 @@
 //! Every queue and buffer respects its bound (docs/limits.md lists them).
 
+use jangada_raft::ServerId;
+
 use super::violation::{Check, Property};
-use crate::raft::ServerId;
 
 /// Checks that a server's use of a resource does not exceed its limit.
 pub(super) fn check(server: ServerId, what: &str, count: u64, limit: u64) -> Check {

@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use jangada_raft::{Configuration, Index, Position, RoleKind, ServerId, Term};
+
 use super::acknowledged_is_kept::AcknowledgedIsKept;
 use super::cluster::{Cluster, Vote};
 use super::election_safety::ElectionSafety;
@@ -21,7 +23,6 @@ use super::{
     DiskState, EntryDigest, Fact, committed_is_fixed, configuration, leader_append_only,
     log_matching, memory_bounds, monotonic, stable_storage, state_machine_safety,
 };
-use crate::raft::{Configuration, Index, Position, RoleKind, ServerId, Term};
 
 /// Checks a cluster from the outside: it observes every [`Fact`], and reports the first one that
 /// violates a property. It is a plain value without a clock, which any driver of servers can use.
@@ -30,7 +31,8 @@ use crate::raft::{Configuration, Index, Position, RoleKind, ServerId, Term};
 /// server's log, and about 50 for each index. It also stores the last 1,024 digests, and 1,024
 /// requests for each of up to 1,024 sessions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Monitor {
+#[doc(hidden)]
+pub struct Monitor {
     cluster: Cluster,
     election_safety: ElectionSafety,
     log_matching: LogMatching,
@@ -47,7 +49,7 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Creates a monitor for a cluster with these founding members, all of which vote. None of them
     /// has started yet.
-    pub(crate) fn new(servers: impl IntoIterator<Item = ServerId>) -> Self {
+    pub fn new(servers: impl IntoIterator<Item = ServerId>) -> Self {
         Self { cluster: Cluster::new(Configuration::new(servers)), ..Self::default() }
     }
 
@@ -91,7 +93,7 @@ impl Monitor {
     ///
     /// # Errors
     /// The violated property. Results for later facts are not meaningful.
-    pub(crate) fn observe(&mut self, fact: &Fact<'_>) -> Result<(), Violation> {
+    pub fn observe(&mut self, fact: &Fact<'_>) -> Result<(), Violation> {
         self.disabled |= matches!(fact, Fact::Salvaged { .. });
         if self.disabled {
             return Ok(());

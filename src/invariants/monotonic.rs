@@ -1,9 +1,10 @@
 //! `current_term` increases monotonically. So do `commit_index` and `last_applied` between restarts
 //! of a server, beginning at the end of its snapshot, or at 0 (figure 2).
 
+use jangada_raft::{Index, Term};
+
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Index, Term};
 
 /// Checks the term that a server is about to enter.
 pub(super) fn term(server: &Server, term: Term) -> Check {

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Message, ServerId, Term};
+
 use super::cluster::Vote;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{Message, ServerId, Term};
 
 /// The latest vote of each server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -16,7 +17,8 @@ pub(super) struct OneVoteATerm {
 
 /// The candidate for which a message shows that its sender has voted: the receiver, or the sender
 /// itself. Pre-votes are not binding.
-pub(crate) fn vote_in(message: &Message, from: ServerId, to: ServerId) -> Option<ServerId> {
+#[doc(hidden)]
+pub fn vote_in(message: &Message, from: ServerId, to: ServerId) -> Option<ServerId> {
     match message {
         Message::RequestVote(request) if !request.pre_vote => Some(from),
         Message::RequestVoteReply(reply) if !reply.pre_vote && reply.vote.is_ok() => Some(to),

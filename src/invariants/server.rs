@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use jangada_raft::{Configuration, Index, RoleKind, ServerId, Term};
+
 use super::cluster::{Link, Vote};
 use super::configurations::{Configurations, IndexedConfiguration};
 use super::fact::{DiskState, EntryDigest};
-use crate::raft::{Configuration, Index, RoleKind, ServerId, Term};
 
 /// A server. Its log always begins at index 1, even if its disk has a snapshot instead: the entries
 /// there are the committed ones.

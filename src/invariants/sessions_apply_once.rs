@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Index, ServerId};
+
 use super::violation::{Check, Property};
-use crate::raft::{Index, ServerId};
 
 /// The index at which each request was executed, for the last [`SESSIONS`] sessions and their last
 /// [`REQUESTS`] serial numbers. Every server executes it there, and again after every restart.

@@ -1,12 +1,13 @@
 //! Term, vote and log are on stable storage before any message that relies on them is sent (figure
 //! 2), and they stay there.
 
+use jangada_raft::{AppendOutcome, Message, ServerId};
+
 use super::cluster::Cluster;
 use super::fact::DiskState;
 use super::one_vote_a_term::vote_in;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::{AppendOutcome, Message, ServerId};
 
 /// Checks a message that a server sends.
 pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Index, ServerId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::violation::{Check, Property};
-use crate::raft::{Index, ServerId};
 
 /// The results of the first server to reach each index: a rolling hash of all responses (8 bytes
 /// per index), and the digests of some states.

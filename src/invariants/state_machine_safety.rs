@@ -1,11 +1,12 @@
 //! If a server has applied a log entry at a given index to its state machine, no other server
 //! will ever apply a different log entry for the same index (section 5.4.3).
 
+use jangada_raft::Index;
+
 use super::cluster::Cluster;
 use super::fact::EntryDigest;
 use super::server::Server;
 use super::violation::{Check, Property};
-use crate::raft::Index;
 
 /// Checks that a server applies the next entry, and the one that is committed at its index.
 pub(super) fn check(cluster: &Cluster, server: &Server, index: Index, entry: EntryDigest) -> Check {

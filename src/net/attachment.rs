@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use jangada_raft::{ChunkId, Entries, Index, Position};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{ChunkId, Entries, Index, Position};
 
 /// The payload that travels with a Raft message.
 #[derive(Clone, PartialEq, Eq, Debug)]

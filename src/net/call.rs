@@ -1,9 +1,8 @@
 //! Calls from clients to a server, and their results.
 
 use bytes::Bytes;
+use jangada_raft::{Index, Refusal};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{Index, Refusal};
 
 /// A command or a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,7 +58,8 @@ pub enum CallError {
 
 impl Request {
     /// The size of the command or query, in bytes.
-    pub(crate) fn len(&self) -> usize {
+    #[doc(hidden)]
+    pub fn len(&self) -> usize {
         match self {
             Request::Write(bytes) | Request::Read(bytes, _) => bytes.len(),
         }

@@ -1,7 +1,8 @@
 //! Frames: a length of four bytes, big-endian, then that many bytes.
 
-use bytes::{BufMut, Bytes, BytesMut};
 use std::io;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 

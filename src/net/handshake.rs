@@ -11,11 +11,11 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::packet::WIRE_VERSION;
-use crate::raft::ServerId;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::raft::RandomSource;
+use jangada_raft::RandomSource;
 
 /// The rule of one directed link. The default delivers every message at once.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -23,7 +23,8 @@ pub struct LinkRule {
 
 /// What happens to one message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LinkOutcome {
+#[doc(hidden)]
+pub enum LinkOutcome {
     /// It is lost, for this reason.
     Dropped(&'static str),
     /// It arrives.
@@ -42,12 +43,14 @@ const MAX_EXTRA_DELAY: Duration = Duration::from_millis(100);
 
 impl LinkRule {
     /// Whether the link delivers every message at once.
-    pub(crate) fn is_clear(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_clear(&self) -> bool {
         *self == Self::default()
     }
 
     /// The longest possible delay of a message.
-    pub(crate) fn max_delay(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn max_delay(&self) -> Duration {
         let delayed = if self.reorder > 0.0 || self.duplicate > 0.0 {
             MAX_EXTRA_DELAY
         } else {
@@ -57,7 +60,8 @@ impl LinkRule {
     }
 
     /// Draws what happens to one message. Takes random numbers only for what the rule makes random.
-    pub(crate) fn sample(&self, rng: &mut dyn RandomSource) -> LinkOutcome {
+    #[doc(hidden)]
+    pub fn sample(&self, rng: &mut dyn RandomSource) -> LinkOutcome {
         if self.cut {
             return LinkOutcome::Dropped("the link is cut");
         }

@@ -17,12 +17,13 @@
 //!
 //! Decoding does not copy the raw bytes: they share the memory of their frame.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use jangada_raft::{Configuration, Entries, Entry, Index, Message, Payload, ServerId, Term};
+use serde::{Deserialize, Serialize};
+
 use super::{Attachment, Audit, CallError, Consistency, Request, Response};
-use crate::raft::{Configuration, Entries, Entry, Index, Message, Payload, ServerId, Term};
 
 /// What servers and clients send each other.
 #[derive(Clone, PartialEq, Eq, Debug)]

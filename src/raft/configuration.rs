@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Change, ChangeRefusal, ServerId};
-use crate::museum::{Bug, enabled};
 
 /// The members of a cluster. During a membership change, decisions need a majority of the old
 /// voters and a majority of the new ones (joint consensus, section 6).
@@ -53,7 +53,8 @@ impl Configuration {
 
     /// Creates a configuration as servers report it: its voters, its learners, during a change the
     /// future voters, and the priority of each member.
-    pub(crate) fn with_target(
+    #[doc(hidden)]
+    pub fn with_target(
         voters: impl IntoIterator<Item = ServerId>,
         learners: impl IntoIterator<Item = ServerId>,
         target: impl IntoIterator<Item = ServerId>,
@@ -120,7 +121,8 @@ impl Configuration {
     }
 
     /// Everyone who votes once the change in progress is complete.
-    pub(crate) fn future_voters(&self) -> &[ServerId] {
+    #[doc(hidden)]
+    pub fn future_voters(&self) -> &[ServerId] {
         if self.target.is_empty() { &self.voters } else { &self.target }
     }
 
@@ -207,7 +209,8 @@ impl Configuration {
 
     /// Renames the members. The explorer uses it to find states that differ only in the names of
     /// servers.
-    pub(crate) fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
+    #[doc(hidden)]
+    pub fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
         let all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
         let named = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
         let mut priorities: Vec<_> = self.priorities.iter().map(named).collect();
@@ -266,7 +269,8 @@ impl fmt::Display for Configuration {
 }
 
 /// The smallest majority of this many servers (TRAPS 10).
-pub(crate) fn majority(servers: usize) -> usize {
+#[doc(hidden)]
+pub fn majority(servers: usize) -> usize {
     match enabled(Bug::HalfIsAMajority) {
         true => servers.div_ceil(2),
         false => servers / 2 + 1,
@@ -283,7 +287,7 @@ fn sorted(servers: impl IntoIterator<Item = ServerId>) -> Vec<ServerId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::Index;
+    use crate::Index;
 
     fn servers(count: u64) -> Vec<ServerId> {
         (1..=count).map(ServerId).collect()

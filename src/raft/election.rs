@@ -1,11 +1,12 @@
 //! Elections (sections 5.2 and 5.4.1), with pre-vote and leader stickiness (thesis 9.6 and 4.2.3).
 
+use jangada_museum::{Bug, enabled};
+
 use super::node::{Context, Node};
 use super::role::Role;
 use super::{
     ForcedBy, Position, RequestVote, RequestVoteReply, RoleChangeReason, ServerId, VoteRefusal,
 };
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// Starts an election: as a follower that heard from no leader, or as a candidate that has not

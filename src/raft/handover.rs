@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 
 use super::node::{Context, Node};
@@ -24,7 +25,6 @@ use super::{
     Effect, ForcedBy, HandoverReason, HandoverRefusal, Index, Refusal, RoleChangeReason, Round,
     ServerId, Time, TimeoutNow, Timing,
 };
-use crate::museum::{Bug, enabled};
 
 /// After a failure (of a handover, a trial or the previous leader), priorities cause no handover
 /// for this many election timeouts.

@@ -50,20 +50,24 @@ pub struct Time(u64);
 
 impl ServerId {
     /// The highest server ID that users can assign.
-    pub(crate) const MAX_NUMBER: u64 = 99;
+    #[doc(hidden)]
+    pub const MAX_NUMBER: u64 = 99;
 
     /// The server with this number, if it is a valid ID.
-    pub(crate) fn from_number(number: u64) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn from_number(number: u64) -> Option<Self> {
         (1..=Self::MAX_NUMBER).contains(&number).then_some(Self(number))
     }
 
     /// Parses what is displayed, such as `S1`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
         text.strip_prefix('S')?.parse().ok().map(Self)
     }
 
     /// Formats IDs as in `S1, S2`.
-    pub(crate) fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a Self>) -> String {
+    #[doc(hidden)]
+    pub fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a Self>) -> String {
         servers.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 }
@@ -80,7 +84,8 @@ impl Term {
     }
 
     /// The term after this one.
-    pub(crate) fn next(self) -> Self {
+    #[doc(hidden)]
+    pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }

@@ -50,7 +50,8 @@ impl Node {
     }
 
     /// The payload bytes after `after`, up to and including `last`.
-    pub(crate) fn bytes_between(&self, after: Index, last: Index) -> u64 {
+    #[doc(hidden)]
+    pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
         self.log.bytes_between(after, last)
     }
 
@@ -74,23 +75,22 @@ impl Node {
 
     /// Whether entries can be committed with the help of this peer: this leader has heard from it
     /// within an election timeout, and it is not recovering.
-    pub(crate) fn counts_on(&self, server: ServerId, now: Time) -> bool {
+    #[doc(hidden)]
+    pub fn counts_on(&self, server: ServerId, now: Time) -> bool {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
     /// Whether a snapshot is being sent to any server that `is_meant`.
-    pub(crate) fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    #[doc(hidden)]
+    pub fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         self.live_peers(now)
             .any(|peer| matches!(peer.state, ProgressState::Snapshot { .. }) && is_meant(peer.id))
     }
 
     /// Whether any server that `is_meant` gets no more of the log, but a snapshot: it lacks too
     /// much, or does not acknowledge what it has.
-    pub(crate) fn withholds_log_from(
-        &self,
-        is_meant: impl Fn(ServerId) -> bool,
-        now: Time,
-    ) -> bool {
+    #[doc(hidden)]
+    pub fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         let (last, limits) = (self.log.last().index, &self.options.limits);
         self.live_peers(now).any(|peer| {
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
@@ -99,59 +99,70 @@ impl Node {
     }
 
     /// The server's ID.
-    pub(crate) fn id(&self) -> ServerId {
+    #[doc(hidden)]
+    pub fn id(&self) -> ServerId {
         self.id
     }
 
     /// `voted_for`.
-    pub(crate) fn voted_for(&self) -> Option<ServerId> {
+    #[doc(hidden)]
+    pub fn voted_for(&self) -> Option<ServerId> {
         self.voted_for
     }
 
     /// The entry before the first of the log.
-    pub(crate) fn log_base(&self) -> Position {
+    #[doc(hidden)]
+    pub fn log_base(&self) -> Position {
         self.log.base()
     }
 
     /// The last entry of the log.
-    pub(crate) fn last_log(&self) -> Position {
+    #[doc(hidden)]
+    pub fn last_log(&self) -> Position {
         self.log.last()
     }
 
     /// The term of the entry at `index`, which may be the base.
-    pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
+    #[doc(hidden)]
+    pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
     /// The terms of the entries after the base.
-    pub(crate) fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
+    #[doc(hidden)]
+    pub fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
         let indexes = self.log.base().index.0 + 1..=self.log.last().index.0;
         indexes.filter_map(|index| self.log.term_at(Index(index)))
     }
 
     /// The configurations in the log, with the indexes of their entries; the first one applies at
     /// the base.
-    pub(crate) fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
+    #[doc(hidden)]
+    pub fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
         self.log.configurations()
     }
 
     /// What the snapshot on disk covers.
-    pub(crate) fn snapshot(&self) -> &SnapshotMeta {
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
     /// All entries up to this index are on disk.
-    pub(crate) fn durable_index(&self) -> Index {
+    #[doc(hidden)]
+    pub fn durable_index(&self) -> Index {
         self.durable_index
     }
 
     /// The last index that the state machine has reported as applied.
-    pub(crate) fn applied(&self) -> Index {
+    #[doc(hidden)]
+    pub fn applied(&self) -> Index {
         self.applied
     }
 
     /// Whether the server is recovering from the loss of its disk.
-    pub(crate) fn is_recovering(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_recovering(&self) -> bool {
         self.recovery.is_some()
     }
 
@@ -159,7 +170,8 @@ impl Node {
     /// leader's heartbeat rounds, who told a candidate to campaign, refused votes, and the order of
     /// votes. All peers count as alive. The explorer treats states that differ only in these as the
     /// same.
-    pub(crate) fn normalize_for_exploration(&mut self) {
+    #[doc(hidden)]
+    pub fn normalize_for_exploration(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
                 follower.leader.iter_mut().for_each(|leader| leader.round = Round(0));
@@ -193,7 +205,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{
+    use crate::{
         AppendEntriesReply, AppendOutcome, Input, Options, PersistentState, RequestVoteReply,
     };
 

@@ -5,6 +5,8 @@
 //! the leader sends each on request. Lost parts are requested again, duplicates have no effect, and
 //! parts already received survive a change of leaders and a crash of either side.
 
+use jangada_museum::{Bug, enabled};
+
 use super::node::{Context, Node};
 use super::progress::ProgressState;
 use super::role::{Follower, Leader, Role};
@@ -12,7 +14,6 @@ use super::{
     Effect, Fetched, Index, InstallSnapshot, InstallSnapshotReply, Position, ServerId,
     SnapshotMeta, SnapshotPart,
 };
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// Whether the log no longer has the next entry for this peer.

@@ -9,10 +9,10 @@
 
 use std::sync::Arc;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, EntryMeta, Index, Position, ServerId, SnapshotMeta, Term};
-use crate::museum::{Bug, enabled};
 
 /// Terms, sizes and configurations of a log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

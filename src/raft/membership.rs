@@ -14,6 +14,8 @@
 
 use std::sync::Arc;
 
+use jangada_museum::{Bug, enabled};
+
 use super::configuration::majority;
 use super::node::{Context, Node};
 use super::progress::Progress;
@@ -22,10 +24,10 @@ use super::{
     Change, ChangeRefusal, ChangeRequest, Configuration, Effect, EntryMeta, HandoverReason, Index,
     Position, Refusal, RoleChangeReason, ServerId, Time,
 };
-use crate::museum::{Bug, enabled};
 
 /// The maximum number of members in a configuration.
-pub(crate) const MAX_MEMBERS: usize = 64;
+#[doc(hidden)]
+pub const MAX_MEMBERS: usize = 64;
 
 /// How many election timeouts a removed server is sent the entry that removes it.
 const REMOVAL_NOTICE_TIMEOUTS: u32 = 4;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 
 use super::log::Log;
@@ -15,7 +16,6 @@ use super::{
     Options, PersistentState, Position, ReadIndexReply, Refusal, RequestVoteReply,
     RoleChangeReason, Round, ServerId, SnapshotMeta, Term, Ticket, Time, VoteRefusal,
 };
-use crate::museum::{Bug, enabled};
 
 /// One Raft server as a plain value: no clock, no disk, no network, no randomness of its own.
 /// [`step`](Node::step) is the only way to advance it; what it needs done comes out as [`Effect`]s.

@@ -36,7 +36,8 @@ impl PersistentState {
 
     /// Drops the entries that the snapshot covers, except for the tail that `limits` allows: the
     /// disk may have more of them.
-    pub(crate) fn trim(&mut self, limits: &Limits) {
+    #[doc(hidden)]
+    pub fn trim(&mut self, limits: &Limits) {
         let end = self.snapshot.last_included;
         let mut log = Log::new(self.base, &self.snapshot);
         log.append(&self.log);
@@ -59,7 +60,7 @@ impl PersistentState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::Index;
+    use crate::Index;
 
     /// A log of ten entries, the first three of which are of an earlier term.
     fn persistent(covered: u64) -> PersistentState {

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 
 use super::log::Log;
@@ -11,7 +12,6 @@ use super::{
     AppendEntriesReply, AppendOutcome, Fetched, Index, Limits, Position, Round, ServerId, Ticket,
     Time,
 };
-use crate::museum::{Bug, enabled};
 
 /// So many payload bytes may always be in flight to a peer: two messages with a part of an upload
 /// each. Heartbeats wait behind them, so even a slow link must transfer them within an election

@@ -5,12 +5,13 @@
 //! (TRAPS 24), provided that it still leads. A quorum's answer to a heartbeat round that began
 //! after the read proves that. One round serves all reads that arrived before it.
 
+use jangada_museum::{Bug, enabled};
+
 use super::node::{Context, Node};
 use super::role::{Follower, PendingRead, Role};
 use super::{
     Effect, Index, ReadIndex, ReadIndexReply, Refusal, Round, ServerId, Term, Ticket, Time,
 };
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// Handles a read by a client of this server.

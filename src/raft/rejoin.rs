@@ -66,7 +66,8 @@ impl Recovery {
 impl Node {
     /// Whether this server may take part in founding the cluster: its disk names it as a founding
     /// member, and its log is empty.
-    pub(crate) fn may_bootstrap(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_bootstrap(&self) -> bool {
         let is_empty = self.log.last() == Position::default();
         self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
     }
@@ -99,7 +100,8 @@ impl Node {
 
     /// Whether the recovery that has just ended did so because the cluster is being founded.
     /// Otherwise something would be committed.
-    pub(crate) fn has_bootstrapped(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_bootstrapped(&self) -> bool {
         self.commit_index == Index(0)
     }
 

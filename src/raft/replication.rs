@@ -5,6 +5,8 @@
 //! follower has acknowledged it, or has answered a later heartbeat. So a follower with a full disk,
 //! which acknowledges nothing, still receives the deletions that free its space.
 
+use jangada_museum::{Bug, enabled};
+
 use super::node::{Context, Node};
 use super::progress::{InFlight, MIN_WINDOW_BYTES, Progress};
 use super::role::{Follower, Leader, Role};
@@ -12,7 +14,6 @@ use super::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Effect, EntryMeta, Index, Position, Refusal,
     RoleChangeReason, Round, ServerId, Term,
 };
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// Appends as many of the clients' commands as the limits allow, and replicates them.

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 
 use super::handover::{Handover, StallDetector, Trial};
 use super::progress::Progress;
 use super::{ForcedBy, Index, Round, ServerId, Ticket, Time};
-use crate::museum::{Bug, enabled};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Role {
@@ -183,7 +183,8 @@ impl Campaign {
 
 impl RoleKind {
     /// Parses what is displayed.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
         let all = [Self::Follower, Self::PreCandidate, Self::Candidate, Self::Leader];
         all.into_iter().find(|role| role.to_string() == text)
     }

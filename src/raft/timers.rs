@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
+
 use super::node::{Context, Node, RandomSource};
 use super::role::{Campaign, Follower, Leader, Role};
 use super::{RoleChangeReason, Time, Timing};
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// The time at which the server next needs an [`Input::Deadline`](super::Input::Deadline).

@@ -5,24 +5,26 @@ use std::fmt;
 use super::{ServerId, Time};
 
 /// A time as traces have it: in seconds with six decimals, such as `12.345678`.
-pub(crate) struct Seconds(pub(crate) Time);
+#[doc(hidden)]
+pub struct Seconds(pub Time);
 
 /// A line of a trace about a message, such as `S1 -> S2 #7 AppendEntries ...`.
 #[derive(Clone, Copy)]
-pub(crate) struct MessageLine<'a> {
+#[doc(hidden)]
+pub struct MessageLine<'a> {
     /// `->` if it was sent, `<-` if it arrived, `-x` if it was lost.
-    pub(crate) kind: &'a str,
-    pub(crate) from: ServerId,
-    pub(crate) to: ServerId,
+    pub kind: &'a str,
+    pub from: ServerId,
+    pub to: ServerId,
     /// The number of the message, which is the same in all lines about it.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The message that was sent, or why it was lost.
-    pub(crate) text: &'a str,
+    pub text: &'a str,
 }
 
 impl Seconds {
     /// Parses what is displayed.
-    pub(crate) fn parse(text: &str) -> Option<Time> {
+    pub fn parse(text: &str) -> Option<Time> {
         let (seconds, micros) = text.split_once('.').filter(|(_, micros)| micros.len() == 6)?;
         let (seconds, micros): (u64, u64) = (seconds.parse().ok()?, micros.parse().ok()?);
         let nanoseconds =
@@ -40,7 +42,7 @@ impl fmt::Display for Seconds {
 
 impl<'a> MessageLine<'a> {
     /// Parses a line, given without its time.
-    pub(crate) fn parse(line: &'a str) -> Option<Self> {
+    pub fn parse(line: &'a str) -> Option<Self> {
         let mut words = line.splitn(5, ' ');
         let (left, kind, right) = (words.next()?, words.next()?, words.next()?);
         let (from, to) = match kind {

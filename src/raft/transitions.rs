@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
+
 use super::handover::StallDetector;
 use super::node::{Context, Node};
 use super::progress::Progress;
@@ -10,7 +12,6 @@ use super::role::{Campaign, Follower, KnownLeader, Leader, Role};
 use super::{
     Configuration, Effect, ForcedBy, Index, RoleChangeReason, Round, ServerId, Term, Time,
 };
-use crate::museum::{Bug, enabled};
 
 impl Node {
     /// Enters `term` (the current one, or a later one) as a follower of `leader`, if known. A

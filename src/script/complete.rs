@@ -1,33 +1,37 @@
 //! Completion of the word at the cursor.
 
+use jangada_raft::ServerId;
+
 use super::display::MaybeQuoted;
 use super::expect::EXPECTATIONS;
 use super::keywords::{self, Grammar, Keyword};
-use crate::raft::ServerId;
 
 /// The names in the cluster that completion offers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CompletionContext {
-    pub(crate) servers: Vec<ServerId>,
+#[doc(hidden)]
+pub struct CompletionContext {
+    pub servers: Vec<ServerId>,
     /// The files' names and uuids.
-    pub(crate) files: Vec<String>,
+    pub files: Vec<String>,
     /// Without the `$`.
-    pub(crate) variables: Vec<String>,
+    pub variables: Vec<String>,
 }
 
 /// Candidates for the word at the cursor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Completion {
+#[doc(hidden)]
+pub struct Completion {
     /// Where the word to be replaced starts, as a byte offset in the line.
-    pub(crate) start: usize,
+    pub start: usize,
     /// Replacements for the text from `start` to the cursor.
-    pub(crate) candidates: Vec<String>,
+    pub candidates: Vec<String>,
     /// Whether paths on the host are candidates, too.
-    pub(crate) paths: bool,
+    pub paths: bool,
 }
 
 /// Completes the word that ends at `cursor`, a byte offset in `line`.
-pub(crate) fn complete(line: &str, cursor: usize, context: &CompletionContext) -> Completion {
+#[doc(hidden)]
+pub fn complete(line: &str, cursor: usize, context: &CompletionContext) -> Completion {
     let cursor = (0..=cursor.min(line.len())).rev().find(|&at| line.is_char_boundary(at));
     let before = &line[..cursor.unwrap_or(0)];
     let lower = before.to_ascii_lowercase();

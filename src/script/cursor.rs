@@ -11,7 +11,8 @@ use super::keywords;
 use super::{Value, Variables};
 
 /// The longest line, in bytes.
-pub(crate) const MAX_LINE: usize = 64 * 1024;
+#[doc(hidden)]
+pub const MAX_LINE: usize = 64 * 1024;
 
 pub(crate) type Result<T> = std::result::Result<T, ParseError>;
 

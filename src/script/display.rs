@@ -4,14 +4,15 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use jangada_actors::Consistency;
+use jangada_actors::text::{numbers, write_order};
+use jangada_files::is_control;
+
 use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
     Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Inquiry,
     Load, OneServer, Question, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles,
 };
-use crate::actors::Consistency;
-use crate::actors::text::{numbers, write_order};
-use crate::files::is_control;
 
 impl Display for OneServer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -35,7 +36,8 @@ fn word_for<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static st
 }
 
 /// Displays a word bare if that is unambiguous, and in double quotes otherwise.
-pub(crate) struct MaybeQuoted<'a>(pub(crate) &'a str);
+#[doc(hidden)]
+pub struct MaybeQuoted<'a>(pub &'a str);
 
 impl Display for MaybeQuoted<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {

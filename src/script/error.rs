@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use jangada_files::is_control;
 use thiserror::Error;
 
 use super::keywords::Keyword;
-use crate::files::is_control;
 
 /// The most characters that are shown of a line. Of a longer one, those around the mistake are
 /// shown.

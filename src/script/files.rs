@@ -1,11 +1,12 @@
 //! Parsers of the file commands.
 
+use jangada_actors::Consistency;
+use jangada_files::MAX_BATCH;
+
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::keywords::{self, Grammar};
 use super::{Content, FileCommand, FileView, Load, Statement, WatchFiles, value};
-use crate::actors::Consistency;
-use crate::files::MAX_BATCH;
 
 /// Parses a file: its name, its uuid or a prefix of the uuid.
 pub(super) fn file(c: &mut Cursor<'_>) -> Result<String> {

@@ -1,9 +1,9 @@
 //! Checks what holds for every line, for `fuzz/` and for property tests.
 
+use jangada_raft::ServerId;
 use uuid::Uuid;
 
 use super::{CompletionContext, Value, Variables, complete, help_for, parse};
-use crate::raft::ServerId;
 
 /// Checks that a line is parsed, or rejected with an error that points at the mistake; that a
 /// statement, written as a line, parses to the same one; and that completion and help work at every

@@ -8,7 +8,8 @@ use super::keywords::{self, Keyword, SECTIONS};
 const COLUMN: usize = 34;
 
 /// Returns the names of all keywords by section: few enough lines for a terminal.
-pub(crate) fn help() -> String {
+#[doc(hidden)]
+pub fn help() -> String {
     let mut text = String::new();
     for (title, words) in SECTIONS {
         text.push_str(&format!("{title}\n"));
@@ -41,7 +42,8 @@ fn help_for_all() -> String {
 /// Returns the help for the command that a topic begins with, such as `crash`, `print_log` or
 /// `log all`, for an expectation, such as `expect no leader`, or for `all` commands. The error
 /// suggests the nearest.
-pub(crate) fn help_for(topic: &str) -> Result<String, String> {
+#[doc(hidden)]
+pub fn help_for(topic: &str) -> Result<String, String> {
     if topic.eq_ignore_ascii_case("all") {
         return Ok(help_for_all());
     }
@@ -70,7 +72,8 @@ pub(crate) fn help_for(topic: &str) -> Result<String, String> {
 }
 
 /// Returns the usage of a keyword or an alias; `None` if there is no such word.
-pub(crate) fn usage(word: &str) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn usage(word: &str) -> Option<&'static str> {
     keywords::find(keywords::all(), word).map(|word| word.usage)
 }
 

@@ -1,9 +1,10 @@
 //! The table of keywords.
 
+use jangada_actors::Order;
+use jangada_storage::DiskFault;
+
 use super::cursor::{Cursor, Result};
 use super::{FileCommand, Statement, TimeTravel, files, orders, parse, time_travel, why};
-use crate::actors::Order;
-use crate::storage::DiskFault;
 
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use jangada_actors::{Order, Servers};
+use jangada_raft::ServerId;
+use jangada_storage::DiskFault;
+
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::value;
 use super::{ParseError, Statement};
-use crate::actors::{Order, Servers};
-use crate::raft::ServerId;
-use crate::storage::DiskFault;
 
 /// Parses an order that is only about servers.
 pub(super) fn about(c: &mut Cursor<'_>, order: fn(Servers) -> Order) -> Result<Statement> {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jangada_actors::Servers;
+
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::expect::EXPECTATIONS;
@@ -10,10 +12,10 @@ use super::{
     Binding, Clients, Expectation, FileCall, OneServer, ParseError, Setting, Snapshots, Statement,
     Variables, Wait, files, value,
 };
-use crate::actors::Servers;
 
 /// Parses one line; `None` if it is blank or only a comment.
-pub(crate) fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
+#[doc(hidden)]
+pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
     let mut c = Cursor::new(line, variables)?;
     if c.at_end() {
         return Ok(None);

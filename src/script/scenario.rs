@@ -2,17 +2,18 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use jangada_actors::SandboxOptions;
+use jangada_raft::ServerId;
+use jangada_storage::DiskKind;
 use uuid::Uuid;
 
 use super::{
     Binding, ParseError, Setting, Snapshots, Statement, Value, Variables, parse, pluralize,
 };
-use crate::actors::SandboxOptions;
-use crate::raft::ServerId;
-use crate::storage::DiskKind;
 
 /// The longest scenario, in bytes.
-pub(super) const MAX_BYTES: usize = 4 * 1024 * 1024;
+#[doc(hidden)]
+pub const MAX_BYTES: usize = 4 * 1024 * 1024;
 
 /// The most mistakes that are kept; further ones are only counted.
 const MAX_ERRORS: usize = 20;
@@ -90,7 +91,8 @@ impl Scenario {
     }
 
     /// Creates a scenario of these settings and statements, one per line.
-    pub(crate) fn new(settings: &[Setting], statements: &[Statement]) -> Self {
+    #[doc(hidden)]
+    pub fn new(settings: &[Setting], statements: &[Statement]) -> Self {
         let mut scenario = Self::default();
         for setting in settings {
             // If there are two of a kind, the last one counts.
@@ -119,7 +121,8 @@ impl Scenario {
 
     /// Returns the steps with their statements, in which placeholders stand for the values of
     /// variables.
-    pub(crate) fn statements(&self) -> Vec<(&Step, Statement)> {
+    #[doc(hidden)]
+    pub fn statements(&self) -> Vec<(&Step, Statement)> {
         let mut variables = Variables::new();
         let mut statements = Vec::new();
         for step in &self.steps {
@@ -132,7 +135,8 @@ impl Scenario {
     }
 
     /// Returns the settings, as they stand at the top of the file.
-    pub(crate) fn settings(&self) -> Vec<Setting> {
+    #[doc(hidden)]
+    pub fn settings(&self) -> Vec<Setting> {
         let servers = self.servers.map(Setting::Servers);
         let seed = self.seed.map(Setting::Seed);
         let disks = self.disks.map(Setting::Disks);
@@ -184,7 +188,8 @@ impl Default for Snapshots {
 impl Step {
     /// Parses the statement with the current values of the variables. They can make it wrong: a
     /// server may be in two groups of a partition.
-    pub(crate) fn statement(&self, variables: &Variables) -> Result<Statement, LineError> {
+    #[doc(hidden)]
+    pub fn statement(&self, variables: &Variables) -> Result<Statement, LineError> {
         let line_error = |error| LineError { number: self.number, text: self.text.clone(), error };
         match parse(&self.text, variables) {
             Ok(Some(statement)) => Ok(statement),

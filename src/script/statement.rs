@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use jangada_actors::{Consistency, Order, Servers};
+use jangada_raft::{Index, ServerId};
+use jangada_storage::DiskKind;
 use uuid::Uuid;
-
-use crate::actors::{Consistency, Order, Servers};
-use crate::raft::{Index, ServerId};
-use crate::storage::DiskKind;
 
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Statement {
+#[doc(hidden)]
+pub enum Statement {
     Order(Order),
     /// An order about links written with `<->`, which is given once for each direction.
     BothWays {
@@ -61,27 +61,29 @@ pub(crate) enum Statement {
 /// Clients with sessions of their own. Their commands are drawn from the seed; the answers are part
 /// of the history that `expect linearizable` checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Clients {
-    pub(crate) count: u64,
-    pub(crate) time: Duration,
+#[doc(hidden)]
+pub struct Clients {
+    pub count: u64,
+    pub time: Duration,
     /// The average time that each waits before its next command.
-    pub(crate) every: Duration,
+    pub every: Duration,
     /// The only server that they contact, whether it leads or not; every other client then only
     /// reads. Without it, they ask any server that answers.
-    pub(crate) at: Option<OneServer>,
+    pub at: Option<OneServer>,
     /// The consistency of their reads. Stale reads are not part of the history; instead, what they
     /// return is compared with the files at the index that they report, and `expect linearizable`
     /// fails on a mismatch.
-    pub(crate) reading: Consistency,
+    pub reading: Consistency,
 }
 
 /// Which file changes are shown: each once, in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct WatchFiles {
+#[doc(hidden)]
+pub struct WatchFiles {
     /// Changes from this index on; without it, from now on.
-    pub(crate) from: Option<Index>,
+    pub from: Option<Index>,
     /// For how long; without it, until interrupted.
-    pub(crate) time: Option<Duration>,
+    pub time: Option<Duration>,
 }
 
 /// A question, and the moment it is about.
@@ -108,7 +110,8 @@ pub enum Question {
 
 /// How to move in virtual time, at the prompt.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum TimeTravel {
+#[doc(hidden)]
+pub enum TimeTravel {
     /// Lets time pass: this much, or until interrupted.
     Play(Option<Duration>),
     /// Sets the virtual seconds per second of real time; `None` is as many as possible.
@@ -127,13 +130,15 @@ pub(crate) enum TimeTravel {
 
 /// A file command, and the server to ask: only this one, or any that answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct FileCall {
-    pub(crate) at: Option<OneServer>,
-    pub(crate) command: FileCommand,
+#[doc(hidden)]
+pub struct FileCall {
+    pub at: Option<OneServer>,
+    pub command: FileCommand,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum OneServer {
+#[doc(hidden)]
+pub enum OneServer {
     /// The leader at the time when the statement runs.
     Leader,
     Number(ServerId),
@@ -143,7 +148,8 @@ pub(crate) enum OneServer {
 /// rename may be a folder, and then ends with `/`. A `path` is a path on the host. With a
 /// `revision`, a change applies only if the file has this revision, or does not exist if it is 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum FileCommand {
+#[doc(hidden)]
+pub enum FileCommand {
     Load(Load),
     List(Consistency),
     Get { file: String, path: String, view: FileView, consistency: Consistency },
@@ -157,7 +163,8 @@ pub(crate) enum FileCommand {
 
 /// Which version or part of a file to read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) enum FileView {
+#[doc(hidden)]
+pub enum FileView {
     /// The whole current version.
     #[default]
     Whole,
@@ -169,17 +176,17 @@ pub(crate) enum FileView {
 
 impl FileCommand {
     /// Whether it only reads, and prints the result.
-    pub(crate) fn prints_result(&self) -> bool {
+    pub fn prints_result(&self) -> bool {
         matches!(self, Self::List(_) | Self::Cat { .. } | Self::Stat { .. })
     }
 
     /// Whether it changes files.
-    pub(crate) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         !self.prints_result() && !matches!(self, Self::Get { .. })
     }
 
     /// The consistency of the read, if it is one.
-    pub(crate) fn read_consistency(&self) -> Option<Consistency> {
+    pub fn read_consistency(&self) -> Option<Consistency> {
         match self {
             Self::List(consistency)
             | Self::Get { consistency, .. }
@@ -192,24 +199,27 @@ impl FileCommand {
 
 /// The arguments of `load`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Load {
-    pub(crate) path: String,
+#[doc(hidden)]
+pub struct Load {
+    pub path: String,
     /// The file's name; without one, the last component of the path.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// Whether to replace an existing file of this name; otherwise the command is refused.
-    pub(crate) replace: bool,
-    pub(crate) revision: Option<u64>,
+    pub replace: bool,
+    pub revision: Option<u64>,
 }
 
 /// Bytes, given inline or by a file on the host.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Content {
+#[doc(hidden)]
+pub enum Content {
     Text(Vec<u8>),
     Path(String),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Wait {
+#[doc(hidden)]
+pub enum Wait {
     /// This much time.
     Time(Duration),
     /// A leader that a majority follows, for at most this long.
@@ -222,7 +232,8 @@ pub(crate) enum Wait {
 
 /// The value that `let` binds.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Binding {
+#[doc(hidden)]
+pub enum Binding {
     /// The uuid of the file that this loads.
     Load(Load),
     /// The server that leads now.
@@ -232,7 +243,8 @@ pub(crate) enum Binding {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Expectation {
+#[doc(hidden)]
+pub enum Expectation {
     /// The cluster is in this state, or will be within some time; zero means now.
     State { state: ClusterState, within: Duration },
     /// There is no leader that a majority follows, during all of this time from now on.
@@ -253,7 +265,8 @@ pub(crate) enum Expectation {
 
 /// A state of the cluster that may take time to reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ClusterState {
+#[doc(hidden)]
+pub enum ClusterState {
     /// There is a leader that a majority follows: this one, if it is given.
     Leader(Option<ServerId>),
     /// There is no leader that a majority follows.
@@ -279,14 +292,15 @@ pub(crate) enum ClusterState {
 
 impl ClusterState {
     /// Expects this state within some time.
-    pub(crate) fn within(self, within: Duration) -> Expectation {
+    pub fn within(self, within: Duration) -> Expectation {
         Expectation::State { state: self, within }
     }
 }
 
 /// The role or condition of a server, as expectations name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Role {
+#[doc(hidden)]
+pub enum Role {
     Follower,
     PreCandidate,
     /// A pre-candidate meets an expectation of it, too.
@@ -301,7 +315,8 @@ pub(crate) enum Role {
 
 /// A setting of the cluster, allowed only at the top of a scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Setting {
+#[doc(hidden)]
+pub enum Setting {
     Servers(u64),
     Seed(u64),
     Disks(DiskKind),
@@ -320,10 +335,12 @@ pub struct Snapshots {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Value {
+#[doc(hidden)]
+pub enum Value {
     File(Uuid),
     Server(ServerId),
 }
 
 /// The variables by name. At most one per line of a scenario.
-pub(crate) type Variables = BTreeMap<String, Value>;
+#[doc(hidden)]
+pub type Variables = BTreeMap<String, Value>;

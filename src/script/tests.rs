@@ -1,12 +1,12 @@
 //! Tests of the language, as a person uses it.
 
+use jangada_actors::{Order, Servers};
+use jangada_raft::ServerId;
 use uuid::Uuid;
 
 use super::expect::EXPECTATIONS;
 use super::keywords::{Keyword, SECTIONS, nearest};
 use super::*;
-use crate::actors::{Order, Servers};
-use crate::raft::ServerId;
 
 fn variables() -> Variables {
     let file = Value::File(Uuid::from_u128(0xf00d));

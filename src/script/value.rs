@@ -3,19 +3,22 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use jangada_actors::text::UNITS;
+
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::{OneServer, Role};
-use crate::actors::text::UNITS;
-pub(crate) use crate::actors::text::{NORMAL, Percent, SLOW, Time};
-use crate::actors::{Consistency, Servers};
-use crate::raft::{Index, MAX_MEMBERS, ServerId};
-use crate::storage::DiskKind;
+
+pub use jangada_actors::text::{NORMAL, Percent, SLOW, Time};
+use jangada_actors::{Consistency, Servers};
+use jangada_raft::{Index, MAX_MEMBERS, ServerId};
+use jangada_storage::DiskKind;
 
 /// The most clients that one statement starts.
 pub(crate) const MAX_CLIENTS: u64 = 32;
 /// The longest duration: a day. Deadlines computed from it cannot overflow.
-pub(crate) const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+#[doc(hidden)]
+pub const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The most servers a scenario may ask for.
 pub(crate) const MAX_SERVERS: u64 = MAX_MEMBERS as u64;
@@ -124,7 +127,8 @@ fn parse_probability(text: &str) -> Option<f64> {
 }
 
 /// `1 server`, `2 servers`.
-pub(crate) fn pluralize(number: usize, what: &str) -> String {
+#[doc(hidden)]
+pub fn pluralize(number: usize, what: &str) -> String {
     if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
 
@@ -251,7 +255,8 @@ pub(crate) const CONSISTENCIES: [(&str, Consistency); 3] = [
     ("stale", Consistency::Stale),
 ];
 
-pub(crate) const DISK_KINDS: [(&str, DiskKind); 2] =
+#[doc(hidden)]
+pub const DISK_KINDS: [(&str, DiskKind); 2] =
     [("memory", DiskKind::Memory), ("simulated", DiskKind::Simulated)];
 
 pub(crate) fn role(c: &mut Cursor<'_>) -> Result<Role> {

@@ -1,9 +1,10 @@
 //! The parser of `why`.
 
+use jangada_raft::{Index, ServerId};
+
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::{Inquiry, ParseError, Question, Statement, Variables, parse, value};
-use crate::raft::{Index, ServerId};
 
 impl Inquiry {
     /// Parses a question, such as `why no-leader at 2s`.

@@ -10,8 +10,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use bytes::Bytes;
-
-use crate::raft::Time;
+use jangada_raft::Time;
 
 /// A file on a disk. The numbers of each kind ascend from 1, and none is reused while the file that
 /// had it may still exist.

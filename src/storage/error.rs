@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use jangada_raft::{ChunkId, Index};
+
 use super::disk::{DiskError, FileId};
 use super::segments::Identity;
-use crate::raft::{ChunkId, Index};
 
 /// Why a server must not start, or must not continue.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -146,7 +147,8 @@ impl From<DiskError> for StorageError {
 impl StorageError {
     /// Returns whether somebody should look at the server before it serves again: its data is
     /// damaged, or its state differs from that of the others.
-    pub(crate) fn needs_operator(&self) -> bool {
+    #[doc(hidden)]
+    pub fn needs_operator(&self) -> bool {
         self.must_join_again() || matches!(self, Self::Snapshot(_) | Self::Diverged(_))
     }
 

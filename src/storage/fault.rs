@@ -52,7 +52,8 @@ pub enum DiskFault {
 
 impl DiskFault {
     /// Whether it may make a server fail, or lose what was written.
-    pub(crate) fn harms(self) -> bool {
+    #[doc(hidden)]
+    pub fn harms(self) -> bool {
         match self {
             Self::FailSync
             | Self::Flip

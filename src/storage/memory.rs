@@ -7,6 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{
+    ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
+};
 
 use super::memory_log::MemoryLog;
 use super::segments::Vote;
@@ -15,10 +19,6 @@ use super::snapshots::Snapshots;
 use super::{
     ChunkReader, ChunkWrite, DiskSpeed, Durable, Recovered, Snapshot, Storage, StorageError,
     WriteId,
-};
-use crate::museum::{Bug, enabled};
-use crate::raft::{
-    ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
 
 /// A server's disk. Clones are handles to the same disk: the supervisor keeps one across restarts
@@ -135,8 +135,9 @@ impl MemoryDisk {
     }
 
     /// Loses the chunks for which `is_lost` returns true, and returns how many there were.
-    #[cfg(test)]
-    pub(crate) fn lose_chunks(&self, is_lost: impl Fn(&ChunkId) -> bool) -> usize {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn lose_chunks(&self, is_lost: impl Fn(&ChunkId) -> bool) -> usize {
         let disk = &mut *self.0.borrow_mut();
         let before = disk.chunks.len();
         disk.chunks.retain(|id, _| !is_lost(id));
@@ -345,7 +346,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::raft::{Configuration, Payload};
+    use jangada_raft::{Configuration, Payload};
 
     fn new_disk() -> MemoryDisk {
         MemoryDisk::new(&PersistentState::founding(Configuration::new([ServerId(1)])))

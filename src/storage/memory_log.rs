@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::museum::{Bug, enabled};
-use crate::raft::{Entries, Entry, Index, Payload, Position, Term};
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Entries, Entry, Index, Payload, Position, Term};
 
 /// Payloads of at least this many bytes are not copied when runs are packed, because the content of
 /// a file may be a slice of them. Lower in tests, whose segments are small.

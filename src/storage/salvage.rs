@@ -6,14 +6,14 @@
 use std::fmt;
 
 use bytes::Bytes;
+use jangada_raft::{
+    ChunkId, Configuration, Entry, Index, Payload, PersistentState, Position, Term, Time,
+};
 use uuid::Uuid;
 
 use super::disk::Disk;
 use super::segments::{Identity, SegmentLog};
 use super::{ChunkWrite, Storage, StorageError};
-use crate::raft::{
-    ChunkId, Configuration, Entry, Index, Payload, PersistentState, Position, Term, Time,
-};
 
 /// How many bytes of entries are written at a time, because a log accepts only a limited backlog.
 const PIECE: u64 = 8 << 20;
@@ -36,7 +36,8 @@ pub struct Salvage {
 
 /// Why a disk cannot be salvaged; nothing was changed then.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum SalvageError {
+#[doc(hidden)]
+pub enum SalvageError {
     #[error("it is running: stop it first, and every other server of its cluster")]
     Running,
     /// It has no configuration to start from.

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Entries, Index, PersistentState, Position, ServerId, Term, Time};
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
@@ -13,16 +15,16 @@ use super::salvage::{
 use super::segments::{Identity, Options, SegmentLog};
 use super::simulated::{Faults, SimulatedDisk};
 use super::{DiskFault, DiskFiles, DiskKind, DiskSpeed, MemoryDisk, Storage, StorageError};
-use crate::museum::{Bug, enabled};
-use crate::raft::{Entries, Index, PersistentState, Position, ServerId, Term, Time};
 
-pub(crate) enum ServerDisk {
+#[doc(hidden)]
+pub enum ServerDisk {
     Memory(MemoryDisk, Identity),
     Simulated(Box<Simulated>),
 }
 
 /// A simulated disk and the log on it.
-pub(crate) struct Simulated {
+#[doc(hidden)]
+pub struct Simulated {
     pub(super) disk: SimulatedDisk,
     pub(super) identity: Identity,
     /// The state that the disk was formatted with.
@@ -35,7 +37,8 @@ type Opened = Result<Rc<RefCell<SegmentLog<SimulatedDisk>>>, StorageError>;
 
 /// Why an operation on a disk is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ServerDiskError {
+#[doc(hidden)]
+pub enum ServerDiskError {
     /// The disk is plain memory.
     Memory,
     /// There is nothing on it whose corruption recovery would notice.
@@ -58,7 +61,7 @@ pub struct DiskUsage {
 
 impl ServerDisk {
     /// Creates the disk of a new server, formatted for a founding or a joining member.
-    pub(crate) fn new(
+    pub fn new(
         kind: DiskKind,
         identity: Identity,
         founding: PersistentState,
@@ -77,7 +80,7 @@ impl ServerDisk {
     }
 
     /// Returns whether the server could go on in `cluster` from what is on the disk.
-    pub(crate) fn is_usable_in(&self, cluster: Uuid) -> bool {
+    pub fn is_usable_in(&self, cluster: Uuid) -> bool {
         match self {
             Self::Memory(_, identity) => identity.cluster == cluster,
             Self::Simulated(simulated) => {
@@ -93,7 +96,7 @@ impl ServerDisk {
     /// # Errors
     /// If the server is running, or the disk is [usable](Self::is_usable_in) in that cluster.
     /// Nothing is changed then.
-    pub(crate) fn reformat(&mut self, cluster: Uuid, running: bool) -> Result<(), ServerDiskError> {
+    pub fn reformat(&mut self, cluster: Uuid, running: bool) -> Result<(), ServerDiskError> {
         if running {
             return Err(ServerDiskError::Running);
         }
@@ -123,11 +126,7 @@ impl ServerDisk {
     ///
     /// # Errors
     /// If the server is running, or its disk cannot be read or written. Nothing is changed then.
-    pub(crate) fn salvage(
-        &mut self,
-        new_cluster: Uuid,
-        running: bool,
-    ) -> Result<Salvage, SalvageError> {
+    pub fn salvage(&mut self, new_cluster: Uuid, running: bool) -> Result<Salvage, SalvageError> {
         match self {
             _ if running => Err(SalvageError::Running),
             Self::Memory(disk, identity) => {
@@ -141,7 +140,7 @@ impl ServerDisk {
     }
 
     /// Returns how much space the disk takes; zero if its log cannot be read.
-    pub(crate) fn sizes(&self) -> DiskUsage {
+    pub fn sizes(&self) -> DiskUsage {
         match self {
             Self::Memory(disk, _) => disk.sizes(),
             Self::Simulated(simulated) => simulated.look(SegmentLog::sizes),
@@ -152,7 +151,7 @@ impl ServerDisk {
     ///
     /// # Errors
     /// If the server must not start from this disk.
-    pub(crate) fn storage(&self) -> Result<Box<dyn Storage>, StorageError> {
+    pub fn storage(&self) -> Result<Box<dyn Storage>, StorageError> {
         match self {
             Self::Memory(disk, _) => Ok(Box::new(disk.clone())),
             Self::Simulated(simulated) => Ok(Box::new(simulated.log.clone()?)),
@@ -161,7 +160,7 @@ impl ServerDisk {
 
     /// Handles the end of the server. An orderly shutdown syncs everything first; otherwise, what
     /// was not synced is lost.
-    pub(crate) fn server_stopped(&mut self, orderly: bool, now: Time) {
+    pub fn server_stopped(&mut self, orderly: bool, now: Time) {
         match self {
             Self::Memory(disk, _) if orderly => disk.flush(),
             Self::Memory(disk, _) => disk.crash(),
@@ -176,7 +175,7 @@ impl ServerDisk {
     }
 
     /// The term, the vote and the last entry, as written.
-    pub(crate) fn summary(&self) -> (Term, Option<ServerId>, Position) {
+    pub fn summary(&self) -> (Term, Option<ServerId>, Position) {
         match self {
             Self::Memory(disk, _) => disk.summary(),
             Self::Simulated(simulated) => simulated.look(SegmentLog::summary),
@@ -184,7 +183,7 @@ impl ServerDisk {
     }
 
     /// Returns the index before the first entry of the log.
-    pub(crate) fn log_base(&self) -> Index {
+    pub fn log_base(&self) -> Index {
         match self {
             Self::Memory(disk, _) => disk.log_base(),
             Self::Simulated(simulated) => simulated.look(SegmentLog::log_base),
@@ -192,7 +191,7 @@ impl ServerDisk {
     }
 
     /// Reads entries of the log, as [`Storage::read`].
-    pub(crate) fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
+    pub fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
         match self {
             Self::Memory(disk, _) => disk.read(after, last, max_bytes),
             Self::Simulated(simulated) => simulated.look(|log| log.read(after, last, max_bytes)),
@@ -200,7 +199,7 @@ impl ServerDisk {
     }
 
     /// How long syncs take.
-    pub(crate) fn speed(&self) -> DiskSpeed {
+    pub fn speed(&self) -> DiskSpeed {
         match self {
             Self::Memory(disk, _) => disk.speed(),
             Self::Simulated(simulated) => simulated.disk.speed(),
@@ -208,23 +207,19 @@ impl ServerDisk {
     }
 
     /// Changes how long syncs take, including the one in progress.
-    pub(crate) fn set_speed(&self, speed: DiskSpeed) {
+    pub fn set_speed(&self, speed: DiskSpeed) {
         match self {
             Self::Memory(disk, _) => disk.set_speed(speed),
             Self::Simulated(simulated) => simulated.disk.set_speed(speed),
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         matches!(self, Self::Simulated(simulated) if simulated.disk.is_full())
     }
 
     /// Checks whether a fault can be injected now. Changes nothing.
-    pub(crate) fn can_inject_fault(
-        &self,
-        fault: DiskFault,
-        running: bool,
-    ) -> Result<(), ServerDiskError> {
+    pub fn can_inject_fault(&self, fault: DiskFault, running: bool) -> Result<(), ServerDiskError> {
         match (self, fault) {
             (Self::Memory(..), _) if fault != DiskFault::Mend => Err(ServerDiskError::Memory),
             (Self::Simulated(_), DiskFault::Destroy) if running => Err(ServerDiskError::Running),
@@ -242,11 +237,7 @@ impl ServerDisk {
     ///
     /// # Errors
     /// As for [`can_inject_fault`](Self::can_inject_fault); nothing has happened then.
-    pub(crate) fn inject_fault(
-        &mut self,
-        fault: DiskFault,
-        running: bool,
-    ) -> Result<(), ServerDiskError> {
+    pub fn inject_fault(&mut self, fault: DiskFault, running: bool) -> Result<(), ServerDiskError> {
         self.can_inject_fault(fault, running)?;
         let simulated = match self {
             Self::Simulated(simulated) => simulated,

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_raft::Time;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::DiskSpeed;
 use super::disk::{Change, Disk, DiskError, DiskFiles, FileId, Outcome};
 use super::segments::Options;
-use crate::raft::Time;
 
 #[derive(Clone)]
 pub(super) struct SimulatedDisk(Rc<RefCell<Medium>>);

@@ -3,9 +3,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{ChunkId, Index, SnapshotMeta};
+
 use super::WriteId;
-use crate::museum::{Bug, enabled};
-use crate::raft::{ChunkId, Index, SnapshotMeta};
 
 /// A snapshot: its metadata and the IDs of its chunks, in order. An ID may occur more than once;
 /// its bytes are stored once.

@@ -2,6 +2,7 @@
 //! corruption.
 
 use bytes::Bytes;
+use jangada_raft::{Configuration, Entry, Payload, PersistentState, Position, SnapshotMeta};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
@@ -10,7 +11,6 @@ use super::disk::{Change, Disk, Outcome};
 use super::segments::SegmentLog;
 use super::simulated::SimulatedDisk;
 use super::*;
-use crate::raft::{Configuration, Entry, Payload, PersistentState, Position, SnapshotMeta};
 
 /// The state that a server would start from, its entries, and its snapshot.
 type State = (PersistentState, Entries, Option<Snapshot>);

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+use jangada_raft::{ServerId, Term, Time};
+
 use super::chain::ChainLink;
-use super::suspect::Suspect;
 use super::symptom::{Loss, Symptom};
-use crate::raft::{ServerId, Term, Time};
-use crate::replay::Timeline;
 
 /// The answer to a question.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answer {
-    pub(super) symptom: Option<Symptom>,
+    #[doc(hidden)]
+    pub symptom: Option<Symptom>,
     /// What is the case, in a sentence.
-    pub(super) statement: String,
+    #[doc(hidden)]
+    pub statement: String,
     /// What caused it.
     pub verdict: Verdict,
     /// How it came about, oldest first: at most ten recorded events.
@@ -22,11 +23,14 @@ pub struct Answer {
     /// How many replays it took.
     pub replays: usize,
     /// How many orders could be left out.
-    pub(super) left_out: usize,
+    #[doc(hidden)]
+    pub left_out: usize,
     /// Whether the answer is about a replay that was not identical to the original run.
-    pub(super) replayed: bool,
+    #[doc(hidden)]
+    pub replayed: bool,
     /// The elected leaders of the run that the answer is about, by term.
-    pub(super) elected: BTreeMap<Term, ServerId>,
+    #[doc(hidden)]
+    pub elected: BTreeMap<Term, ServerId>,
 }
 
 /// What leaving out orders has shown.
@@ -70,24 +74,19 @@ pub struct Cause {
 
 impl Answer {
     /// Creates an answer that has no chain yet.
-    pub(super) fn of(symptom: Symptom, verdict: Verdict) -> Self {
+    #[doc(hidden)]
+    pub fn of(symptom: Symptom, verdict: Verdict) -> Self {
         Self { statement: symptom.to_string(), symptom: Some(symptom), verdict, ..Self::default() }
     }
 
-    pub(super) fn not_true(statement: String) -> Self {
+    #[doc(hidden)]
+    pub fn not_true(statement: String) -> Self {
         Self { statement, ..Self::default() }
     }
 
-    pub(super) fn not_yet(at: Time, now: Time) -> Self {
+    #[doc(hidden)]
+    pub fn not_yet(at: Time, now: Time) -> Self {
         Self::not_true(format!("It is {now} s now; the state at {at} s is not known yet."))
-    }
-}
-
-impl Cause {
-    pub(super) fn of(suspect: &Suspect, timeline: &Timeline) -> Self {
-        let step = &timeline.steps()[suspect.step];
-        let (text, line) = (step.text.clone(), step.line);
-        Self { at: suspect.at, step: suspect.step, text, line, alone: false }
     }
 }
 

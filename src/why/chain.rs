@@ -7,15 +7,16 @@ mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jangada_actors::{ClusterStatus, Order, Servers};
+use jangada_raft::{
+    Configuration, HandoverReason, Message, Position, RoleChangeReason, RoleKind, ServerId, Term,
+    Time, Timing, VoteRefusal, majority,
+};
+
 use super::phrase::{self, list};
 use super::run_log::{Event, MessageEvent, MessageStatus, Record, RunLog};
 use super::suspect::Suspect;
 use super::symptom::{Loss, Observation, Symptom};
-use crate::actors::{ClusterStatus, Order, Servers};
-use crate::raft::{
-    Configuration, HandoverReason, Message, Position, RoleChangeReason, RoleKind, ServerId, Term,
-    Time, Timing, VoteRefusal, majority,
-};
 
 /// Something that happened, in plain words.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,7 +56,8 @@ struct ChainBuilder<'a> {
 }
 
 /// Returns the chain that leads from these causes to a symptom, oldest first: at most ten links.
-pub(super) fn chain(
+#[doc(hidden)]
+pub fn chain(
     symptom: &Symptom,
     causes: &[&Suspect],
     observation: &Observation,
@@ -229,7 +231,7 @@ impl<'a> ChainBuilder<'a> {
             }
             Loss::SteppedDown(RoleChangeReason::QuorumLost) => {
                 self.quorum_lost(server, seq);
-                let patience = crate::script::Time(self.timing.election_timeout_max);
+                let patience = jangada_script::Time(self.timing.election_timeout_max);
                 format!(
                     "{server} stepped down: {}no heartbeat of the last {patience} was answered by a \
                      quorum (check-quorum); it takes {}",
@@ -456,7 +458,7 @@ fn refusal(
 
 /// Describes what a stalled leader failed to do, which distinguishes it from one that was cut off.
 fn stalled(reason: HandoverReason, timing: Timing) -> String {
-    let patience = crate::script::Time(timing.election_timeout_max);
+    let patience = jangada_script::Time(timing.election_timeout_max);
     match reason {
         HandoverReason::DiskStalled => format!("its disk had finished no write for {patience}"),
         HandoverReason::ApplyStalled => {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use jangada_actors::{Order, Servers};
+use jangada_raft::{Configuration, Index, ServerId, Term, Time};
+
 use super::run_log::{Event, RunLog};
-use crate::actors::{Order, Servers};
-use crate::raft::{Configuration, Index, ServerId, Term, Time};
 
 /// The leader that a majority followed, with the time of each change.
 pub(super) struct Leadership(Vec<(Time, Option<ServerId>)>);

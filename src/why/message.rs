@@ -1,6 +1,6 @@
 //! Parses messages between servers from a trace.
 
-use crate::raft::{
+use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, ChunkId, Fetched, ForcedBy, Index,
     InstallSnapshot, InstallSnapshotReply, Message, Position, ReadIndex, ReadIndexReply, Rejoin,
     RejoinReply, RequestVote, RequestVoteReply, Round, ServerId, SnapshotPart, Term, Ticket,

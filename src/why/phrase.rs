@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::actors::{Order, Servers};
-use crate::raft::ServerId;
-use crate::script::{Percent, Time, pluralize};
-use crate::storage::DiskFault;
+use jangada_actors::{Order, Servers};
+use jangada_raft::ServerId;
+use jangada_script::{Percent, Time, pluralize};
+use jangada_storage::DiskFault;
 
 /// Describes what the orders of one step did, as a sentence without a full stop. `all` are the
 /// servers that existed.
@@ -22,7 +22,8 @@ pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
 }
 
 /// Whether these are the two orders of one line with `<->`.
-pub(super) fn is_there_and_back(there: &Order, back: &Order) -> bool {
+#[doc(hidden)]
+pub fn is_there_and_back(there: &Order, back: &Order) -> bool {
     let (mut there, mut back) = (there.clone(), back.clone());
     let same = std::mem::discriminant(&there) == std::mem::discriminant(&back);
     match (there.servers_mut().as_slice(), back.servers_mut().as_slice()) {

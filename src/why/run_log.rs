@@ -2,19 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::message;
-use crate::actors::{Order, Servers};
-use crate::raft::{
+use jangada_actors::{Order, Servers};
+use jangada_raft::{
     Configuration, HandoverReason, Index, Message, MessageLine, RoleChangeReason, RoleKind,
     Seconds, ServerId, Term, Time,
 };
-use crate::replay::TraceItem;
-use crate::script::{self, Statement, Variables};
+use jangada_script::{Statement, Variables};
+
+use super::message;
+
+/// What a run reports while it goes on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum TraceItem<'a> {
+    /// This step of the timeline begins.
+    Step(usize),
+    Line(&'a str),
+}
 
 /// Everything that was recorded, in order. At most [`RunLog::MAX`] events and as many messages are
 /// kept; the oldest are dropped.
 #[derive(Default)]
-pub(super) struct RunLog {
+#[doc(hidden)]
+pub struct RunLog {
     /// Everything but messages.
     events: VecDeque<Record<Event>>,
     /// What happened to messages.
@@ -131,12 +141,12 @@ impl RunLog {
     pub(super) const MAX: usize = 1 << 20;
 
     /// Creates an empty log, for all messages or only for those about votes.
-    pub(super) fn new(thorough: bool) -> Self {
+    pub fn new(thorough: bool) -> Self {
         Self { thorough, ..Self::default() }
     }
 
     /// Parses these lines of a trace, up to this moment.
-    pub(super) fn of(lines: &[String], until: Time) -> Self {
+    pub fn of(lines: &[String], until: Time) -> Self {
         let mut run_log = Self::new(true);
         for line in lines {
             if Self::parse_time(line).is_none_or(|at| at <= until) {
@@ -146,7 +156,7 @@ impl RunLog {
         run_log
     }
 
-    pub(super) fn record(&mut self, item: TraceItem<'_>) {
+    pub fn record(&mut self, item: TraceItem<'_>) {
         match item {
             TraceItem::Step(step) => {
                 let at = self.latest().unwrap_or_default();
@@ -165,7 +175,7 @@ impl RunLog {
     }
 
     /// Returns the orders that were carried out, and when they were given.
-    pub(super) fn orders(&self) -> impl Iterator<Item = (Time, &Order)> {
+    pub fn orders(&self) -> impl Iterator<Item = (Time, &Order)> {
         self.events().filter_map(|event| match &event.what {
             Event::Ordered { order, refused: false } => Some((event.at, order)),
             _ => None,
@@ -174,7 +184,7 @@ impl RunLog {
 
     /// Returns how many steps of the timeline had begun or been skipped before this sequence
     /// number.
-    pub(super) fn steps_before(&self, seq: u64) -> usize {
+    pub fn steps_before(&self, seq: u64) -> usize {
         let steps = self.events().take_while(|event| event.seq < seq);
         let begun = steps.filter_map(|event| match event.what {
             Event::Step(step) => Some(step + 1),
@@ -194,7 +204,7 @@ impl RunLog {
     }
 
     /// Whether an order was refused because it named a server that does not exist.
-    pub(super) fn lacks_server(&self) -> bool {
+    pub fn lacks_server(&self) -> bool {
         self.lacks_server
     }
 
@@ -213,7 +223,7 @@ impl RunLog {
         started.collect()
     }
 
-    pub(super) fn elected(&self) -> BTreeMap<Term, ServerId> {
+    pub fn elected(&self) -> BTreeMap<Term, ServerId> {
         let elected = self.events().filter_map(|event| match event.what {
             Event::Became { server, role: RoleKind::Leader, term, .. } => Some((term, server)),
             _ => None,
@@ -222,7 +232,7 @@ impl RunLog {
     }
 
     /// Returns when this server was last elected, up to this moment.
-    pub(super) fn last_elected(&self, leader: ServerId, until: Time) -> Option<Time> {
+    pub fn last_elected(&self, leader: ServerId, until: Time) -> Option<Time> {
         let mut earlier = self.events().rev().skip_while(|event| event.at > until);
         let elected = earlier.find(|event| {
             matches!(event.what, Event::Became { server, role: RoleKind::Leader, .. }
@@ -259,7 +269,7 @@ impl RunLog {
         event.max(self.messages.back().map(|message| message.at))
     }
 
-    pub(super) fn parse_time(line: &str) -> Option<Time> {
+    pub fn parse_time(line: &str) -> Option<Time> {
         Seconds::parse(line.split_once(' ')?.0)
     }
 
@@ -311,7 +321,8 @@ impl RunLog {
     }
 
     fn order(&mut self, at: Time, text: &str) -> Option<()> {
-        let Ok(Some(Statement::Order(mut order))) = script::parse(text, &Variables::new()) else {
+        let Ok(Some(Statement::Order(mut order))) = jangada_script::parse(text, &Variables::new())
+        else {
             return None;
         };
         // For a disk fault, a group means only the servers whose disks can have it.

@@ -1,28 +1,31 @@
 //! The steps of a run that may have caused something: those that gave orders.
 
+use jangada_actors::{Order, Servers};
+use jangada_raft::Time;
+use jangada_storage::DiskFault;
+
 use super::run_log::{Event, RunLog};
-use crate::actors::{Order, Servers};
-use crate::raft::Time;
-use crate::storage::DiskFault;
 
 /// A step whose orders were carried out.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Suspect {
+#[doc(hidden)]
+pub struct Suspect {
     /// Its index in the timeline.
-    pub(super) step: usize,
-    pub(super) at: Time,
+    pub step: usize,
+    pub at: Time,
     /// The sequence number of its first order in the run log.
     pub(super) seq: u64,
     /// The orders, with the servers that were meant.
-    pub(super) orders: Vec<Order>,
+    pub orders: Vec<Order>,
     /// When a later order undid each of them, if one did. An order with a momentary effect counts
     /// as undone at once.
-    pub(super) undone: Vec<Option<Time>>,
+    pub undone: Vec<Option<Time>>,
 }
 
 /// Returns the steps that gave orders before this sequence number, oldest first, and the steps
 /// whose orders were all refused.
-pub(super) fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usize>) {
+#[doc(hidden)]
+pub fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usize>) {
     let mut suspects: Vec<Suspect> = Vec::new();
     let mut refused = Vec::new();
     let mut step = None;
@@ -62,11 +65,11 @@ pub(super) fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usiz
 
 impl Suspect {
     /// Whether it can do harm. Other orders only repair what such an order did.
-    pub(super) fn is_fault(&self) -> bool {
+    pub fn is_fault(&self) -> bool {
         self.orders.iter().any(is_fault)
     }
 
-    pub(super) fn changes_members(&self) -> bool {
+    pub fn changes_members(&self) -> bool {
         use Order::{Add, Members, Remove, Salvage};
         let changes = |it: &Order| matches!(it, Add { .. } | Remove(_) | Members(_) | Salvage(_));
         self.orders.iter().any(changes)
@@ -189,7 +192,7 @@ fn covers(later: &Servers, fault: &Servers) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replay::TraceItem;
+    use crate::TraceItem;
 
     /// A line with `<->` gives two orders, and so does the line that undoes it.
     #[test]

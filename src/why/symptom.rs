@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
+use jangada_actors::{ClusterStatus, ServerStatus};
+use jangada_raft::{
+    Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
+};
+use jangada_script::Question;
+
 use super::leadership::Leadership;
 use super::phrase::list;
 use super::run_log::{Event, MessageStatus, Record, RunLog};
-use crate::actors::{ClusterStatus, ServerStatus};
-use crate::raft::{
-    Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
-};
-use crate::script::Question;
 
 /// A fact about a run whose cause is asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Symptom {
+#[doc(hidden)]
+pub enum Symptom {
     /// There is no leader that a majority follows.
     NoLeader {
         at: Time,
@@ -46,7 +48,8 @@ pub(super) enum Symptom {
 
 /// How a leader stops leading.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Loss {
+#[doc(hidden)]
+pub enum Loss {
     /// Its process ended in this way.
     Ended(String),
     /// It became a follower.
@@ -65,15 +68,17 @@ impl Loss {
 }
 
 /// What was observed of a run up to some moment.
-pub(super) struct Observation {
-    pub(super) run_log: RunLog,
+#[doc(hidden)]
+pub struct Observation {
+    pub run_log: RunLog,
     /// The servers at each of the [`Symptom::observation_times`].
-    pub(super) statuses: Vec<ClusterStatus>,
-    pub(super) servers: u64,
+    pub statuses: Vec<ClusterStatus>,
+    pub servers: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Reproduced {
+#[doc(hidden)]
+pub enum Reproduced {
     Yes,
     No,
     /// The runs cannot be compared, because something that the symptom presupposes is missing.
@@ -91,7 +96,8 @@ const AGES: [Duration; 4] = [
 
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
 /// moment.
-pub(super) fn observation_times(question: Question, at: Time) -> Vec<Time> {
+#[doc(hidden)]
+pub fn observation_times(question: Question, at: Time) -> Vec<Time> {
     match question {
         Question::NotCommitted(_) => AGES.iter().map(|age| before(at, *age)).collect(),
         _ => vec![at],
@@ -105,11 +111,7 @@ fn before(at: Time, age: Duration) -> Time {
 impl Symptom {
     /// Returns the symptom that the question is about. If there is none at this moment, returns a
     /// sentence that says what is the case instead.
-    pub(super) fn find(
-        question: Question,
-        at: Time,
-        observation: &Observation,
-    ) -> Result<Self, String> {
+    pub fn find(question: Question, at: Time, observation: &Observation) -> Result<Self, String> {
         match question {
             Question::NoLeader => Self::no_leader(at, observation),
             Question::LostLeadership(server) => Self::lost_leadership(server, observation),
@@ -206,7 +208,7 @@ impl Symptom {
 
     /// Whether this is the same incident in a run with the same orders. Other servers may have led
     /// there, and all times may differ a little.
-    pub(super) fn is_same_incident(&self, other: &Self, timing: &Timing) -> bool {
+    pub fn is_same_incident(&self, other: &Self, timing: &Timing) -> bool {
         let same = match (self, other) {
             (
                 Self::RefusedVote { candidate: a, pre_vote: b, reason: c, .. },
@@ -218,7 +220,7 @@ impl Symptom {
         same && one.since(two).max(two.since(one)) <= slack(timing)
     }
 
-    pub(super) fn at(&self) -> Time {
+    pub fn at(&self) -> Time {
         match self {
             Self::NoLeader { at, .. }
             | Self::LostLeadership { at, .. }
@@ -228,7 +230,7 @@ impl Symptom {
     }
 
     /// Returns the sequence number in the run log after which no step can have caused it.
-    pub(super) fn seq(&self) -> u64 {
+    pub fn seq(&self) -> u64 {
         match self {
             Self::NoLeader { .. } | Self::NotCommitted { .. } => u64::MAX,
             Self::LostLeadership { seq, .. } | Self::RefusedVote { seq, .. } => *seq,
@@ -236,7 +238,7 @@ impl Symptom {
     }
 
     /// Returns when it began, as far as that is known.
-    pub(super) fn onset(&self) -> Time {
+    pub fn onset(&self) -> Time {
         match self {
             Self::NoLeader { since, .. } => *since,
             Self::LostLeadership { at, .. } | Self::RefusedVote { at, .. } => *at,
@@ -245,7 +247,7 @@ impl Symptom {
     }
 
     /// Returns when to observe the servers of another run, which ends at the last of these times.
-    pub(super) fn observation_times(&self, timing: &Timing) -> Vec<Time> {
+    pub fn observation_times(&self, timing: &Timing) -> Vec<Time> {
         match self {
             Self::NoLeader { at, .. } => vec![*at],
             Self::LostLeadership { at, .. } | Self::RefusedVote { at, .. } => {
@@ -256,7 +258,7 @@ impl Symptom {
     }
 
     /// Whether another run, observed at these times, reproduces the symptom.
-    pub(super) fn is_shown_by(&self, observation: &Observation, timing: &Timing) -> Reproduced {
+    pub fn is_shown_by(&self, observation: &Observation, timing: &Timing) -> Reproduced {
         match self {
             Self::NoLeader { at, since, .. } => {
                 let leadership = Leadership::of(&observation.run_log, observation.servers);

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_net::{Consistency, Request, Response};
 
 use super::{Client, NotDone, Outcome};
-use crate::net::{Consistency, Request, Response};
 
 /// Sends opaque commands and queries to the leader, for a state machine of your own. Clones share
 /// the timeout, and stay on their thread.
 ///
-/// It is the same from a [`Sandbox`](crate::actors::Sandbox), a
-/// [`Connection`](crate::actors::Connection) or a [`ReplicaHandle`](crate::actors::ReplicaHandle).
+/// It is the same from a [`Sandbox`](crate::Sandbox), a
+/// [`Connection`](crate::Connection) or a [`ReplicaHandle`](crate::ReplicaHandle).
 ///
 /// While there is no leader, it waits, for 5 s unless [`set_timeout`](Self::set_timeout) says
 /// otherwise; but not if too few servers are known to be up. It retries a command only if that was

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_files::Command;
+use jangada_raft::Refusal;
 use uuid::Uuid;
 
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, ClientResponse, NotDone, Shared, Source};
-use crate::files::{self, Command};
-use crate::raft::Refusal;
 
 /// Abandons an upload if the future that makes it is dropped.
 struct UploadGuard<'a> {
@@ -30,7 +30,8 @@ const FIRST_WINDOW: usize = 4;
 impl Client {
     /// Sends content to the cluster as an upload, several chunks at a time. Returns its uuid and
     /// its length, which is `size` if that was given.
-    pub(crate) async fn stage(
+    #[doc(hidden)]
+    pub async fn stage(
         &self,
         size: Option<u64>,
         onto: Option<Uuid>,
@@ -111,7 +112,8 @@ impl Client {
     }
 
     /// Makes a change that consumes an upload. If the change is not made, the upload is discarded.
-    pub(crate) async fn use_upload(
+    #[doc(hidden)]
+    pub async fn use_upload(
         &self,
         upload: Uuid,
         command: Command,
@@ -217,6 +219,6 @@ fn is_unresolved(outcome: &Result<ClientResponse, ClientError>) -> bool {
         Err(ClientError::NotDone(_)
             | ClientError::Unknown
             // The session has space again once an earlier request is answered.
-            | ClientError::Refused(files::Refusal::TooManyUnacknowledged { .. }))
+            | ClientError::Refused(jangada_files::Refusal::TooManyUnacknowledged { .. }))
     )
 }

@@ -7,14 +7,14 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use jangada_net::{CallError, Response, lock};
+use jangada_raft::ServerId;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
 
 use super::ReplicaHandle;
-use crate::actors::call::{Call, Reply, ReplySender};
-use crate::actors::client_transport::ClientTransport;
-use crate::net::{CallError, Response, lock};
-use crate::raft::ServerId;
+use crate::call::{Call, Reply, ReplySender};
+use crate::client_transport::ClientTransport;
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,

@@ -4,11 +4,12 @@
 //! A link's rule applies where messages are sent, so an order only changes the links from this
 //! server. To cut two servers off from each other, give the order to both.
 
+use jangada_raft::ServerId;
+
 use super::{ClusterView, Replica};
-use crate::actors::messages::{Campaign, SetApplyDelay, SetTiming};
-use crate::actors::record::EventKind;
-use crate::actors::{Order, OrderError, Servers};
-use crate::raft::ServerId;
+use crate::messages::{Campaign, SetApplyDelay, SetTiming};
+use crate::record::EventKind;
+use crate::{Order, OrderError, Servers};
 
 /// Why a fault was not injected. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -6,23 +6,23 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
+use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
+use jangada_net::{Attachment, Audit, CallError, Consistency, LinkRule, Request};
+use jangada_raft::{
+    Change, ChunkId, Configuration, HandoverRefusal, Index, Message, PersistentState,
+};
+use jangada_storage::{ChunkReader, DiskSpeed, MemoryDisk};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::actors::call::Call;
-use crate::actors::messages::SnapshotRequest;
-use crate::actors::{
+use crate::call::Call;
+use crate::messages::SnapshotRequest;
+use crate::{
     ClientError, ClockKind, DisturbError, NotDone, Order, Servers, Source, StateMachine,
     StateRestorer, StateSnapshot, run,
 };
-use crate::files::{Answer, CHUNK_BYTES, Command, Query};
-use crate::net::{Attachment, Audit, CallError, Consistency, LinkRule, Request};
-use crate::raft::{
-    Change, ChunkId, Configuration, HandoverRefusal, Index, Message, PersistentState,
-};
-use crate::storage::{ChunkReader, DiskSpeed, MemoryDisk};
 
 /// Delivers messages between servers on one thread.
 #[derive(Default)]
@@ -202,7 +202,7 @@ fn step_down_waits_for_a_running_handover() {
         let begun = async || leaves.handle().hand_over(None).await.is_ok();
         until(leaves.clock(), "it hands over", begun).await;
         leaves.step_down(Duration::from_secs(5)).await;
-        assert_eq!(seen(&leaves).await.raft.role, raft::RoleKind::Follower);
+        assert_eq!(seen(&leaves).await.raft.role, jangada_raft::RoleKind::Follower);
     });
 }
 
@@ -382,7 +382,10 @@ fn rejects_oversized_commands() {
         let append = || Command::Append { file: "a.txt".to_owned() };
         let refused = client.change(append(), &vec![7; 5 << 20]).await;
         let Err(ClientError::NotDone(why)) = refused else { panic!("{refused:?}") };
-        assert!(matches!(why, NotDone::Refused { refusal: raft::Refusal::TooLarge, .. }), "{why}");
+        assert!(
+            matches!(why, NotDone::Refused { refusal: jangada_raft::Refusal::TooLarge, .. }),
+            "{why}"
+        );
         client.change(append(), b"b").await.unwrap();
         assert_eq!(client.read_bytes("a.txt").await.unwrap(), "ab");
     });
@@ -796,7 +799,7 @@ fn proposals_to_an_ended_server_fail() {
     with_hub(async |hub| {
         let server = start(&hub, ServerId(1), &[ServerId(1)]);
         let proposer = server.handle().proposer(server.id());
-        let open = crate::files::open_session();
+        let open = jangada_files::open_session();
         let led = async || proposer.propose(open.clone()).await.is_ok();
         until(server.clock(), "it leads, and takes a command", led).await;
         server.end(Duration::ZERO).await;
@@ -837,10 +840,10 @@ fn raw_commands_reach_the_leader_from_every_replica() {
             async || servers.iter().all(|server| server.handle().cluster_view().leader.is_some());
         until(servers[0].clock(), "everybody follows a leader", led).await;
         let leader = leader(&servers).unwrap();
-        let command = crate::files::open_session();
+        let command = jangada_files::open_session();
         for server in servers.iter().filter(|server| server.id() != leader) {
             let own = server.handle().proposer(server.id()).propose(command.clone()).await;
-            assert_eq!(own, Err(CallError::Refused(raft::Refusal::NotLeader(leader))));
+            assert_eq!(own, Err(CallError::Refused(jangada_raft::Refusal::NotLeader(leader))));
             server.handle().proposer(leader).propose(command.clone()).await.unwrap();
             server.handle().state_machine_client().propose(command.clone()).await.unwrap();
         }

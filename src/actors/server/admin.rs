@@ -1,12 +1,12 @@
 //! Requests of operators to the leader: for other members, or another leader.
 
 use actix::prelude::{Context, Handler};
+use jangada_raft::{HandoverRefusal, Input, RoleKind};
 use tokio::sync::oneshot;
 
 use super::{InputData, Server};
-use crate::actors::OrderError;
-use crate::actors::messages::{AdminCall, AdminRequest};
-use crate::raft::{HandoverRefusal, Input, RoleKind};
+use crate::OrderError;
+use crate::messages::{AdminCall, AdminRequest};
 
 type Reply = oneshot::Sender<Result<(), OrderError>>;
 

@@ -4,12 +4,12 @@
 //! a follower collects committed entries before it applies them, if more are on their way.
 
 use actix::prelude::{Context, Handler};
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Index, RoleKind};
 
 use super::Server;
 use super::calls::MAX_COMMAND;
-use crate::actors::messages::{Applied, Apply};
-use crate::museum::{Bug, enabled};
-use crate::raft::{Index, RoleKind};
+use crate::messages::{Applied, Apply};
 
 /// Most bytes handed to the state machine at a time.
 const APPLY_BYTES: u64 = 1 << 20;

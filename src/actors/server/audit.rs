@@ -10,13 +10,13 @@
 use std::collections::BTreeMap;
 
 use actix::prelude::{Context, Handler};
+use jangada_net::Audit;
+use jangada_raft::{Index, RoleKind, ServerId};
+use jangada_storage::StorageError;
 
 use super::Server;
-use crate::actors::messages::PeerAudit;
-use crate::actors::record::EventKind;
-use crate::net::Audit;
-use crate::raft::{Index, RoleKind, ServerId};
-use crate::storage::StorageError;
+use crate::messages::PeerAudit;
+use crate::record::EventKind;
 
 /// What the leader has sent, and what was answered.
 #[derive(Default)]

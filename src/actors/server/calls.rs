@@ -6,13 +6,13 @@
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
+use jangada_invariants::Fact;
+use jangada_net::{CallError, Consistency, Request};
+use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, Ticket};
 
 use super::{InputData, Server};
-use crate::actors::call::{Call, Reply, answer};
-use crate::actors::messages::{CallsQueued, Query};
-use crate::invariants::Fact;
-use crate::net::{CallError, Consistency, Request};
-use crate::raft::{Entries, Entry, Index, Input, Payload, Refusal, Ticket};
+use crate::call::{Call, Reply, answer};
+use crate::messages::{CallsQueued, Query};
 
 /// Most calls taken from the queue in one turn, so that messages are not delayed.
 const MAX_CALLS_PER_TURN: usize = 4096;

@@ -2,7 +2,7 @@
 //!
 //! A deletion is an entry of the log like any other, so each disk keeps some space in reserve. A
 //! server that has no other space reports it to the leader, repeatedly. If no majority has space,
-//! the leader accepts only commands that [make room](crate::actors::StateMachine::makes_room), and
+//! the leader accepts only commands that [make room](crate::StateMachine::makes_room), and
 //! says up to which entry the logs may use the reserve. Once that entry is applied, two snapshots
 //! get rid of what was deleted. When the reserves are whole again, the leader accepts everything.
 //!
@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_net::Audit;
+use jangada_raft::{Index, RoleKind, ServerId, Time};
+use jangada_storage::Reserve;
 
 use super::Server;
-use crate::net::Audit;
-use crate::raft::{Index, RoleKind, ServerId, Time};
-use crate::storage::Reserve;
 
 /// How often a server reports a full disk.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context};
+use jangada_invariants::blackbox::BlackBox;
+use jangada_invariants::{DiskState, EntryDigest, Fact};
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
+use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{AdminCalls, Auditor, DiskSpace, Repairs, Scratch, Server, Snapshots};
-use crate::actors::SnapshotPolicy;
-use crate::actors::call::CallQueue;
-use crate::actors::clock::{Clock, LocalClock};
-use crate::actors::network::{Network, RunningServer};
-use crate::actors::record::{EventKind, Recorder};
-use crate::actors::shared_status::SharedStatus;
-use crate::actors::state_machine::{StateMachine, StateMachineActor};
-use crate::blackbox::BlackBox;
-use crate::invariants::{DiskState, EntryDigest, Fact};
-use crate::museum::{Bug, enabled};
-use crate::raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
-use crate::storage::{Durable, Recovered, Storage};
+use crate::SnapshotPolicy;
+use crate::call::CallQueue;
+use crate::clock::{Clock, LocalClock};
+use crate::network::{Network, RunningServer};
+use crate::record::{EventKind, Recorder};
+use crate::shared_status::SharedStatus;
+use crate::state_machine::{StateMachine, StateMachineActor};
 
 /// What a server is started with.
 pub(crate) struct Launch {

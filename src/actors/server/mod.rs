@@ -1,4 +1,4 @@
-//! One server: an actor around [`raft::Node`](crate::raft::Node). Handlers step the node and
+//! One server: an actor around [`raft::Node`](jangada_raft::Node). Handlers step the node and
 //! perform its effects in their order. They make no protocol decisions, and never block.
 
 mod admin;
@@ -39,15 +39,15 @@ use super::record::{EventKind, PanicGuard, Recorder};
 use super::shared_status::SharedStatus;
 use super::state_machine::StateMachineActor;
 use super::supervisor::OrderError;
-use crate::blackbox::{BlackBox, Payloads};
-use crate::invariants::{EntryDigest, Fact};
-use crate::museum::{Bug, enabled};
-use crate::net::{Attachment, CallError};
-use crate::raft::{
+use jangada_invariants::blackbox::{BlackBox, Payloads};
+use jangada_invariants::{EntryDigest, Fact};
+use jangada_museum::{Bug, enabled};
+use jangada_net::{Attachment, CallError};
+use jangada_raft::{
     Configuration, Effect, Entries, Entry, EntryMeta, Index, Input, Message, Node, Payload,
     Position, Refusal, RoleKind, ServerId, Term, Ticket, Time,
 };
-use crate::storage::{Durable, Storage, StorageError, WriteId};
+use jangada_storage::{Durable, Storage, StorageError, WriteId};
 
 /// The actor that runs one server.
 pub(crate) struct Server {

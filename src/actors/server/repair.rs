@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_net::Audit;
+use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
 
 use super::{InputData, Server};
-use crate::actors::record::EventKind;
-use crate::net::Audit;
-use crate::raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
+use crate::record::EventKind;
 
 /// The shortest time between two chunks that are scrubbed. Each may take some milliseconds to read.
 const MIN_SCRUB_INTERVAL: Duration = Duration::from_millis(10);

@@ -21,20 +21,19 @@ use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use bytes::Bytes;
-
+use jangada_invariants::Fact;
+use jangada_net::Attachment;
+use jangada_raft::{
+    ChunkId, Index, Input, InstallSnapshot, Position, ServerId, SnapshotMeta, SnapshotPart, Time,
+};
+use jangada_storage::{ChunkWrite, Snapshot, StorageError, WriteId};
 use replacement::Replacement;
 
 use super::{InputData, Server};
-use crate::actors::SnapshotPolicy;
-use crate::actors::messages::{SnapshotReply, SnapshotRequest, TakeSnapshot};
-use crate::actors::record::EventKind;
-use crate::actors::snapshot_transfer::{ReceivedPart, SnapshotDownload, encode_page};
-use crate::invariants::Fact;
-use crate::net::Attachment;
-use crate::raft::{
-    ChunkId, Index, Input, InstallSnapshot, Position, ServerId, SnapshotMeta, SnapshotPart, Time,
-};
-use crate::storage::{ChunkWrite, Snapshot, StorageError, WriteId};
+use crate::SnapshotPolicy;
+use crate::messages::{SnapshotReply, SnapshotRequest, TakeSnapshot};
+use crate::record::EventKind;
+use crate::snapshot_transfer::{ReceivedPart, SnapshotDownload, encode_page};
 
 /// Most bytes of chunks on their way to the disk; beyond it, no further chunk is requested.
 const MAX_UNSYNCED: usize = 4 << 20;

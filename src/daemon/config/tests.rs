@@ -139,7 +139,7 @@ fn rejects_malformed_hosts_and_origins() {
 fn kept_entries_default_equals_the_sandbox_default() {
     let given = [("id", "1"), ("data", "d"), ("insecure", "true")];
     let settings = layers(&given, &[], "").unwrap().settings().unwrap();
-    assert_eq!(settings.kept_entries, crate::raft::Limits::default().kept_entries);
+    assert_eq!(settings.kept_entries, jangada_raft::Limits::default().kept_entries);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::mem;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 use super::super::chunk_cache::{ChunkCache, DurableBlock};
@@ -22,7 +23,6 @@ use super::record::{
     ContentSummary, LIST_PIECES, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION,
     add_piece_hash, durable_block, is_block_boundary,
 };
-use crate::museum::{Bug, enabled};
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
 /// content with the live store, and releases what it has handed out.

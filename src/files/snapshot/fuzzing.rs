@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
-use crate::files::{
+use crate::{
     ChunkStore, Command, ContentHash, FileStore, IdempotencyKey, Limits, Query, Request,
     open_session,
 };

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -21,7 +22,6 @@ use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, add_piece_hash,
     durable_block, records,
 };
-use crate::museum::{Bug, enabled};
 
 /// A store that is being rebuilt from a snapshot; see [`FileStore::restore`]. Feed it the chunks in
 /// order, except for those that it can [skip](Self::skip), then finish.
@@ -318,7 +318,8 @@ impl Restore {
 
     /// Goes on without the next chunk, which is lost and describes files or other content. They are
     /// left out.
-    pub(crate) fn skip_lost(&mut self) {
+    #[doc(hidden)]
+    pub fn skip_lost(&mut self) {
         self.pending.clear();
         self.has_lost = true;
         self.last = self.last.max(Position::Header);
@@ -326,7 +327,8 @@ impl Restore {
 
     /// Prepares to [finish](Self::finish) without the chunks that were [lost](Self::skip_lost).
     /// Returns how many files are missing; `None` if something else is, too.
-    pub(crate) fn accept_losses(&mut self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn accept_losses(&mut self) -> Option<u64> {
         let missing = self.end?.missing_files(&self.totals());
         self.set_valid_end();
         missing

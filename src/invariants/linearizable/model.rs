@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::invariants::history::{Call, Content, Operation, Outcome};
+use crate::history::{Call, Content, Operation, Outcome};
 
 /// The state of a file, as far as the history can distinguish it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -15,7 +15,7 @@ use super::{
     LinearizabilityError, NotLinearizable, Undecided, check_linearizable, check_within,
     partition_by_files,
 };
-use crate::invariants::history::{Answer, Call, Content, History, Operation, Outcome};
+use crate::history::{Answer, Call, Content, History, Operation, Outcome};
 
 type Files = BTreeMap<String, Vec<u8>>;
 

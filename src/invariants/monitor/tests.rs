@@ -5,12 +5,13 @@ mod unobserved;
 
 use std::sync::Arc;
 
-use super::*;
-use crate::invariants::{EntryDigest, Property};
-use crate::raft::{
+use jangada_raft::{
     AppendEntriesReply, AppendOutcome, Configuration, Entry, Fetched, Index, InstallSnapshotReply,
     Message, Payload, Position, RequestVote, RequestVoteReply, Round, Term, Ticket,
 };
+
+use super::*;
+use crate::{EntryDigest, Property};
 
 const S1: ServerId = ServerId(1);
 const S2: ServerId = ServerId(2);

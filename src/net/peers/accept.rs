@@ -17,14 +17,14 @@ use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::outbox::Outbox;
 use super::transport::{ByteStream, Listener};
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
-use crate::net::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
-use crate::net::handshake::{
+use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::handshake::{
     ConnectionRefused, HandshakeError, Hello, Lane, OLDEST_VERSION, Reply, Role, Welcome,
     encode_reply,
 };
-use crate::net::host_of;
-use crate::net::packet::{Packet, WIRE_VERSION};
-use crate::net::tls::{certificate_name, explain};
+use crate::host_of;
+use crate::packet::{Packet, WIRE_VERSION};
+use crate::tls::{certificate_name, explain};
 
 /// The most connections whose handshake is pending; more are not accepted until one of these is
 /// done.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::outbox::Outbox;
-use crate::net::handshake::Role;
-use crate::net::{CallError, Response};
+use crate::handshake::Role;
+use crate::{CallError, Response};
 
 /// The sender of a received call, waiting for the answer. Dropping this without an answer answers
 /// that the outcome is unknown.

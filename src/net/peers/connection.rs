@@ -12,8 +12,8 @@ use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use super::outbox::Outbox;
 use super::stats::Counters;
 use super::transport::ByteStream;
-use crate::net::frame::{FrameReader, MAX_FRAME, write_frame};
-use crate::net::packet::{Frame, Packet, PacketError};
+use crate::frame::{FrameReader, MAX_FRAME, write_frame};
+use crate::packet::{Frame, Packet, PacketError};
 
 /// How often each end sends a ping.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
@@ -250,8 +250,8 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::net::Request;
-    use crate::raft::ServerId;
+    use crate::Request;
+    use jangada_raft::ServerId;
 
     /// A connection from a client. Returns the client's end, and why the connection has ended.
     fn accept(

@@ -11,10 +11,10 @@ use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::log_limiter::LogLimiter;
 use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
-use crate::net::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
-use crate::net::handshake::{ConnectionRefused, HandshakeError, Lane, decode_reply};
-use crate::net::packet::Packet;
-use crate::net::tls::explain;
+use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
+use crate::handshake::{ConnectionRefused, HandshakeError, Lane, decode_reply};
+use crate::packet::Packet;
+use crate::tls::explain;
 
 /// Why an attempt to connect failed.
 #[derive(Debug, thiserror::Error)]

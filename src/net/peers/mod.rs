@@ -56,7 +56,7 @@ use super::handshake::{AdvertisedAddresses, Hello, Lane, Role};
 use super::packet::Packet;
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response, lock};
-use crate::raft::{Message, ServerId};
+use jangada_raft::{Message, ServerId};
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use jangada_raft::Refusal;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::net::frame::MAX_FRAME;
-use crate::net::packet::{Frame, Packet};
-use crate::net::{CallError, Request, Response, lock};
-use crate::raft::Refusal;
+use crate::frame::MAX_FRAME;
+use crate::packet::{Frame, Packet};
+use crate::{CallError, Request, Response, lock};
 
 /// The most queued messages, and their approximate bytes: more than a leader has in flight to one
 /// peer. Beyond that the oldest are dropped.
@@ -271,8 +271,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::net::{Attachment, Audit};
-    use crate::raft::{Index, InstallSnapshot, Message, Position, Rejoin, Round, Term, Ticket};
+    use crate::{Attachment, Audit};
+    use jangada_raft::{Index, InstallSnapshot, Message, Position, Rejoin, Round, Term, Ticket};
 
     fn opened() -> Outbox {
         let outbox = Outbox::default();

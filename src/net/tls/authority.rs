@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jangada_raft::ServerId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -16,8 +17,7 @@ use uuid::Uuid;
 
 use super::files::{self, IdentityFiles, TlsFiles};
 use super::{TlsError, certificate_name};
-use crate::net::handshake::Role;
-use crate::raft::ServerId;
+use crate::handshake::Role;
 
 /// A cluster's certificate authority, in a directory: `ca.pem` and `ca.key`.
 pub struct Authority {

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::{TlsError, cluster_in};
-use crate::net::handshake::Role;
+use crate::handshake::Role;
 
 /// The paths of the TLS files of one process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,7 +88,8 @@ impl TlsFiles {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub(crate) fn cluster(&self) -> Result<Option<Uuid>, TlsError> {
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Result<Option<Uuid>, TlsError> {
         let Some(identity) = &self.identity else { return Ok(None) };
         let certificates = CertificateInfo::of_file(&identity.certificate)?;
         Ok(certificates[0].names.iter().find_map(|name| cluster_in(name)))

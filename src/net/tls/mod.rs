@@ -39,8 +39,8 @@ pub use files::{CertificateInfo, IdentityFiles, TlsFiles};
 use super::handshake::Role;
 use super::lock;
 use super::peers::ByteStream;
-use crate::raft::ServerId;
 use files::{Identity, LoadedFiles};
+use jangada_raft::ServerId;
 use verifier::ShortChains;
 
 /// The certificates of one process, which can be reloaded while it runs.
@@ -166,13 +166,15 @@ impl Tls {
     }
 
     /// When its own certificate expires, in seconds of Unix time.
-    pub(crate) fn valid_until(&self) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn valid_until(&self) -> Option<i64> {
         let current = self.current();
         current.identity.as_ref()?.cert.first().and_then(files::valid_until)
     }
 
     /// Logs a warning if its own certificate expires soon.
-    pub(crate) fn warn_if_expiring(&self) {
+    #[doc(hidden)]
+    pub fn warn_if_expiring(&self) {
         if let (Some(from), Some(identity)) = (&self.files.identity, &self.current().identity) {
             files::warn_if_expiring(&from.certificate.display().to_string(), &identity.cert);
         }
@@ -181,7 +183,8 @@ impl Tls {
     /// Logs a warning if its own certificate is not valid for the host in `address` (`HOST:PORT`),
     /// which HTTPS clients are referred to. Skips unspecified addresses, at which nobody can
     /// connect.
-    pub(crate) fn warn_unless_valid_for(&self, address: &str) {
+    #[doc(hidden)]
+    pub fn warn_unless_valid_for(&self, address: &str) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_matches(['[', ']']);
         let is_wildcard = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
@@ -198,19 +201,22 @@ impl Tls {
     }
 
     /// The configuration of an HTTPS server with the same certificate. Clients need none.
-    pub(crate) fn https_server_config(self: &Arc<Self>) -> ServerConfig {
+    #[doc(hidden)]
+    pub fn https_server_config(self: &Arc<Self>) -> ServerConfig {
         only_tls13(ServerConfig::builder_with_provider, &Arc::new(ring::default_provider()))
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(ReloadingResolver(self.clone())))
     }
 
     /// The configuration of an HTTPS client that trusts the authorities that were read last.
-    pub(crate) fn https_client_config(&self) -> Arc<ClientConfig> {
+    #[doc(hidden)]
+    pub fn https_client_config(&self) -> Arc<ClientConfig> {
         self.current().connector.config().clone()
     }
 
     /// The name in the certificate of a server of this cluster.
-    pub(crate) fn server_name(&self, id: ServerId) -> String {
+    #[doc(hidden)]
+    pub fn server_name(&self, id: ServerId) -> String {
         certificate_name(&Role::Server(id), self.cluster)
     }
 
@@ -383,7 +389,11 @@ fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     }
 }
 
-impl_debug!(Current);
+impl std::fmt::Debug for Current {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Current").finish_non_exhaustive()
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -6,21 +6,22 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
+use jangada_raft::Time;
+
 use super::Wake;
 use super::lock::Lock;
 use super::metrics::DiskMetrics;
 use super::reader::{HasReader, Reader};
 use super::vfs::OsVfs;
 use super::writer::{LARGE_BATCH_BYTES, Writer};
-use crate::raft::Time;
-use crate::storage::disk::{Change, Disk, DiskError, Outcome, bytes_written};
+use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 
 /// Files in a directory. Both channels hold one batch, because there is never more than one in
 /// flight.
 ///
 /// Dropping this waits for the batch in flight, so that nothing writes to the directory after its
 /// owner has released it.
-pub(in crate::storage) struct FileDisk {
+pub(crate) struct FileDisk {
     reader: Reader,
     orders: Option<SyncSender<Vec<Change>>>,
     outcomes: Receiver<Outcome>,

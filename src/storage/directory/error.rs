@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::geteuid;
 
 use super::Identity;
-use crate::storage::{DiskError, StorageError};
+use crate::{DiskError, StorageError};
 
 /// Why a data directory cannot be created or opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

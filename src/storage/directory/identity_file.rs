@@ -6,9 +6,10 @@ use std::num::ParseIntError;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use jangada_raft::ServerId;
+
 use super::error::DataDirError;
 use super::{ExpectedIdentity, Identity};
-use crate::raft::ServerId;
 
 /// The name of the file.
 pub(super) const IDENTITY_FILE: &str = "identity";

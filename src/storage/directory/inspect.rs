@@ -5,8 +5,8 @@ use std::path::Path;
 use super::lock::Lock;
 use super::reader::Reader;
 use super::{DataDirError, ExpectedIdentity, FILE_OPTIONS, Identity, LOG, identity_file};
-use crate::storage::StorageError;
-use crate::storage::segments::{LogDumpLine, LogSummary, summarize};
+use crate::StorageError;
+use crate::segments::{LogDumpLine, LogSummary, summarize};
 
 /// The contents of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,7 +68,7 @@ fn confirm_damage<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::FileId;
+    use crate::FileId;
 
     #[test]
     fn transient_damage_is_ignored() {

@@ -39,8 +39,8 @@ use uuid::Uuid;
 use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
-use crate::raft::{ChunkId, PersistentState, ServerId, Time};
 use disk::{FileDisk, InlineDisk};
+use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use lock::{LOCK, Lock};
 use reader::Reader;
 use writer::RESERVE;
@@ -89,6 +89,12 @@ pub struct ExpectedIdentity {
     pub cluster: Option<Uuid>,
     /// The server.
     pub server: Option<ServerId>,
+}
+
+impl std::fmt::Debug for DataDir {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DataDir").finish_non_exhaustive()
+    }
 }
 
 impl DataDir {
@@ -207,7 +213,7 @@ impl DataDir {
 
     /// Has the thread of the disk call `wake` whenever a batch has ended: [`Storage::durable`] has
     /// news then. Call this once, when the server has started, with its
-    /// [`wake`](crate::actors::ReplicaHandle::wake).
+    /// [`wake`](jangada_actors::ReplicaHandle::wake).
     pub fn on_progress(&self, wake: impl Fn() + Send + Sync + 'static) {
         // Only the first one is called.
         let _ = self.wake.set(Box::new(wake));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::writer::{RESERVE, TEMPORARY_SUFFIX};
-use crate::storage::disk::{DiskError, DiskFiles, FileId, is_zeroed};
+use crate::disk::{DiskError, DiskFiles, FileId, is_zeroed};
 
 #[derive(Clone)]
 pub(super) struct Reader {

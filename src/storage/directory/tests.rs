@@ -7,14 +7,14 @@ mod real;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use bytes::Bytes;
+use jangada_raft::{
+    ChunkId, Configuration, Entries, Entry, Index, Payload, Position, SnapshotMeta, Term,
+};
 use tempfile::TempDir;
 
 use super::*;
-use crate::raft::{
-    ChunkId, Configuration, Entries, Entry, Index, Payload, Position, SnapshotMeta, Term,
-};
-use crate::storage::tests::founding;
-use crate::storage::{DiskFiles, Durable, FileId, Snapshot};
+use crate::tests::founding;
+use crate::{DiskFiles, Durable, FileId, Snapshot};
 
 fn identity() -> Identity {
     Identity { cluster: Uuid::from_u128(7), server: ServerId(2) }

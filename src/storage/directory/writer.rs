@@ -23,7 +23,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::vfs::{OsVfs, Vfs};
-use crate::storage::disk::{Change, DiskError, FileId, Outcome, bytes_written};
+use crate::disk::{Change, DiskError, FileId, Outcome, bytes_written};
 
 /// The name of a new file until it is complete.
 const UNFINISHED: &str = "unfinished.new";

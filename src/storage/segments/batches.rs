@@ -4,13 +4,14 @@
 //! `protected <= synced <= sequence`: the records up to `sequence` are written, those up to
 //! `synced` are durable, and damage to those up to `protected` would be found at the next start.
 
+use jangada_museum::{Bug, enabled};
+use jangada_raft::Time;
+
 use super::disk_full::Purpose;
 use super::record::{self, CrcSeed, HEADER_BYTES, LINK_BYTES, RecordKind};
 use super::{Batch, MARK_DELAY, RETRY, Segment, SegmentLog};
-use crate::museum::{Bug, enabled};
-use crate::raft::Time;
-use crate::storage::disk::{Change, Disk, Outcome};
-use crate::storage::{Durable, FileId, Reserve, Storage, StorageError, WriteId};
+use crate::disk::{Change, Disk, Outcome};
+use crate::{Durable, FileId, Reserve, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
 const GATHERED: usize = 256 << 10;
@@ -21,7 +22,7 @@ const REMOVALS: usize = 2;
 impl<D: Disk> SegmentLog<D> {
     /// Makes everything durable if possible, and protects it, as a server does on an orderly
     /// shutdown.
-    pub(in crate::storage) fn flush(&mut self, now: Time) {
+    pub(crate) fn flush(&mut self, now: Time) {
         // There may be space again.
         self.retry_at = None;
         loop {

@@ -11,11 +11,12 @@
 
 use std::collections::VecDeque;
 
+use jangada_raft::Position;
+
 use super::record::{self, Beginning, CrcSeed, LINK_BYTES, RecordKind};
 use super::recovery::LogFile;
-use crate::raft::Position;
-use crate::storage::FileId;
-use crate::storage::disk::Change;
+use crate::FileId;
+use crate::disk::Change;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SegmentFile {

@@ -5,11 +5,12 @@
 //! full size, a disk that the log has filled would stay full forever. A disk may also keep some
 //! space in reserve for them.
 
+use jangada_raft::Time;
+
 use super::record::{self, CrcSeed, Header, LINK_BYTES, ParsedHeader, RecordKind};
 use super::{Batch, RETRY, SegmentLog};
-use crate::raft::Time;
-use crate::storage::disk::{Change, Disk, bytes_written};
-use crate::storage::{FileId, Reserve, Storage};
+use crate::disk::{Change, Disk, bytes_written};
+use crate::{FileId, Reserve, Storage};
 
 /// The maximum number of files that are removed from a full disk in one batch.
 const REMOVALS_WHEN_FULL: usize = 64;

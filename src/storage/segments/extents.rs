@@ -8,14 +8,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use jangada_raft::{Index, Position, Term};
 
 use super::payload::decode_entries;
 use super::payload_index::LogLocation;
 use super::record::{CrcSeed, Record, RecordKind};
-use crate::raft::{Index, Position, Term};
-use crate::storage::disk::DiskFiles;
-use crate::storage::memory_log::MemoryLog;
-use crate::storage::{FileId, StorageError};
+use crate::disk::DiskFiles;
+use crate::memory_log::MemoryLog;
+use crate::{FileId, StorageError};
 
 /// The maximum size of an extent that has more than one record.
 const EXTENT_BYTES: u64 = 64 << 10;

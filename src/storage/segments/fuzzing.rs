@@ -1,6 +1,10 @@
 //! Recovery from arbitrary bytes, for `fuzz/` and for property tests.
 
 use bytes::Bytes;
+use jangada_raft::{
+    ChunkId, Configuration, Entries, Entry, Index, Payload, PersistentState, Position, ServerId,
+    SnapshotMeta, Term, Time,
+};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
@@ -8,13 +12,9 @@ use uuid::Uuid;
 use super::record::{self, CrcSeed, HEADER_BYTES, RecordKind};
 use super::summary::summarize;
 use super::{Identity, Options, SegmentLog, Storage};
-use crate::raft::{
-    ChunkId, Configuration, Entries, Entry, Index, Payload, PersistentState, Position, ServerId,
-    SnapshotMeta, Term, Time,
-};
-use crate::storage::disk::{Change, Disk, DiskFiles, Outcome};
-use crate::storage::simulated::SimulatedDisk;
-use crate::storage::{FileId, Snapshot};
+use crate::disk::{Change, Disk, DiskFiles, Outcome};
+use crate::simulated::SimulatedDisk;
+use crate::{FileId, Snapshot};
 
 const SMALL: Options = Options {
     segment_bytes: 1024,

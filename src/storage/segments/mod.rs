@@ -80,8 +80,8 @@ use super::{
     ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
     TornTail, WriteId,
 };
-use crate::museum::{Bug, enabled};
-use crate::raft::{
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{
     ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
 

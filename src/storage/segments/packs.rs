@@ -25,16 +25,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use jangada_raft::ChunkId;
 
 use super::Identity;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk};
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, RecordKind};
-use crate::raft::ChunkId;
-use crate::storage::disk::{Change, DiskError, DiskFiles};
-use crate::storage::{ChunkWrite, FileId, Snapshot, StorageError};
+use crate::disk::{Change, DiskError, DiskFiles};
+use crate::{ChunkWrite, FileId, Snapshot, StorageError};
 
-pub(in crate::storage) use scan::single_copy_chunks;
+pub(crate) use scan::single_copy_chunks;
 
 /// The bytes before a chunk in its record.
 const CHUNK_HEAD: usize = HEAD + CHUNK_NAME;

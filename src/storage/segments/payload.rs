@@ -17,11 +17,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use jangada_raft::{ChunkId, Entries, Entry, Index, Payload, ServerId, SnapshotMeta, Term};
 use serde::Serialize;
 
 use super::record::{HEAD, PayloadReader, Record, RecordKind, unverified_length};
-use crate::raft::{ChunkId, Entries, Entry, Index, Payload, ServerId, SnapshotMeta, Term};
-use crate::storage::Snapshot;
+use crate::Snapshot;
 
 pub(super) const VOTE_LENGTH: usize = 24;
 /// Index of the first, count, four zeros.
@@ -34,10 +34,10 @@ const CONFIGURATION: u32 = 2;
 pub(super) const CHUNK_NAME: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) struct Vote {
-    pub(in crate::storage) term: Term,
-    pub(in crate::storage) voted_for: Option<ServerId>,
-    pub(in crate::storage) recovering: bool,
+pub(crate) struct Vote {
+    pub(crate) term: Term,
+    pub(crate) voted_for: Option<ServerId>,
+    pub(crate) recovering: bool,
 }
 
 impl Vote {

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use jangada_raft::{Entries, Index, Payload};
 
 use super::payload::payload_offsets;
-use crate::raft::{Entries, Index, Payload};
-use crate::storage::memory_log::LARGE_PAYLOAD_BYTES;
+use crate::memory_log::LARGE_PAYLOAD_BYTES;
 
 /// The large payloads of the log.
 #[derive(Default)]
@@ -86,7 +86,7 @@ impl PayloadIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{Entry, Term};
+    use jangada_raft::{Entry, Term};
 
     fn entries(payloads: &[&Bytes]) -> Entries {
         let entry = |bytes: &&Bytes| Payload::Command((*bytes).clone());

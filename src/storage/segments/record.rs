@@ -21,11 +21,11 @@
 //! records.
 
 use crc32fast::Hasher;
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Index, Position, ServerId, Term};
 
 use super::Identity;
-use crate::museum::{Bug, enabled};
-use crate::raft::{Index, Position, ServerId, Term};
-use crate::storage::FileId;
+use crate::FileId;
 
 /// The bytes of a record before its payload.
 pub(super) const HEAD: usize = 24;
@@ -40,7 +40,7 @@ pub(super) const HEADER_BYTES: usize = HEAD + HEADER_PAYLOAD;
 pub(super) const LINK_BYTES: usize = HEAD + 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) enum RecordKind {
+pub(crate) enum RecordKind {
     /// The first record of a file.
     Header = 1,
     /// `current_term`, `voted_for`, and whether the server is recovering.
@@ -70,14 +70,14 @@ pub(super) struct CrcSeed {
 
 /// A record whose checksum is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) struct Record {
-    pub(in crate::storage) kind: RecordKind,
-    pub(in crate::storage) sequence: u64,
+pub(crate) struct Record {
+    pub(crate) kind: RecordKind,
+    pub(crate) sequence: u64,
     /// Every record up to this one was known to be synced when this one was written.
-    pub(in crate::storage) synced: u64,
+    pub(crate) synced: u64,
     /// Where it begins and ends, including its padding.
-    pub(in crate::storage) at: usize,
-    pub(in crate::storage) end: usize,
+    pub(crate) at: usize,
+    pub(crate) end: usize,
     pub(super) length: usize,
 }
 
@@ -156,7 +156,7 @@ impl RecordKind {
     }
 
     /// Returns whether it carries data that a server wrote.
-    pub(in crate::storage) fn is_data(self) -> bool {
+    pub(crate) fn is_data(self) -> bool {
         matches!(self, Self::Vote | Self::Entries | Self::Snapshot | Self::SnapshotOnLog)
     }
 }

@@ -27,6 +27,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{Entries, Index, Position, Term};
 
 use super::Identity;
 use super::compaction::SegmentFile;
@@ -37,11 +39,9 @@ use super::record::{
     self, Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES, ParsedHeader, PayloadReader,
     Record, RecordKind,
 };
-use crate::museum::{Bug, enabled};
-use crate::raft::{Entries, Index, Position, Term};
-use crate::storage::disk::is_zeroed;
-use crate::storage::memory_log::MemoryLog;
-use crate::storage::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
+use crate::disk::is_zeroed;
+use crate::memory_log::MemoryLog;
+use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
 
 /// How much is read of a file without a header: a segment of the usual size.
 const HEADERLESS_BYTES: u64 = 16 << 20;
@@ -58,7 +58,7 @@ struct Headers {
 }
 
 /// The files of a log, from its beginning on, in memory.
-pub(in crate::storage) struct LogFiles {
+pub(crate) struct LogFiles {
     files: Vec<LogFile>,
     beginning: Beginning,
     /// The files before the beginning.
@@ -98,7 +98,7 @@ pub(super) struct RecoveredLog {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::storage) struct LogEnd {
+pub(crate) struct LogEnd {
     /// The position of the file in the list of files.
     place: usize,
     /// Whether the header of the file was found.
@@ -106,11 +106,11 @@ pub(in crate::storage) struct LogEnd {
     /// The size of the file according to its header.
     pub(super) bytes: u64,
     /// The offset after the last record.
-    pub(in crate::storage) at: usize,
+    pub(crate) at: usize,
     /// The first sequence number that is missing.
     pub(super) next: u64,
     /// The last record that any record states to be synced.
-    pub(in crate::storage) synced: u64,
+    pub(crate) synced: u64,
 }
 
 impl LogFile {
@@ -195,10 +195,7 @@ impl LogFiles {
     /// # Errors
     /// If there are none, if they cannot be read, or if they belong to another server or have
     /// another format.
-    pub(in crate::storage) fn read(
-        disk: &impl DiskFiles,
-        identity: &Identity,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn read(disk: &impl DiskFiles, identity: &Identity) -> Result<Self, StorageError> {
         let Headers { mut numbers, sizes, beginning, salt } = Headers::read(disk, identity)?;
         let Some(first) = numbers.first() else { return Err(StorageError::NotFormatted) };
         let founding = Beginning { file: *first, sequence: 1, base: Position::default() };
@@ -233,7 +230,7 @@ impl LogFiles {
     ///
     /// # Errors
     /// If a record cannot be decoded.
-    pub(in crate::storage) fn walk(
+    pub(crate) fn walk(
         &self,
         mut visit: impl FnMut(FileId, &Bytes, &Record) -> bool,
     ) -> Result<LogEnd, StorageError> {

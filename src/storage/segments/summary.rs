@@ -3,14 +3,15 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use jangada_raft::{Entries, Index, Payload, Position, Term};
+
 use super::packs::Packs;
 use super::payload::{SnapshotRecord, Vote, decode_entries};
 use super::record::{FORMAT, Record, RecordKind};
 use super::recovery::{LogFiles, recover};
 use super::{Identity, Options};
-use crate::raft::{Entries, Index, Payload, Position, Term};
-use crate::storage::disk::DiskFiles;
-use crate::storage::{FileId, Snapshot, StorageError, TornTail};
+use crate::disk::DiskFiles;
+use crate::{FileId, Snapshot, StorageError, TornTail};
 
 /// A line of a dump: a record of a log, or an entry in one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,7 +51,7 @@ pub struct LogSummary {
 
 /// Visits every record of a log in order. Returns a summary, and why a server must not start from
 /// the log, if that is so.
-pub(in crate::storage) fn summarize(
+pub(crate) fn summarize(
     disk: &impl DiskFiles,
     identity: &Identity,
     options: &Options,

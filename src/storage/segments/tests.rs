@@ -10,10 +10,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use jangada_raft::{Configuration, Payload};
 
 use super::*;
-use crate::raft::{Configuration, Payload};
-use crate::storage::{DiskError, DiskFiles};
+use crate::{DiskError, DiskFiles};
 
 /// A disk whose batches end when and how a test says.
 #[derive(Clone, Default)]

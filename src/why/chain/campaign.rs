@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use jangada_actors::ServerStatus;
+use jangada_raft::{Message, RoleChangeReason, RoleKind, ServerId, Term, Time};
+
 use super::{ChainBuilder, Rank, list};
-use crate::actors::ServerStatus;
-use crate::raft::{Message, RoleChangeReason, RoleKind, ServerId, Term, Time};
-use crate::why::run_log::{Event, MessageEvent, MessageStatus, Record};
-use crate::why::symptom::Loss;
+use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
+use crate::symptom::Loss;
 
 impl ChainBuilder<'_> {
     /// Explains why a server became a candidate or a pre-candidate in this event.

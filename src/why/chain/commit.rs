@@ -1,10 +1,11 @@
 //! Why an entry is not committed: who has it, and why the others do not.
 
+use jangada_actors::ServerStatus;
+use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
+use jangada_script::pluralize;
+
 use super::{ChainBuilder, Rank, list};
-use crate::actors::ServerStatus;
-use crate::raft::{AppendOutcome, Index, Message, ServerId, Time};
-use crate::script::pluralize;
-use crate::why::run_log::{MessageEvent, MessageStatus};
+use crate::run_log::{MessageEvent, MessageStatus};
 
 impl ChainBuilder<'_> {
     pub(super) fn not_committed(&mut self, index: Index, at: Time) {

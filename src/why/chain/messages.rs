@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use jangada_raft::{Message, Round, ServerId, Time};
+use jangada_script::pluralize;
+
 use super::{ChainBuilder, Rank, list};
-use crate::raft::{Message, Round, ServerId, Time};
-use crate::script::pluralize;
-use crate::why::run_log::{Event, MessageEvent, MessageStatus, Record};
+use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Trouble {

@@ -1,7 +1,8 @@
 //! A server whose disk has lost a chunk that no other server has gets another snapshot.
 
+use jangada_storage::{DiskFault, DiskKind, ServerDisk};
+
 use super::*;
-use crate::storage::{DiskFault, DiskKind, ServerDisk};
 
 /// Waits until a server has this file, with its own name as its content.
 async fn until_it_has(server: &Replica, name: &str) {

@@ -21,14 +21,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_net::Audit;
+use jangada_raft::{ChunkId, Index, Position, ServerId, SnapshotPart, Time};
 
 use super::{FetchState, Snapshots};
-use crate::actors::messages::SnapshotRequest;
-use crate::actors::server::Server;
-use crate::actors::server::repair::RETRY_AFTER;
-use crate::actors::snapshot_transfer::{SnapshotDownload, encode_page};
-use crate::net::Audit;
-use crate::raft::{ChunkId, Index, Position, ServerId, SnapshotPart, Time};
+use crate::messages::SnapshotRequest;
+use crate::server::Server;
+use crate::server::repair::RETRY_AFTER;
+use crate::snapshot_transfer::{SnapshotDownload, encode_page};
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::files::IdempotencyKey;
+use crate::IdempotencyKey;
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
 type Golden = (u64, [u8; 32], Vec<Vec<u8>>);
@@ -16,7 +16,7 @@ type Golden = (u64, [u8; 32], Vec<Vec<u8>>);
 const INDEX: u64 = 12;
 
 fn path(version: u32) -> PathBuf {
-    let folder = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/files"));
+    let folder = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/files"));
     folder.join(format!("v{version}.snapshot"))
 }
 

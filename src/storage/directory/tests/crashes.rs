@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-
-use super::*;
-use crate::storage::disk::{Change, Disk, Outcome, is_zeroed};
-use crate::storage::tests::{DiskHarness, Run, identity, rng};
-use crate::storage::{DiskError, DiskFault};
 use vfs::Vfs;
 use writer::Writer;
+
+use super::*;
+use crate::disk::{Change, Disk, Outcome, is_zeroed};
+use crate::tests::{DiskHarness, Run, identity, rng};
+use crate::{DiskError, DiskFault};
 
 /// A directory in memory that tracks what is durable.
 #[derive(Clone)]

@@ -6,14 +6,15 @@
 //! snapshot, one is in the log, and another was until its segment contained little else. So has
 //! `v1-old`, whose last segment reuses an older one. In `v1-link`, the segments are linked.
 
+use jangada_raft::ChunkId;
+
 use super::*;
-use crate::raft::ChunkId;
 
 const SMALL: Options =
     Options { segment_bytes: 1024, pack_bytes: 1024, cached_bytes: 0, ..FILE_OPTIONS };
 
 fn golden(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/storage").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/storage").join(name)
 }
 
 fn members() -> Configuration {

@@ -1,7 +1,7 @@
 //! The random runs of the simulated disks, on real files.
 
 use super::*;
-use crate::storage::tests::{DiskHarness, Run, identity};
+use crate::tests::{DiskHarness, Run, identity};
 
 const SMALL: Options = Options {
     segment_bytes: 64 << 10,

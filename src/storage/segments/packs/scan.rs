@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jangada_raft::ChunkId;
+
 use super::super::payload::{CHUNK_NAME, ChunkInLog, decode_chunk_header, decode_chunk_id};
 use super::super::record::{CrcSeed, Record, RecordKind};
 use super::super::recovery::{RecoveredLog, recover};
 use super::super::{Identity, Options};
 use super::{CHUNK_HEAD, Pack, Packs, Place};
-use crate::raft::ChunkId;
-use crate::storage::disk::{DiskError, DiskFiles};
-use crate::storage::{FileId, StorageError};
+use crate::disk::{DiskError, DiskFiles};
+use crate::{FileId, StorageError};
 
 /// How much of the packs is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +36,7 @@ impl Packs {
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub(in crate::storage::segments) fn find(
+    pub(in crate::segments) fn find(
         disk: &impl DiskFiles,
         identity: &Identity,
         options: &Options,
@@ -200,7 +201,7 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
 ///
 /// # Errors
 /// If the disk is damaged already.
-pub(in crate::storage) fn single_copy_chunks(
+pub(crate) fn single_copy_chunks(
     disk: &impl DiskFiles,
     identity: &Identity,
 ) -> Result<Vec<(FileId, Record)>, StorageError> {

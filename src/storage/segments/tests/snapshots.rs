@@ -1,8 +1,9 @@
 //! Snapshots, their chunks, and the space they take.
 
+use jangada_raft::SnapshotMeta;
+
 use super::*;
-use crate::raft::SnapshotMeta;
-use crate::storage::disk::bytes_written;
+use crate::disk::bytes_written;
 
 pub(super) fn chunk(text: &str) -> (ChunkId, Bytes) {
     let id = ChunkId(*blake3::hash(text.as_bytes()).as_bytes());

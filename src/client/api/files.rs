@@ -1,0 +1,187 @@
+//! Files as the API has them: their metadata, changes, versions and paths.
+
+use jangada_files::{Change, ChangeKind, FileInfo};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The metadata of a file.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = FileMetadata))]
+pub struct File {
+    /// Its identity, which never changes.
+    pub uuid: Uuid,
+    /// Its name, unique at any time.
+    pub name: String,
+    /// Its size in bytes.
+    pub size: u64,
+    /// The BLAKE3 hash of its content, in hexadecimal, as `b3sum` prints it. Missing for older
+    /// versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash: Option<String>,
+    /// 1 for a new file; each append and each rename adds 1.
+    pub revision: u64,
+    /// The log index of its last change.
+    pub index: u64,
+    /// The file that it replaced, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Uuid>,
+}
+
+/// The result of an append.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Appended {
+    /// The file.
+    pub uuid: Uuid,
+    /// The name of the file.
+    pub name: String,
+    /// The new size in bytes.
+    pub size: u64,
+    /// The new revision.
+    pub revision: u64,
+    /// The number of bytes added.
+    pub added: u64,
+    /// A log index whose state includes the change.
+    pub index: u64,
+}
+
+/// The result of a rename.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Renamed {
+    /// The file.
+    pub uuid: Uuid,
+    /// The old name.
+    pub from: String,
+    /// The new name.
+    pub name: String,
+    /// The new revision.
+    pub revision: u64,
+    /// A log index whose state includes the change.
+    pub index: u64,
+}
+
+/// A page of files.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Page {
+    /// The files, sorted by name.
+    pub files: Vec<File>,
+    /// Where the next page starts: the value for `after`. `null` on the last page.
+    pub next: Option<String>,
+    /// The log index that the page reflects.
+    pub index: u64,
+}
+
+impl File {
+    /// Its version, as its ETag names it.
+    pub fn version(&self) -> String {
+        format!("{}.{}", self.uuid, self.revision)
+    }
+}
+
+impl From<FileInfo> for File {
+    fn from(file: FileInfo) -> Self {
+        let FileInfo { uuid, name, size, hash, revision, index } = file;
+        let (name, hash) = (name.to_string(), Some(hash.to_string()));
+        Self { uuid, name, size, hash, revision, index, replaced: None }
+    }
+}
+
+/// A change of a file, as sent to watches.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ChangeEvent {
+    /// The log index of the change.
+    pub index: u64,
+    /// `created`, `appended`, `renamed` or `deleted`.
+    pub kind: String,
+    /// The file.
+    pub uuid: Uuid,
+    /// The name after the change, or the last name of a deleted file.
+    pub name: String,
+    /// The revision after the change, or the last one of a deleted file.
+    pub revision: u64,
+    /// The size in bytes after the change, or the last one of a deleted file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    /// The number of bytes that an append added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added: Option<u64>,
+    /// The old name of a renamed file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The file that a new file replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Uuid>,
+}
+
+impl From<&Change> for ChangeEvent {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn from(change: &Change) -> Self {
+        let Change { index, uuid, name, revision, kind } = change;
+        let mut event = Self {
+            index: *index,
+            kind: String::new(),
+            uuid: *uuid,
+            name: name.to_string(),
+            revision: *revision,
+            size: None,
+            added: None,
+            from: None,
+            replaced: None,
+        };
+        event.kind = match kind {
+            ChangeKind::Created { size, replaced } => {
+                (event.size, event.replaced) = (Some(*size), *replaced);
+                "created"
+            }
+            ChangeKind::Appended { added, size } => {
+                (event.added, event.size) = (Some(*added), Some(*size));
+                "appended"
+            }
+            ChangeKind::Renamed { from } => {
+                event.from = Some(from.to_string());
+                "renamed"
+            }
+            ChangeKind::Deleted { size } => {
+                event.size = Some(*size);
+                "deleted"
+            }
+            _ => unreachable!("invariant: the lint finds a variant that is not listed"),
+        }
+        .to_owned();
+        event
+    }
+}
+
+/// A version of a file: its uuid and its revision. As an ETag, `"UUID.REVISION"`.
+pub type Version = (Uuid, u64);
+
+/// Returns the ETag of a version.
+pub fn etag((uuid, revision): Version) -> String {
+    format!("\"{uuid}.{revision}\"")
+}
+
+/// The beginning of the path of every file.
+pub const FILES: &str = "/v1/files/";
+
+/// Encodes a name for use in a path. Everything but letters, digits and `-._~` is percent-encoded,
+/// so that no proxy or client interprets any of it.
+pub fn encode(name: &str) -> String {
+    use std::fmt::Write;
+    let mut encoded = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
+}
+
+/// Returns the path of the file with this name.
+pub fn file_path(name: &str) -> String {
+    format!("{FILES}{}", encode(name))
+}

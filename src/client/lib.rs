@@ -1,0 +1,91 @@
+//! A client for programs that use a cluster over HTTP.
+//!
+//! A [`Client`] knows the addresses of some servers. Any of them can answer for the cluster: it
+//! forwards what only the leader can do. The client sends a request to one server, and tries the
+//! next one if that one is unreachable, does not answer, knows no leader, or rejects the token,
+//! until one succeeds or the timeout expires. It has the same guarantees as the
+//! [`Client`](jangada_actors::Client) inside a process:
+//!
+//! - **A change is made once.** All attempts have the same `Idempotency-Key`. If the answer to a
+//!   change was lost, the retry gets it again, and the change is not repeated.
+//! - **Unknown outcomes are reported.** If no attempt was answered, and a server may have received
+//!   one, the error is [`Error::Unknown`].
+//! - **Memory is bounded.** Contents of any size are streamed, and hashed on the way. An
+//!   interrupted download continues where it stopped, at another server if necessary.
+//!
+//! ```no_run
+//! use jangada_client::{Client, Content, Error, Options, Precondition, ReadOptions, run};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! run(async {
+//!     let endpoints = vec!["http://10.0.0.1:3001".parse()?, "http://10.0.0.2:3001".parse()?];
+//!     let client = Client::new(Options { endpoints, ..Options::default() })?;
+//!
+//!     let content = Content::from_bytes("set sail");
+//!     match client.put("notes.txt", &content, Precondition::Absent, |_| {}).await {
+//!         // docs/http.md lists the codes.
+//!         Err(Error::Refused(refusal)) if refusal.code == "name_exists" => {}
+//!         put => println!("{} bytes are stored", put?.size),
+//!     }
+//!     let mut download = client.read("notes.txt", ReadOptions::default()).await?;
+//!     while let Some(bytes) = download.next().await? {
+//!         println!("received {} bytes", bytes.len());
+//!     }
+//!     Ok(())
+//! })
+//! # }
+//! ```
+//!
+//! If the future of a change is dropped, the change may have been made, or may still be:
+//! [`Client::is_in_doubt`] says whether a server may have received it. docs/http.md describes the
+//! protocol, docs/client.md the commands that use this client.
+
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod api;
+mod backup;
+mod body;
+mod call;
+mod cluster;
+mod concurrent;
+mod connector;
+mod content;
+mod download;
+mod endpoint;
+mod error;
+mod files;
+mod probe;
+mod retry;
+mod watch;
+
+pub use backup::{Backup, BackupEntry, RestoreSummary};
+pub use call::{Client, Options};
+pub use concurrent::for_each;
+pub use connector::read_token;
+pub use content::Content;
+pub use download::{Download, ReadOptions};
+pub use endpoint::{DEFAULT_ENDPOINTS, Endpoint, EndpointError};
+pub use error::{Error, FailureKind, Refusal};
+pub use files::{FileList, Precondition};
+pub use watch::Watch;
+
+#[doc(inline)]
+pub use api::{
+    Appended, ChangeEvent as Change, ChangeMembers, File as FileInfo, Member, Membership,
+    NewMember, Priority, Progress, Renamed, Status,
+};
+use jangada_actors::ClockKind;
+
+jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Watch<'_>);
+
+/// Runs a future that uses [`Client`]s to completion, on the current thread. Any other actix system
+/// works as well.
+///
+/// # Panics
+/// Inside another runtime, such as that of `#[tokio::main]`. Call it on a separate thread there.
+/// Also if the system refuses a runtime.
+pub fn run<F: Future>(program: F) -> F::Output {
+    let done = jangada_actors::run(ClockKind::Real, program);
+    done.unwrap_or_else(|error| panic!("the system refuses a runtime: {error}"))
+}

@@ -1,0 +1,283 @@
+//! Connections to the servers of a cluster, over HTTP and over the native port.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_actors::{
+    Client, ClientError, Clock, Connection, Consistency, EventKind, NotDone, Order, OrderError,
+    Recorder, Servers,
+};
+use jangada_client::{Endpoint, Member, Membership, Status};
+use jangada_files::Query;
+use jangada_net::{PeersConfig, Role, Security};
+use jangada_raft::{Index, ServerId};
+use uuid::Uuid;
+
+use super::view;
+
+/// The connections to the servers, and the status that each reported last.
+pub(super) struct Connections {
+    clock: Clock,
+    pub(super) recorder: Recorder,
+    connection: Connection,
+    credentials: Credentials,
+    servers: RefCell<BTreeMap<ServerId, KnownServer>>,
+}
+
+/// What is needed to use the HTTP API. Not `Debug`: the token is a secret.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    /// The certificate of the authority that signs the servers' certificates, in PEM.
+    pub authority: Option<std::path::PathBuf>,
+    /// The token to send.
+    pub token: Option<String>,
+}
+
+#[derive(Clone)]
+struct KnownServer {
+    http: Endpoint,
+    client: Rc<jangada_client::Client>,
+    status: Option<Status>,
+}
+
+/// How long a server may take to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long other requests may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server may take to list its files, or to become reachable.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest delay between attempts to connect. Short, because scenarios restart servers at any
+/// time.
+const MAX_BACKOFF: Duration = Duration::from_millis(50);
+/// The time between two checks whether a server is reachable.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The name of this client in handshakes and certificates.
+pub(super) const NAME: &str = "console";
+
+impl Credentials {
+    /// Creates a client of the HTTP API of these servers.
+    pub(super) fn client(
+        &self,
+        endpoints: Vec<Endpoint>,
+    ) -> Result<jangada_client::Client, OrderError> {
+        let Self { authority, token } = self.clone();
+        let timeout = REQUEST_TIMEOUT;
+        let options = jangada_client::Options { endpoints, authority, token, timeout };
+        jangada_client::Client::new(options).map_err(process_error)
+    }
+}
+
+impl Connections {
+    /// Creates the connections, without any servers yet.
+    pub(super) async fn open(
+        cluster: Uuid,
+        security: Security,
+        credentials: Credentials,
+    ) -> Result<Self, OrderError> {
+        let mut config = PeersConfig::new(cluster, Role::Client(NAME.to_owned()), security);
+        config.max_backoff = MAX_BACKOFF;
+        config.token = credentials.token.clone();
+        config.seed = Uuid::new_v4().as_u64_pair().0;
+        let connection = Connection::open(config).await.map_err(process_error)?;
+        let clock = Clock::start();
+        let recorder = Recorder::new(clock, false, None, None);
+        Ok(Self { clock, recorder, connection, credentials, servers: RefCell::default() })
+    }
+
+    /// Adds a server, or changes its addresses.
+    pub(super) fn add_server(
+        &self,
+        id: ServerId,
+        http: Endpoint,
+        peer: &str,
+    ) -> Result<(), OrderError> {
+        self.connection.set_address(id, peer);
+        let client = Rc::new(self.credentials.client(vec![http.clone()])?);
+        let status = self.last_status(id);
+        self.servers.borrow_mut().insert(id, KnownServer { http, client, status });
+        Ok(())
+    }
+
+    pub(super) fn knows(&self, id: ServerId) -> bool {
+        self.servers.borrow().contains_key(&id)
+    }
+
+    pub(super) fn all(&self) -> Vec<ServerId> {
+        self.servers.borrow().keys().copied().collect()
+    }
+
+    pub(super) fn last_status(&self, id: ServerId) -> Option<Status> {
+        self.servers.borrow().get(&id)?.status.clone()
+    }
+
+    /// Whether a server is a voter in the latest configuration that any server reported. If there
+    /// is none, all are.
+    pub(super) fn votes(&self, id: ServerId) -> bool {
+        let servers = self.servers.borrow();
+        let statuses = servers.values().filter_map(|known| known.status.as_ref());
+        let latest = statuses.max_by_key(|status| status.configuration_index);
+        let votes = |it: &Member| {
+            it.id == id.0 && matches!(it.membership, Membership::Voter | Membership::Leaving)
+        };
+        latest.is_none_or(|status| status.members.is_empty() || status.members.iter().any(votes))
+    }
+
+    /// Requests the status of these servers concurrently. Returns those that answered.
+    pub(super) async fn refresh(&self, ids: &[ServerId]) -> Vec<ServerId> {
+        let requests: Vec<_> = {
+            let servers = self.servers.borrow();
+            let clients = ids.iter().filter_map(|id| Some((*id, servers.get(id)?.client.clone())));
+            let fetch = |client: Rc<jangada_client::Client>| async move {
+                let all = tokio::time::timeout(STATUS_TIMEOUT, client.statuses()).await.ok()?;
+                all.into_iter().next()?.1.ok()
+            };
+            clients.map(|(id, client)| (id, actix_rt::spawn(fetch(client)))).collect()
+        };
+        let mut answered = Vec::new();
+        for (id, request) in requests {
+            let Ok(Some(status)) = request.await else { continue };
+            if let Some(known) = self.servers.borrow_mut().get_mut(&id) {
+                known.status = Some(status);
+                answered.push(id);
+            }
+        }
+        answered
+    }
+
+    /// The leader of the latest term among these servers, according to their latest status.
+    pub(super) fn leader(&self, among: &[ServerId]) -> Option<ServerId> {
+        let servers = self.servers.borrow();
+        let statuses = among.iter().filter_map(|id| Some((*id, servers.get(id)?.status.as_ref()?)));
+        let leaders = statuses.filter(|(_, status)| view::leads(status));
+        let leader = leaders.max_by_key(|(_, status)| status.term);
+        leader.map(|(id, _)| id)
+    }
+
+    /// Resolves `servers` to numbers; `up` are the running ones.
+    pub(super) fn resolve(
+        &self,
+        servers: &Servers,
+        up: &[ServerId],
+    ) -> Result<Vec<ServerId>, OrderError> {
+        servers.resolve(self.all(), self.leader(up), |id| up.contains(&id))
+    }
+
+    /// Records an order as an event, and another one if it is refused.
+    pub(super) async fn record_order(
+        &self,
+        order: &Order,
+        carried_out: impl Future<Output = Result<(), OrderError>>,
+    ) -> Result<(), OrderError> {
+        self.recorder.record(EventKind::OrderIssued(order.clone()));
+        let done = carried_out.await;
+        if let Err(error) = &done {
+            self.recorder.record(EventKind::OrderRefused(error.clone()));
+        }
+        done
+    }
+
+    pub(super) fn client(&self) -> Client {
+        self.connection.client()
+    }
+
+    /// Tells clients how many of the voters run.
+    pub(super) fn set_voters_up(&self, up: usize, voters: usize) {
+        self.connection.set_voters_up(up, voters);
+    }
+
+    /// The index that each server has applied, and a digest of its files: names, uuids, sizes,
+    /// hashes and revisions.
+    pub(super) async fn states(
+        &self,
+        ids: &[ServerId],
+    ) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
+        let client = self.client();
+        client.set_timeout(LIST_TIMEOUT);
+        let mut states = Vec::new();
+        for id in ids {
+            self.wait_until_connected(*id).await;
+            let own = client.at(*id).with(Consistency::Stale);
+            let seen = own.list_with_index().await;
+            let (index, files) =
+                seen.map_err(|error| OrderError::Process(format!("{id}: {error}")))?;
+            let mut hasher = blake3::Hasher::new();
+            for file in files {
+                hasher.update(format!("{file:?}\n").as_bytes());
+            }
+            states.push((*id, index, *hasher.finalize().as_bytes()));
+        }
+        Ok(states)
+    }
+
+    /// Waits until a server can be reached over the native port, for at most 2 s. Returns whether
+    /// it can.
+    pub(super) async fn wait_until_connected(&self, id: ServerId) -> bool {
+        let deadline = self.clock.now() + LIST_TIMEOUT;
+        while let Err(ClientError::NotDone(NotDone::Down(_))) = self.probe(id).await {
+            if self.clock.now() >= deadline {
+                return false;
+            }
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Returns when it is known that these servers have ended. Before that, a call would still be
+    /// sent over the broken connection, and have an unknown outcome.
+    pub(super) async fn notice_end(&self, ids: &[ServerId]) {
+        for id in ids {
+            // Whatever the outcome of this call is, the next one finds no connection.
+            let _ = self.probe(*id).await;
+        }
+    }
+
+    /// Makes a small call to a server.
+    async fn probe(&self, id: ServerId) -> Result<(), ClientError> {
+        let own = self.client().at(id).with(Consistency::Stale);
+        own.query(Query::List { after: None, limit: 1 }).await.map(drop)
+    }
+
+    pub(super) async fn inject_fault(&self, id: ServerId, order: &str) -> Result<(), OrderError> {
+        let client = self.http(id)?;
+        client.inject_fault(order).await.map_err(|error| refused(id, &error))
+    }
+
+    pub(super) async fn snapshot(&self, id: ServerId) -> Result<(), OrderError> {
+        let done = self.http(id)?.snapshots().await.into_iter().next();
+        done.map_or(Ok(()), |(_, done)| done.map_err(|error| refused(id, &error)))
+    }
+
+    /// A client that tries the leader first, then the others: a leader that has just been removed
+    /// does not know its successor.
+    pub(super) fn client_starting_with(
+        &self,
+        leader: ServerId,
+        up: &[ServerId],
+    ) -> Result<jangada_client::Client, OrderError> {
+        let others = up.iter().filter(|id| **id != leader);
+        let endpoints = {
+            let servers = self.servers.borrow();
+            let known = [&leader].into_iter().chain(others).filter_map(|id| servers.get(id));
+            known.map(|known| known.http.clone()).collect()
+        };
+        self.credentials.client(endpoints)
+    }
+
+    pub(super) fn http(&self, id: ServerId) -> Result<Rc<jangada_client::Client>, OrderError> {
+        let servers = self.servers.borrow();
+        let known = servers.get(&id).map(|known| known.client.clone());
+        known.ok_or(OrderError::NoSuchServer { server: id, servers: self.all() })
+    }
+}
+
+fn refused(id: ServerId, error: &jangada_client::Error) -> OrderError {
+    OrderError::Process(format!("{id}: {error}"))
+}
+
+/// Converts an error of which only the text matters.
+pub(super) fn process_error(error: impl Display) -> OrderError {
+    OrderError::Process(error.to_string())
+}

@@ -1,0 +1,495 @@
+//! A cluster of child processes, for scenarios.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jangada_actors::{
+    Client, ClusterStatus, Condition, EventKind, LogLine, Meant, Order, OrderError, Recorder,
+    Servers,
+};
+use jangada_daemon::BootstrapError;
+use jangada_lab::run::Cluster;
+use jangada_net::Security;
+use jangada_raft::{Index, ServerId, Term, Timing};
+use jangada_script::Snapshots;
+use jangada_storage::Identity;
+use rustix::process::Signal;
+use uuid::Uuid;
+
+use super::connections::{Connections, Credentials, process_error};
+use super::orders::is_for_leader;
+use super::process::Process;
+use super::unsupported::unsupported_reason;
+use super::view;
+
+/// The options of a [`LocalCluster`].
+#[derive(Clone, Debug)]
+pub struct LocalClusterOptions {
+    /// The directory for all its files. It must not exist yet.
+    pub folder: PathBuf,
+    /// The `jangada` program.
+    pub program: PathBuf,
+    /// The number of founding members.
+    pub servers: u64,
+    /// The seed of the clients.
+    pub seed: u64,
+    /// When its servers take snapshots by themselves.
+    pub snapshots: Snapshots,
+}
+
+/// Servers that run as child processes, and communicate in plain text. They are killed when this is
+/// dropped.
+pub struct LocalCluster {
+    folder: PathBuf,
+    program: PathBuf,
+    cluster: Uuid,
+    seed: u64,
+    snapshots: Snapshots,
+    connections: Connections,
+    processes: RefCell<BTreeMap<ServerId, Process>>,
+    timing: Cell<Timing>,
+    /// The faults that must be injected again into a server that is started.
+    active_faults: RefCell<Vec<Order>>,
+}
+
+/// How long a server may take to start, and to stop.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+impl LocalCluster {
+    /// Creates the servers and starts them. Call it inside [`run`](jangada_actors::run).
+    ///
+    /// # Errors
+    /// If the directory exists already, or a server does not start.
+    pub async fn bootstrap(options: LocalClusterOptions) -> Result<Self, OrderError> {
+        let LocalClusterOptions { folder, program, servers, seed, snapshots } = options;
+        if folder.exists() {
+            let folder = folder.display();
+            return Err(OrderError::Process(format!(
+                "{folder} already exists: name another folder, or remove it"
+            )));
+        }
+        let io = |error: io::Error| cannot_create(&folder, &error);
+        std::fs::create_dir_all(&folder).map_err(io)?;
+        let path = folder.canonicalize().map_err(io)?;
+        let cluster = Uuid::new_v4();
+        std::fs::write(path.join("cluster"), format!("{cluster}\n")).map_err(io)?;
+        let connections =
+            Connections::open(cluster, Security::Insecure, Credentials::default()).await?;
+        let fleet = Self {
+            folder: path,
+            program,
+            cluster,
+            seed,
+            snapshots,
+            connections,
+            processes: RefCell::default(),
+            timing: Cell::default(),
+            active_faults: RefCell::default(),
+        };
+        let ids: Vec<_> = (1..=servers).map(ServerId).collect();
+        for id in &ids {
+            fleet.create(*id, |data, identity| jangada_daemon::bootstrap(data, identity, &ids))?;
+        }
+        fleet.start(&ids).await?;
+        fleet.wait_for_votes(&ids).await;
+        Ok(fleet)
+    }
+
+    /// Waits until all servers vote. One that missed the first election votes only after it has
+    /// heard from the leader, and the first order may be to crash the leader.
+    async fn wait_for_votes(&self, ids: &[ServerId]) {
+        let deadline = self.clock().now() + START_TIMEOUT;
+        let votes = |id: &ServerId| {
+            self.connections.last_status(*id).is_some_and(|status| !status.recovering)
+        };
+        while !ids.iter().all(votes) && self.clock().now() < deadline {
+            self.clock().sleep(POLL_INTERVAL).await;
+            self.refresh().await;
+        }
+    }
+
+    /// Creates a server, without starting it.
+    fn create(
+        &self,
+        id: ServerId,
+        format: impl FnOnce(&Path, &Identity) -> Result<(), BootstrapError>,
+    ) -> Result<(), OrderError> {
+        let process = Process::new(&self.folder, id);
+        let process = process.map_err(|error| cannot_create(&self.folder, &error))?;
+        let identity = Identity { cluster: self.cluster, server: id };
+        format(&process.data(), &identity).map_err(process_error)?;
+        let endpoint = process.http.parse().map_err(process_error)?;
+        self.connections.add_server(id, endpoint, &process.peer)?;
+        self.processes.borrow_mut().insert(id, process);
+        Ok(())
+    }
+
+    /// Starts servers that are down, and waits until they serve.
+    async fn start(&self, ids: &[ServerId]) -> Result<(), OrderError> {
+        let flags = self.flags();
+        {
+            let processes = &mut *self.processes.borrow_mut();
+            let peers: Vec<_> = processes
+                .iter()
+                .map(|(id, process)| format!("{}={}", id.0, process.peer))
+                .collect();
+            let Snapshots { every, keep } = self.snapshots;
+            let more = format!("snapshot-entries = {every}\nsnapshot-keep = {keep}\n");
+            for id in ids {
+                let Some(process) = processes.get_mut(id) else { continue };
+                let started = process.configure(&peers, &more);
+                let started = started.and_then(|()| process.start(&self.program, &flags));
+                started
+                    .map_err(|error| OrderError::Process(format!("cannot start {id}: {error}")))?;
+            }
+        }
+        let deadline = self.clock().now() + START_TIMEOUT;
+        for id in ids {
+            while !self.with(*id, Process::serves).map_err(OrderError::Process)? {
+                if self.clock().now() > deadline {
+                    let log = self.with(*id, |process| process.log().display().to_string());
+                    let why = format!("{id} does not serve after {START_TIMEOUT:?}; see {log}");
+                    return Err(OrderError::Process(why));
+                }
+                self.clock().sleep(POLL_INTERVAL).await;
+            }
+            let mut orders = self.active_faults.borrow().clone();
+            let timing = self.timing.get();
+            if timing != Timing::default() {
+                let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
+                let heartbeat = Order::Heartbeat(timing.heartbeat);
+                orders.extend([heartbeat, Order::ElectionTimeout { min, max }]);
+            }
+            for order in orders {
+                self.connections.inject_fault(*id, &order.to_string()).await?;
+            }
+            self.connections.wait_until_connected(*id).await;
+            self.events().record(EventKind::Started(*id));
+        }
+        self.update_voters_up();
+        Ok(())
+    }
+
+    /// The flags for the current timings, or for similar ones if `jangada serve` refuses these.
+    fn flags(&self) -> Vec<String> {
+        let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat } =
+            self.timing.get();
+        let max = max.max(min + Duration::from_millis(1));
+        let milliseconds = |time: Duration| format!("{}ms", time.as_millis());
+        vec![
+            "--election-timeout".to_owned(),
+            format!("{}..{}", milliseconds(min), milliseconds(max)),
+            "--heartbeat".to_owned(),
+            milliseconds(heartbeat.min(min / 2)),
+        ]
+    }
+
+    /// Calls `act` with the process of an existing server.
+    fn with<T>(&self, id: ServerId, act: impl FnOnce(&mut Process) -> T) -> T {
+        let processes = &mut *self.processes.borrow_mut();
+        act(processes.get_mut(&id).expect("invariant: resolved servers have a process"))
+    }
+
+    fn condition(&self, id: ServerId) -> Condition {
+        self.with(id, |process| process.condition)
+    }
+
+    /// Checks which processes have exited by themselves, and logs why.
+    fn reap_exited(&self) {
+        let ended: Vec<_> =
+            self.processes.borrow_mut().values_mut().filter_map(Process::ended).collect();
+        ended.iter().for_each(|why| log::warn!("{why}"));
+        self.update_voters_up();
+    }
+
+    /// The servers that run and are not paused.
+    fn up(&self) -> Vec<ServerId> {
+        let processes = self.processes.borrow();
+        let up = processes.iter().filter(|(_, it)| it.condition == Condition::Running);
+        up.map(|(id, _)| *id).collect()
+    }
+
+    /// The servers that run, including paused ones. `leader` and `followers` refer to these.
+    fn alive(&self) -> Vec<ServerId> {
+        let processes = self.processes.borrow();
+        let alive = |it: &Process| matches!(it.condition, Condition::Running | Condition::Paused);
+        processes.iter().filter(|(_, it)| alive(it)).map(|(id, _)| *id).collect()
+    }
+
+    fn update_voters_up(&self) {
+        let (up, processes) = (self.up(), self.processes.borrow());
+        let voters: Vec<_> = processes.keys().filter(|id| self.connections.votes(**id)).collect();
+        let voters_up = voters.iter().filter(|id| up.contains(id)).count();
+        self.connections.set_voters_up(voters_up, voters.len());
+    }
+
+    /// The running servers among these. Naming one that is down is an error, but `all` means only
+    /// those that run.
+    fn running(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        let alive = self.alive();
+        let running = |id| alive.contains(&id).then_some(id);
+        servers.select(self.resolve(servers)?, running, OrderError::Down)
+    }
+
+    /// The running servers among these that are not paused. Naming one that is paused is an error.
+    fn unpaused(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        let named = matches!(servers, Servers::Leader | Servers::Only(_));
+        let mut unpaused = Vec::new();
+        for id in self.running(servers)? {
+            match self.condition(id) {
+                Condition::Paused if named => return Err(OrderError::Paused(id)),
+                Condition::Paused => {}
+                _ => unpaused.push(id),
+            }
+        }
+        Ok(unpaused)
+    }
+
+    fn down(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        let alive = self.alive();
+        let down = |id| (!alive.contains(&id)).then_some(id);
+        servers.select(self.resolve(servers)?, down, OrderError::Running)
+    }
+
+    async fn execute(&self, order: &Order) -> Result<(), OrderError> {
+        if let Some(why) = unsupported_reason(order) {
+            return Err(OrderError::Process(why.to_owned()));
+        }
+        match order {
+            Order::Crash(servers) => {
+                let ids = self.running(servers)?;
+                for id in &ids {
+                    self.with(*id, Process::kill);
+                    self.events().record(EventKind::Ended { server: *id, orderly: false });
+                }
+                self.connections.notice_end(&ids).await;
+            }
+            Order::Pause(servers) => {
+                for id in self.running(servers)? {
+                    self.with(id, |process| {
+                        process.signal(Signal::STOP);
+                        process.condition = Condition::Paused;
+                    });
+                }
+            }
+            Order::Resume(servers) => {
+                for id in self.running(servers)? {
+                    self.resume(id);
+                    let missed = self.with(id, |it| std::mem::take(&mut it.missed_faults));
+                    for order in missed {
+                        self.connections.inject_fault(id, &order).await?;
+                    }
+                    // Connections to a paused server are closed after a while.
+                    self.connections.wait_until_connected(id).await;
+                }
+            }
+            Order::Stop(servers) => {
+                let ids = self.running(servers)?;
+                self.stop(&ids).await;
+            }
+            Order::Recover(servers) | Order::Start(servers) => {
+                self.start(&self.down(servers)?).await?;
+            }
+            Order::Snapshot(servers) => {
+                for id in self.unpaused(servers)? {
+                    self.connections.snapshot(id).await?;
+                }
+            }
+            order if is_for_leader(order) => {
+                // As in a sandbox, nobody else is asked if the leader is paused.
+                self.unpaused(&Servers::Leader)?;
+                self.connections.ask_leader(order, &self.up()).await?;
+                // Only now: if the leader refuses a member, no server is created for it.
+                self.create_missing(order).await?;
+            }
+            fault => self.inject_fault(fault).await?,
+        }
+        self.update_voters_up();
+        Ok(())
+    }
+
+    fn resume(&self, id: ServerId) {
+        self.with(id, |process| {
+            process.signal(Signal::CONT);
+            process.condition = Condition::Running;
+        });
+    }
+
+    /// Stops servers gracefully, and waits until they have exited. Kills those that do not in time.
+    async fn stop(&self, ids: &[ServerId]) {
+        for id in ids {
+            self.resume(*id);
+            self.with(*id, |process| process.signal(Signal::TERM));
+        }
+        let deadline = self.clock().now() + START_TIMEOUT;
+        for id in ids {
+            while !self.with(*id, Process::has_stopped) {
+                if self.clock().now() > deadline {
+                    self.with(*id, Process::kill);
+                }
+                self.clock().sleep(POLL_INTERVAL).await;
+            }
+            self.events().record(EventKind::Ended { server: *id, orderly: true });
+        }
+        self.update_voters_up();
+    }
+
+    /// Sends a fault to every running server, each of which applies what affects it. Records it for
+    /// servers that are resumed or start later.
+    async fn inject_fault(&self, order: &Order) -> Result<(), OrderError> {
+        if let Order::Timeout(servers) = order {
+            // Each server gets the whole list: one that cannot become leader refuses unless another
+            // on the list can.
+            let text = Order::Timeout(Servers::Only(self.running(servers)?)).to_string();
+            for id in self.unpaused(servers)? {
+                self.connections.inject_fault(id, &text).await?;
+            }
+            return Ok(());
+        }
+        let Some(order) = self.connections.with_server_ids(order, &self.alive())? else {
+            return Ok(());
+        };
+        let text = order.to_string();
+        for id in self.alive() {
+            match self.condition(id) {
+                Condition::Paused => self.with(id, |it| it.missed_faults.push(text.clone())),
+                _ => self.connections.inject_fault(id, &text).await?,
+            }
+        }
+        match &order {
+            Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
+                self.timing.set(order.change_timing(self.timing.get())?);
+            }
+            // It heals links only: other faults stay active.
+            Order::Heal => self.active_faults.borrow_mut().retain(|order| {
+                matches!(
+                    order,
+                    Order::Speed { .. } | Order::ApplyLatency { .. } | Order::ApplyStall(_)
+                )
+            }),
+            _ => {
+                let active_faults = &mut *self.active_faults.borrow_mut();
+                active_faults.retain(|before| *before != order);
+                active_faults.push(order);
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates and starts servers that an order adds to the members and that do not exist yet.
+    async fn create_missing(&self, order: &Order) -> Result<(), OrderError> {
+        let named = match order {
+            Order::Add { server, .. } => vec![*server],
+            Order::Members(voters) => voters.clone(),
+            _ => Vec::new(),
+        };
+        let missing: Vec<_> = named.into_iter().filter(|id| !self.connections.knows(*id)).collect();
+        for id in &missing {
+            self.create(*id, jangada_daemon::join)?;
+            let active_faults = &mut *self.active_faults.borrow_mut();
+            if !active_faults.is_empty() {
+                // An earlier partition does not cut the links of a new server.
+                let (new, all) = (Servers::from(*id), Servers::Only(self.connections.all()));
+                let (from, to) = (new.clone(), all.clone());
+                active_faults.push(Order::HealLinks { from, to });
+                active_faults.push(Order::HealLinks { from: all, to: new });
+            }
+        }
+        self.start(&missing).await
+    }
+
+    fn read_log(&self, server: ServerId) -> Result<BTreeMap<Index, (Term, String)>, OrderError> {
+        self.resolve(&Servers::Only(vec![server]))?;
+        let data = self.with(server, |process| process.data());
+        let mut entries = BTreeMap::new();
+        let read = jangada_storage::inspect(&data, |line| {
+            if let Some(position) = line.entry {
+                // A later record of an entry replaces the earlier one, and removes all entries
+                // after it.
+                entries.split_off(&position.index);
+                let text = match line.text.as_str() {
+                    "" => format!("{}, {} bytes", line.kind, line.bytes),
+                    text => format!("{}: {text}", line.kind),
+                };
+                entries.insert(position.index, (position.term, text));
+            }
+        });
+        read.map_err(process_error)?;
+        Ok(entries)
+    }
+}
+
+/// The error for a cluster that cannot be created in this directory.
+fn cannot_create(folder: &Path, error: &io::Error) -> OrderError {
+    let folder = folder.display();
+    OrderError::Process(format!("the cluster in {folder} cannot be created: {error}"))
+}
+
+impl Cluster for LocalCluster {
+    async fn refresh(&self) {
+        self.reap_exited();
+        self.connections.refresh(&self.up()).await;
+    }
+
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        self.connections.resolve(servers, &self.alive())
+    }
+
+    async fn order(&self, order: Order) -> Result<Meant, OrderError> {
+        self.refresh().await;
+        let meant = Meant::by(&order, |servers| self.resolve(servers));
+        self.connections.record_order(&order, self.execute(&order)).await?;
+        Ok(meant)
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, OrderError> {
+        self.refresh().await;
+        let processes = self.processes.borrow();
+        let servers = processes.iter().map(|(id, process)| {
+            view::server(*id, process.condition, self.connections.last_status(*id).as_ref())
+        });
+        Ok(ClusterStatus::new(self.clock().now(), Some(self.timing.get()), servers.collect()))
+    }
+
+    async fn log(
+        &self,
+        server: ServerId,
+        after: Index,
+        last: Index,
+    ) -> Result<Vec<LogLine>, OrderError> {
+        let mut entries = self.read_log(server)?;
+        let behind = entries.split_off(&Index(after.0 + 1));
+        let wanted = behind.into_iter().take_while(|(index, _)| *index <= last);
+        Ok(wanted.map(|(index, (term, command))| LogLine { index, term, command }).collect())
+    }
+
+    async fn states(&self) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
+        self.connections.states(&self.up()).await
+    }
+
+    fn client(&self) -> Client {
+        self.connections.client()
+    }
+
+    fn events(&self) -> &Recorder {
+        &self.connections.recorder
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    fn snapshots(&self) -> Snapshots {
+        self.snapshots
+    }
+
+    async fn end(&self) {
+        if let Ok(running) = self.running(&Servers::All) {
+            self.stop(&running).await;
+        }
+    }
+}

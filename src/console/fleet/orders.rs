@@ -1,0 +1,87 @@
+//! Prepares orders for the servers, which may know different leaders, and asks the leader.
+
+use jangada_actors::{Order, OrderError, Servers};
+use jangada_client::{ChangeMembers, NewMember, Priority};
+use jangada_raft::ServerId;
+
+use super::connections::{Connections, process_error};
+
+/// Whether the leader carries out this order, because it is about members or leadership.
+pub(super) fn is_for_leader(order: &Order) -> bool {
+    matches!(
+        order,
+        Order::Add { .. }
+            | Order::Remove(_)
+            | Order::Members(_)
+            | Order::Priority { .. }
+            | Order::Transfer(_)
+    )
+}
+
+impl Connections {
+    /// Replaces `leader`, `followers` and `all` in an order by the numbers of servers: servers that
+    /// know different leaders would interpret it differently. `None` if it affects no server, for
+    /// example if there are no followers.
+    pub(super) fn with_server_ids(
+        &self,
+        order: &Order,
+        up: &[ServerId],
+    ) -> Result<Option<Order>, OrderError> {
+        let none = Servers::Only(Vec::new());
+        let mut order = order.clone();
+        for servers in order.servers_mut() {
+            *servers = Servers::Only(self.resolve(servers, up)?);
+        }
+        if let Order::Partition(groups) = &mut order {
+            groups.retain(|group| *group != none);
+            if groups.is_empty() {
+                // Servers in no group are on one side together, so this is no partition.
+                groups.push(Servers::Only(self.all()));
+            }
+        }
+        let changes = order.servers_mut().iter().all(|servers| **servers != none);
+        Ok(changes.then_some(order))
+    }
+
+    /// Sends an order about members or leadership to the leader.
+    pub(super) async fn ask_leader(
+        &self,
+        order: &Order,
+        up: &[ServerId],
+    ) -> Result<(), OrderError> {
+        let one = |servers: &Servers| match self.resolve(servers, up)?[..] {
+            [one] => Ok(one.0),
+            _ => Err(OrderError::OneAtATime),
+        };
+        let leader_client = || {
+            let leader = self.leader(up).ok_or(OrderError::NoLeader)?;
+            self.client_starting_with(leader, up)
+        };
+        let change = match order {
+            Order::Add { server, learner } => {
+                let add = Some(NewMember { id: server.0, learner: *learner });
+                ChangeMembers { add, ..ChangeMembers::default() }
+            }
+            Order::Remove(servers) => {
+                ChangeMembers { remove: Some(one(servers)?), ..ChangeMembers::default() }
+            }
+            Order::Members(voters) => {
+                let voters = Some(voters.iter().map(|id| id.0).collect());
+                ChangeMembers { voters, ..ChangeMembers::default() }
+            }
+            Order::Priority { servers, priority } => {
+                let priority = Some(Priority { id: one(servers)?, priority: *priority });
+                ChangeMembers { priority, ..ChangeMembers::default() }
+            }
+            Order::Transfer(to) => {
+                if let Some(to) = to {
+                    self.resolve(&Servers::Only(vec![*to]), up)?;
+                }
+                let done = leader_client()?.transfer(to.map(|to| to.0)).await;
+                return done.map_err(process_error);
+            }
+            _ => return Ok(()),
+        };
+        leader_client()?.change_members(&change).await.map_err(process_error)
+    }
+}

@@ -1,0 +1,253 @@
+//! An existing cluster, whose processes run elsewhere.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+use jangada_actors::{
+    Client, ClusterStatus, Condition, LogLine, Meant, Order, OrderError, Recorder, Servers,
+};
+use jangada_client::{Endpoint, Member};
+use jangada_lab::run::Cluster;
+use jangada_net::tls::{Tls, TlsFiles};
+use jangada_net::{Role, Security};
+use jangada_raft::{Index, ServerId};
+use jangada_script::{Inquiry, Question, Snapshots};
+use uuid::Uuid;
+
+use super::connections::{Connections, Credentials, process_error};
+use super::orders::is_for_leader;
+use super::unsupported::unsupported_reason;
+use super::view;
+
+/// The options of a [`RemoteCluster`].
+#[derive(Clone)]
+pub struct RemoteClusterOptions {
+    /// Some of its servers.
+    pub endpoints: Vec<Endpoint>,
+    /// The credentials for the HTTP API.
+    pub credentials: Credentials,
+    /// The directory with the certificate `client-console` and the authority, as `jangada cert`
+    /// makes them. Without it, servers with TLS need a token, and the native port is used in plain
+    /// text unless the endpoints are `https`.
+    pub tls: Option<PathBuf>,
+}
+
+/// A cluster whose processes are not controlled from here. It can be observed, used and
+/// administered, and, if its servers allow that, faults can be injected.
+pub struct RemoteCluster {
+    connections: Connections,
+    /// A client for requests that any server can answer.
+    any: jangada_client::Client,
+    secure: bool,
+    /// The servers that answered the latest request for their status.
+    up: RefCell<Vec<ServerId>>,
+}
+
+impl RemoteCluster {
+    /// Connects to a cluster, and learns the addresses of its members. Call it inside
+    /// [`run`](jangada_actors::run).
+    ///
+    /// # Errors
+    /// If no server answers, or its native port cannot be used.
+    pub async fn connect(options: RemoteClusterOptions) -> Result<Self, OrderError> {
+        let RemoteClusterOptions { endpoints, credentials, tls } = options;
+        let secure = endpoints.iter().any(Endpoint::is_secure);
+        let any = credentials.client(endpoints)?;
+        let status = any.status().await.map_err(process_error)?;
+        let cluster = status.cluster.parse::<Uuid>().map_err(|_| {
+            OrderError::Process(format!(
+                "the server reports `{}` as the uuid of its cluster, which is not a uuid",
+                status.cluster
+            ))
+        })?;
+        let role = Role::Client(super::connections::NAME.to_owned());
+        // Servers with HTTPS use TLS on the native port, too. In plain text, anyone on the network
+        // could read the token.
+        let without_certificate = || {
+            let authority = credentials.authority.clone().filter(|_| secure)?;
+            Some(TlsFiles { authority, identity: None })
+        };
+        let files = tls.map(|folder| TlsFiles::in_directory(&folder, &role));
+        let security = match files.or_else(without_certificate) {
+            Some(files) => {
+                let tls = Tls::load(files, cluster, role).map_err(|error| {
+                    OrderError::Process(format!(
+                        "{error}; `jangada cert client console --dir DIR` makes the certificate \
+                         for the console"
+                    ))
+                })?;
+                Security::Tls(tls)
+            }
+            None => Security::Insecure,
+        };
+        let connections = Connections::open(cluster, security, credentials).await?;
+        let remote = Self { connections, any, secure, up: RefCell::default() };
+        remote.add_members(&status.members);
+        Cluster::refresh(&remote).await;
+        let first = remote.up.borrow().first().copied();
+        if let Some(id) = first
+            && !remote.connections.wait_until_connected(id).await
+        {
+            let member = status.members.iter().find(|member| ServerId(member.id) == id);
+            let peer = member.and_then(|member| member.peer.clone()).unwrap_or_default();
+            return Err(OrderError::Process(format!(
+                "{id} answers over HTTP, but does not accept this console on its native port \
+                 {peer}. If the servers use TLS, give `--tls DIR` with the certificate that \
+                 `jangada cert client console --dir DIR` makes. If they have tokens, give one with \
+                 the roles `read` and `write`. If there is a firewall, open the port"
+            )));
+        }
+        Ok(remote)
+    }
+
+    fn add_members(&self, members: &[Member]) {
+        let scheme = if self.secure { "https" } else { "http" };
+        for member in members {
+            let id = ServerId(member.id);
+            if self.connections.knows(id) {
+                continue;
+            }
+            let (Some(http), Some(peer)) = (&member.http, &member.peer) else { continue };
+            let Ok(endpoint) = format!("{scheme}://{http}").parse() else { continue };
+            if let Err(error) = self.connections.add_server(id, endpoint, peer) {
+                log::warn!("{id} does not answer: {error}");
+            }
+        }
+    }
+
+    /// Asks the cluster for the cause of something.
+    ///
+    /// # Errors
+    /// If no server can answer the question.
+    pub async fn why(&self, inquiry: &Inquiry) -> Result<String, jangada_client::Error> {
+        let server = match inquiry.question {
+            // Only the server itself can answer these.
+            Question::LostLeadership(id) | Question::RefusedVote(id) => {
+                self.connections.http(id).ok()
+            }
+            Question::NoLeader | Question::NotCommitted(_) => None,
+        };
+        server.as_deref().unwrap_or(&self.any).why(&inquiry.to_string()).await
+    }
+
+    async fn execute(&self, order: &Order) -> Result<(), OrderError> {
+        if let Some(instead) = instead(order) {
+            return Err(OrderError::Process(instead.to_owned()));
+        }
+        let up = self.up.borrow().clone();
+        if let Order::Snapshot(servers) = order {
+            for id in self.resolve(servers)? {
+                self.connections.snapshot(id).await?;
+            }
+        } else if is_for_leader(order) {
+            self.connections.ask_leader(order, &up).await?;
+        } else if let Some(fault) = self.connections.with_server_ids(order, &up)? {
+            let text = fault.to_string();
+            for id in up {
+                self.connections.inject_fault(id, &text).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What to do instead of an order that cannot be carried out from here.
+fn instead(order: &Order) -> Option<&'static str> {
+    Some(match order {
+        Order::Crash(_) => {
+            "this console does not run the servers: kill the process where it runs, with `kill -9 \
+             PID` or `scripts/cluster kill N`"
+        }
+        Order::Stop(_) => {
+            "this console does not run the servers: stop the process where it runs, with `kill \
+             PID` or `systemctl stop`; it then shuts down cleanly"
+        }
+        Order::Recover(_) | Order::Start(_) => {
+            "this console does not run the servers: start the process on its machine, with \
+             `jangada serve`, `systemctl start` or `scripts/cluster start N`"
+        }
+        Order::Pause(_) => {
+            "this console does not run the servers: `kill -STOP PID` suspends the process where it \
+             runs; `partition N` works from here, and cuts the server off"
+        }
+        Order::Resume(_) => {
+            "this console does not run the servers: `kill -CONT PID` resumes the process where it \
+             runs"
+        }
+        Order::Rejoin(_) => {
+            "this console does not run the servers: use `jangada join` on the machine of the \
+             server that lost its disk"
+        }
+        Order::Salvage(_) => {
+            "this console does not run the servers: use `jangada salvage` on the machine that has \
+             the data directory"
+        }
+        order => return unsupported_reason(order),
+    })
+}
+
+impl Cluster for RemoteCluster {
+    async fn refresh(&self) {
+        let answered = self.connections.refresh(&self.connections.all()).await;
+        let statuses: Vec<_> =
+            answered.iter().filter_map(|id| self.connections.last_status(*id)).collect();
+        statuses.iter().for_each(|status| self.add_members(&status.members));
+        *self.up.borrow_mut() = answered;
+    }
+
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        self.connections.resolve(servers, &self.up.borrow())
+    }
+
+    async fn order(&self, order: Order) -> Result<Meant, OrderError> {
+        self.refresh().await;
+        let meant = Meant::by(&order, |servers| self.resolve(servers));
+        self.connections.record_order(&order, self.execute(&order)).await?;
+        Ok(meant)
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, OrderError> {
+        self.refresh().await;
+        let up = self.up.borrow();
+        let servers = self.connections.all().into_iter().map(|id| {
+            // Why it does not answer is not known here.
+            let condition = if up.contains(&id) { Condition::Running } else { Condition::Crashed };
+            view::server(id, condition, self.connections.last_status(id).as_ref())
+        });
+        Ok(ClusterStatus::new(self.clock().now(), None, servers.collect()))
+    }
+
+    async fn log(&self, _: ServerId, _: Index, _: Index) -> Result<Vec<LogLine>, OrderError> {
+        let instead = "this console cannot read the log of a process: use `jangada log dump DIR` \
+                       on its machine";
+        Err(OrderError::Process(instead.to_owned()))
+    }
+
+    async fn states(&self) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
+        let up = self.up.borrow().clone();
+        self.connections.states(&up).await
+    }
+
+    fn client(&self) -> Client {
+        self.connections.client()
+    }
+
+    fn events(&self) -> &Recorder {
+        &self.connections.recorder
+    }
+
+    fn seed(&self) -> u64 {
+        0
+    }
+
+    fn snapshots(&self) -> Snapshots {
+        Snapshots::default()
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    /// Does nothing: the cluster continues without the console.
+    async fn end(&self) {}
+}

@@ -1,0 +1,93 @@
+//! Finds the lines of a scenario that a cluster of processes cannot carry out, before anything
+//! starts.
+
+use std::path::Path;
+
+use jangada_actors::Order;
+use jangada_lab::run::read_scenario;
+use jangada_script::{Scenario, Setting, Statement, Variables, parse};
+use jangada_storage::DiskKind;
+
+/// The most levels of nested `submit` that are checked.
+const MAX_DEPTH: usize = 8;
+
+const DISK: &str = "the disks of processes are real: a scenario cannot make them fail, stall or \
+                    lose data";
+const CLOCK: &str = "processes use the clock of this machine, which a scenario cannot change";
+const LOST: &str = "no server of a cluster of processes has lost its disk";
+
+/// Returns an error for each unsupported line of a scenario, and of those that it submits. `path`
+/// is the scenario's file.
+pub fn unsupported_lines(scenario: &Scenario, path: &Path) -> Vec<String> {
+    let mut found = Vec::new();
+    check(scenario, path, MAX_DEPTH, &mut found);
+    found
+}
+
+fn check(scenario: &Scenario, path: &Path, depth: usize, found: &mut Vec<String>) {
+    let error = |number: usize, line: &str, why: &str| {
+        let path = path.display();
+        format!("{path}:{number}: not for a cluster of processes: {why}\n    {line}")
+    };
+    if let Some(kind) = scenario.disks.filter(|kind| *kind != DiskKind::default()) {
+        let setting = Statement::Setting(Setting::Disks(kind));
+        // Parsed settings have no line numbers, so look it up in the file.
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        let is_here = |line: &str| {
+            parse(line, &Variables::new()).is_ok_and(|it| it.as_ref() == Some(&setting))
+        };
+        let number = text.lines().position(is_here).map_or(0, |place| place + 1);
+        found.push(error(number, &setting.to_string(), DISK));
+    }
+    for (step, statement) in scenario.statements() {
+        let why = match &statement {
+            Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
+            Statement::BothWays { there, .. } => unsupported_reason(there),
+            Statement::Submit(other) if depth > 0 => {
+                let other = path.parent().unwrap_or(Path::new("")).join(other);
+                // If it cannot be read, running it will report that.
+                if let Ok(scenario) = read_scenario(&other) {
+                    check(&scenario, &other, depth - 1, found);
+                }
+                None
+            }
+            _ => None,
+        };
+        found.extend(why.map(|why| error(step.number, step.text.trim(), why)));
+    }
+}
+
+/// Why a cluster of processes cannot carry out this order, if it cannot.
+pub(super) fn unsupported_reason(order: &Order) -> Option<&'static str> {
+    match order {
+        Order::DiskLatency { .. } | Order::DiskStall(_) | Order::DiskFault { .. } => Some(DISK),
+        Order::ClockRate { .. } | Order::ClockJump { .. } => Some(CLOCK),
+        Order::Rejoin(_) | Order::Salvage(_) => Some(LOST),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_unsupported_lines() {
+        let text = "# a storm\nservers 3\ndisks simulated\nwait leader\nlet a = leader\n\
+                    clock-rate $a 2\ncrash $a\ntry rejoin $a\n";
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("storm.jangada");
+        std::fs::write(&path, text).unwrap();
+        let found = unsupported_lines(&read_scenario(&path).unwrap(), &path);
+        let expected = [(3, "disks simulated"), (6, "clock-rate $a 2"), (8, "try rejoin $a")];
+        assert_eq!(found.len(), expected.len());
+        for (error, (number, line)) in found.iter().zip(expected) {
+            assert!(error.contains(&format!("storm.jangada:{number}: ")), "{error}");
+            assert!(error.ends_with(&format!("\n    {line}")), "{error}");
+        }
+        // A scenario that submits it has the same unsupported lines.
+        let other = folder.path().join("other.jangada");
+        std::fs::write(&other, "submit storm.jangada\n").unwrap();
+        assert_eq!(unsupported_lines(&read_scenario(&other).unwrap(), &other), found);
+    }
+}

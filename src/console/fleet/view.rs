@@ -1,0 +1,79 @@
+//! Converts the status that servers report over HTTP to the types of the console and of scenarios.
+
+use jangada_actors::{Condition, ServerStatus};
+use jangada_client::{Member, Membership, Progress, Status};
+use jangada_raft::{
+    Configuration, Fetched, Index, PeerStatus, Position, RoleKind, ServerId, Term, Time,
+};
+
+/// The status of a server, from what it last reported.
+pub(super) fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> ServerStatus {
+    let mut server = ServerStatus::new(id, condition);
+    let Some(status) = status else { return server };
+    let raft = raft_status(status);
+    if server.is_down() {
+        (server.term, server.last_log) = (raft.term, raft.last_log);
+    } else {
+        server.update(raft, Index(status.last_applied), None);
+    }
+    server
+}
+
+pub(super) fn leads(status: &Status) -> bool {
+    role(&status.role) == RoleKind::Leader
+}
+
+fn raft_status(status: &Status) -> jangada_raft::Status {
+    let last_log = Position::new(Term(status.last_log_term), Index(status.last_log_index));
+    jangada_raft::Status {
+        id: ServerId(status.id),
+        role: role(&status.role),
+        term: Term(status.term),
+        voted_for: None,
+        leader: status.leader.map(ServerId),
+        last_log,
+        log_base: Index(status.log_base_index),
+        snapshot: Index(status.snapshot_index),
+        configuration: configuration(status),
+        configured_at: Index(status.configuration_index),
+        recovering: status.recovering,
+        hands_over_to: None,
+        no_commit_before: None,
+        durable_index: last_log.index,
+        commit_index: Index(status.commit_index),
+        deadline: Time::default(),
+        peers: status.members.iter().filter_map(peer).collect(),
+    }
+}
+
+/// The progress of a member, if a leader reports it.
+fn peer(member: &Member) -> Option<PeerStatus> {
+    let Progress { match_index, alive, snapshot } = member.progress?;
+    Some(PeerStatus {
+        id: ServerId(member.id),
+        next_index: Index(match_index + 1),
+        match_index: Index(match_index),
+        // The API does not say how much of the snapshot was fetched.
+        fetched: snapshot.then_some(Fetched { chunks: 0, of: 0 }),
+        alive,
+    })
+}
+
+fn role(word: &str) -> RoleKind {
+    RoleKind::parse(word).unwrap_or(RoleKind::Follower)
+}
+
+fn configuration(status: &Status) -> Configuration {
+    let of = |kinds: &[Membership]| {
+        let members = status.members.iter().filter(|member| kinds.contains(&member.membership));
+        members.map(|member| ServerId(member.id)).collect::<Vec<_>>()
+    };
+    let target = match status.changing {
+        true => of(&[Membership::Voter, Membership::Joining]),
+        false => Vec::new(),
+    };
+    let voters = of(&[Membership::Voter, Membership::Leaving]);
+    let learners = of(&[Membership::Learner, Membership::Joining]);
+    let priorities = status.members.iter().map(|member| (ServerId(member.id), member.priority));
+    Configuration::with_target(voters, learners, target, priorities)
+}

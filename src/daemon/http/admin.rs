@@ -1,0 +1,67 @@
+//! The administration interface of a server, in plain types: none of Raft's internals.
+
+use std::pin::Pin;
+
+use jangada_client::api::{ChangeMembers, Status};
+use serde::{Deserialize, Serialize};
+
+use super::problem::Problem;
+
+pub(crate) type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
+
+/// Administers one server. Shared by all workers of the HTTP server.
+pub(crate) trait Admin: Send + Sync + 'static {
+    /// The status of the server, and of the cluster as far as it knows. Contacts no other server.
+    fn status(&self) -> AdminFuture<'_, Status>;
+
+    /// Changes the members. Only the leader can. Completes when the change has begun.
+    fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()>;
+
+    /// Transfers leadership to this server, or to the best one. Completes when that has begun.
+    fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()>;
+
+    /// Makes this server take a snapshot.
+    fn snapshot(&self);
+
+    /// Injects a fault into the server's links, with an order as at the console (`cut S1 -> S2`).
+    /// Refused unless the server was started with chaos allowed.
+    fn chaos(&self, order: String) -> AdminFuture<'_, ()>;
+
+    /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
+    fn why(&self, question: String) -> AdminFuture<'_, String>;
+
+    /// The leader, as far as this server knows.
+    fn leader(&self) -> Option<Leader>;
+
+    /// Whether the server's actors are responsive.
+    ///
+    /// # Errors
+    /// Every reason to restart the process.
+    fn live(&self) -> HealthResult;
+
+    /// Whether it can answer clients: it knows a leader, has caught up, and is not stopping.
+    ///
+    /// # Errors
+    /// Every reason why not.
+    fn ready(&self) -> HealthResult;
+
+    /// The metrics, as OpenMetrics text without the final `# EOF`.
+    fn metrics(&self) -> String;
+
+    /// Whether the server has begun to stop. Open watches must end then.
+    fn is_stopping(&self) -> bool;
+}
+
+/// The result of a health check: every reason why it failed.
+pub(crate) type HealthResult = Result<(), Vec<String>>;
+
+/// The leader.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct Leader {
+    /// The number of the server.
+    pub(crate) id: u64,
+    /// The address of its HTTP server, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
+}

@@ -1,0 +1,259 @@
+//! Request bodies, read chunk by chunk, with limits on size and time.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use actix_web::dev::Payload;
+use actix_web::error::PayloadError;
+use actix_web::http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, TRANSFER_ENCODING,
+};
+use bytes::{Bytes, BytesMut};
+use futures_core::Stream;
+use jangada_actors::Source;
+use jangada_files::CHUNK_BYTES;
+use tokio::time::{Instant, timeout};
+
+use super::config::Limits;
+use super::connection::{MAX_HEADER_BYTES, RequestTracker};
+use super::problem::{Code, Problem};
+
+/// The most memory that an upload takes: chunks in flight, the one being read, and what was
+/// received beyond it.
+const UPLOAD_MEMORY: usize = 20 * CHUNK_BYTES;
+
+pub(super) struct Body {
+    payload: Payload,
+    /// The announced length, if any.
+    length: Option<u64>,
+    limits: Limits,
+    began: Instant,
+    read: u64,
+    /// Received, but not consumed yet.
+    rest: Bytes,
+    /// Those of the connection, if there is one.
+    requests: Option<Rc<RequestTracker>>,
+}
+
+/// A body as the source of an upload, after its first chunk has been read.
+pub(super) struct Upload {
+    pub(super) first: Option<Bytes>,
+    pub(super) body: Body,
+    /// Hashes the content on its way, if the hash is needed.
+    pub(super) hasher: Option<Rc<RefCell<blake3::Hasher>>>,
+}
+
+impl Body {
+    /// The body of a request, with at most `limit` bytes.
+    ///
+    /// # Errors
+    /// If the headers announce more bytes, a content encoding, or a partial content.
+    pub(super) fn new(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+        limit: u64,
+    ) -> Result<Self, Problem> {
+        let headers = request.headers();
+        if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+            let detail = "bodies are stored as they are: send it without `Content-Encoding`";
+            return Err(Problem::new(Code::BadHeader, detail));
+        }
+        // `curl -C -` resumes an upload this way: the rest would replace the whole file.
+        if headers.contains_key(CONTENT_RANGE) {
+            let detail = "partial uploads (`Content-Range`) are not supported: send the whole \
+                          file, or append";
+            return Err(Problem::new(Code::BadHeader, detail));
+        }
+        let length = content_length(headers);
+        let limits = Limits { body: limits.body.min(limit), ..limits.clone() };
+        if let Some(length) = length
+            && length > limits.body
+        {
+            return Err(too_large(limits.body));
+        }
+        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+        let (began, rest) = (Instant::now(), Bytes::new());
+        Ok(Self { payload, length, limits, began, read: 0, rest, requests })
+    }
+
+    /// The body of a request that writes or appends a content.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new), and if the request has no body at all, not even an empty one: a
+    /// forgotten body, as with `curl -X PUT`, would truncate the file.
+    pub(super) fn content(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+    ) -> Result<Self, Problem> {
+        let headers = request.headers();
+        if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
+            let detail = "the request has no body: send the content as one (with curl, `-T FILE` \
+                          or `--data-binary @FILE`), or `Content-Length: 0` if it is to be empty";
+            return Err(Problem::new(Code::LengthRequired, detail));
+        }
+        Self::new(request, payload, limits, u64::MAX)
+    }
+
+    /// The memory needed to read it, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        match self.length {
+            Some(length) if length <= CHUNK_BYTES as u64 => length as usize,
+            // A chunk is copied if it arrives in pieces.
+            Some(length) if length < UPLOAD_MEMORY as u64 => {
+                UPLOAD_MEMORY.min(length as usize + CHUNK_BYTES)
+            }
+            _ => UPLOAD_MEMORY,
+        }
+    }
+
+    pub(super) fn length(&self) -> Option<u64> {
+        self.length
+    }
+
+    /// Whether all of it was consumed, as far as the announced length tells.
+    pub(super) fn is_complete(&self) -> bool {
+        self.length == Some(self.consumed())
+    }
+
+    /// Reads the next `most` bytes, or all that are left; none at the end.
+    ///
+    /// # Errors
+    /// If the body is too large, too slow, or incomplete.
+    pub(super) async fn chunk(&mut self, most: usize) -> Result<Bytes, Problem> {
+        let mut whole = BytesMut::new();
+        loop {
+            let room = most - whole.len();
+            if self.rest.len() >= room || self.rest.is_empty() {
+                let part = self.rest.split_to(room.min(self.rest.len()));
+                if whole.is_empty() && part.len() == room {
+                    return Ok(part);
+                }
+                whole.extend_from_slice(&part);
+            } else {
+                let announced = self.length.map_or(0, |length| length - self.consumed());
+                whole.reserve(room.min(self.rest.len() + announced as usize));
+                whole.extend_from_slice(&self.rest);
+                self.rest.clear();
+            }
+            if whole.len() == most {
+                return Ok(whole.freeze());
+            }
+            match self.next_part().await? {
+                Some(part) if whole.is_empty() && self.length == Some(self.read) => {
+                    // Most bodies arrive in one piece, which is not copied.
+                    if part.len() <= most {
+                        return Ok(part);
+                    }
+                    self.rest = part;
+                }
+                Some(part) => self.rest = part,
+                None => return Ok(whole.freeze()),
+            }
+        }
+    }
+
+    /// The number of bytes received and consumed.
+    fn consumed(&self) -> u64 {
+        self.read - self.rest.len() as u64
+    }
+
+    /// Waits for the next piece, of any size; `None` at the end.
+    async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
+        // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
+        if let Some(requests) = &self.requests {
+            requests.read_body();
+        }
+        let silence = self.limits.silence;
+        let payload = &mut self.payload;
+        let next = poll_fn(|context| Pin::new(&mut *payload).poll_next(context));
+        let part = match timeout(silence, next).await {
+            Ok(Some(Ok(part))) => part,
+            Ok(Some(Err(error))) => return Err(payload_problem(&error)),
+            Ok(None) => return Ok(None),
+            Err(_) => {
+                let seconds = silence.as_secs_f64();
+                let detail = format!("no part of the body arrived for {seconds} s: send it again");
+                return Err(Problem::new(Code::TooSlow, detail));
+            }
+        };
+        self.read += part.len() as u64;
+        // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
+        let limit = self.length.unwrap_or(self.limits.body);
+        if self.read > limit {
+            return Err(too_large(limit));
+        }
+        let slow = self.began.elapsed().saturating_sub(silence);
+        if too_slow(self.read, slow, self.limits.min_bytes_per_second) {
+            let min_bytes_per_second = self.limits.min_bytes_per_second;
+            let detail =
+                format!("the body arrives at less than {min_bytes_per_second} bytes per second");
+            return Err(Problem::new(Code::TooSlow, detail));
+        }
+        Ok(Some(part))
+    }
+}
+
+/// Whether the body of a request, if nobody reads it, could be taken for headers that are too
+/// large.
+pub(super) fn is_large(request: &HttpRequest) -> bool {
+    let headers = request.headers();
+    let unknown = headers.contains_key(TRANSFER_ENCODING);
+    unknown || content_length(headers).is_some_and(|length| length > MAX_HEADER_BYTES as u64)
+}
+
+/// The announced length of a body. actix-web has rejected values that are no numbers.
+fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether `bytes` in `time` are below the minimum rate.
+fn too_slow(bytes: u64, time: Duration, min_bytes_per_second: u64) -> bool {
+    u128::from(bytes) * 1000 < u128::from(min_bytes_per_second) * time.as_millis()
+}
+
+fn too_large(limit: u64) -> Problem {
+    let detail = format!("the body has more than {limit} bytes, which is the limit here");
+    Problem::new(Code::TooLarge, detail)
+}
+
+fn payload_problem(error: &PayloadError) -> Problem {
+    let reason = match error {
+        PayloadError::Incomplete(_) => "it ended early".to_owned(),
+        error => error.to_string(),
+    };
+    Problem::new(Code::Incomplete, format!("the body is incomplete: {reason}; send it again"))
+}
+
+impl Source for Upload {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let chunk = match self.first.take() {
+            Some(first) => first,
+            None => self.body.chunk(CHUNK_BYTES).await.map_err(io::Error::other)?,
+        };
+        if let Some(hasher) = &self.hasher {
+            hasher.borrow_mut().update(&chunk);
+        }
+        Ok((!chunk.is_empty()).then_some(chunk))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_body_needs_a_minimum_rate() {
+        let seconds = Duration::from_secs;
+        assert!(!too_slow(0, seconds(0), 1024));
+        assert!(too_slow(1023, seconds(1), 1024));
+        assert!(!too_slow(1024, seconds(1), 1024));
+        assert!(too_slow(u64::MAX / 2, seconds(u64::MAX), 1 << 20));
+    }
+}

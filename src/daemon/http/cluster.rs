@@ -1,0 +1,271 @@
+//! The API for operators: status, members, leadership, snapshots and health.
+
+use std::io;
+
+use actix_web::dev::Payload;
+use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use actix_web::{HttpRequest, HttpResponse};
+use awc::error::{ConnectError, SendRequestError};
+use awc::{ClientRequest, Connector};
+use bytes::Bytes;
+use jangada_raft::ServerId;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+
+use super::admin::Leader;
+use super::body::Body;
+use super::files::json;
+use super::parameters::{self, AdminParameters, NoParameters, Why};
+use super::problem::{Code, Problem};
+use super::route::Route;
+use super::worker::Worker;
+
+/// The target of a leadership transfer.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct HandOver {
+    /// The number of the new leader. Without it, the leader selects the best candidate.
+    to: Option<u64>,
+}
+
+/// The health of the server.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Health {
+    /// Always `ok`. If the server is not healthy, the response is a problem.
+    status: String,
+}
+
+/// The versions of the server.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(super) struct Version {
+    /// The version of jangada.
+    version: String,
+    /// The version of this API.
+    api: String,
+}
+
+impl Worker {
+    pub(super) async fn status(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let status = self.shared.admin.status().await?;
+        Ok(json(HttpResponse::Ok(), &status))
+    }
+
+    pub(super) async fn members(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = parameters::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let result = self.shared.admin.change_members(parameters::json(&body)?).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn transfer(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = parameters::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let HandOver { to } =
+            if body.is_empty() { HandOver::default() } else { parameters::json(&body)? };
+        let result = self.shared.admin.transfer(to).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn snapshot(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        self.shared.admin.snapshot();
+        Ok(HttpResponse::Accepted().finish())
+    }
+
+    pub(super) async fn why(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let Why { q } = parameters::from_request(request)?;
+        let answer = self.shared.admin.why(q).await?;
+        let kind = "text/plain; charset=utf-8";
+        Ok(HttpResponse::Ok().insert_header((CONTENT_TYPE, kind)).body(answer))
+    }
+
+    pub(super) async fn chaos(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let order = self.small_body(request, payload).await?;
+        let order = String::from_utf8(order.into());
+        let order = order.map_err(|_| Problem::new(Code::BadBody, "the order is not UTF-8"))?;
+        self.shared.admin.chaos(order.trim().to_owned()).await?;
+        Ok(HttpResponse::Accepted().finish())
+    }
+
+    /// Answers health checks, metrics and the version, which work even under overload.
+    pub(super) fn health(
+        &self,
+        request: &HttpRequest,
+        route: &Route,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let admin = &self.shared.admin;
+        let condition = match route {
+            Route::Live => admin.live(),
+            Route::Ready => admin.ready(),
+            Route::Metrics => {
+                let mut metrics = admin.metrics();
+                self.shared.metrics.append_to(&mut metrics);
+                let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+                return Ok(HttpResponse::Ok().insert_header((CONTENT_TYPE, kind)).body(metrics));
+            }
+            _ => {
+                let version = env!("CARGO_PKG_VERSION").to_owned();
+                let version = Version { version, api: "v1".to_owned() };
+                return Ok(json(HttpResponse::Ok(), &version));
+            }
+        };
+        match condition {
+            Ok(()) => Ok(json(HttpResponse::Ok(), &Health { status: "ok".to_owned() })),
+            Err(reasons) => Err(Problem::new(Code::NotReady, reasons.join("; "))),
+        }
+    }
+
+    pub(super) async fn small_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<Bytes, Problem> {
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_SMALL_BODY as u64)?;
+        // All of it: more bytes than allowed are an error.
+        body.chunk(MAX_SMALL_BODY + 1).await
+    }
+
+    /// Responds that the operation has begun. If only the leader can do it, forwards the request
+    /// there.
+    async fn accepted_or_forwarded(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        result: Result<(), Problem>,
+    ) -> Result<HttpResponse, Problem> {
+        let Err(problem) = result else { return Ok(HttpResponse::Accepted().finish()) };
+        // If another server forwarded this, it believes that we lead: forwarding could loop.
+        let forwards =
+            problem.code == Code::NotLeader && !request.headers().contains_key(FORWARDED_BY);
+        match problem.leader.clone().filter(|_| forwards) {
+            Some(Leader { id, address: Some(address) }) => {
+                self.forward(request, body, ServerId(id), &address).await
+            }
+            _ => Err(problem),
+        }
+    }
+
+    /// Forwards the request to the leader, and returns its response.
+    async fn forward(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        leader: ServerId,
+        address: &str,
+    ) -> Result<HttpResponse, Problem> {
+        let unreachable = |error: &dyn std::fmt::Display| {
+            let detail = format!("the leader, {leader}, does not answer: {error}");
+            Problem::new(Code::Unavailable, detail)
+        };
+        let forwarded = self.request_to(leader, address, request).await;
+        let mut forwarded = forwarded
+            .map_err(|error| unreachable(&error))?
+            .insert_header((CONTENT_TYPE, "application/json"))
+            .insert_header((FORWARDED_BY, self.shared.config.server.0));
+        if let Some(token) = request.headers().get(AUTHORIZATION) {
+            forwarded = forwarded.insert_header((AUTHORIZATION, token.clone()));
+        }
+        let lost = |error: &dyn std::fmt::Display| {
+            let detail = format!("the leader, {leader}, was lost before it answered: {error}");
+            Problem::new(Code::OutcomeUnknown, detail)
+        };
+        let mut answer = match forwarded.send_body(body).await {
+            Ok(answer) => answer,
+            // With `Disconnected`, the leader may have received the request before it closed the
+            // connection.
+            Err(SendRequestError::Connect(error))
+                if !matches!(error, ConnectError::Disconnected) =>
+            {
+                return Err(unreachable(&error));
+            }
+            Err(error) => return Err(lost(&error)),
+        };
+        let body = answer.body().limit(MAX_SMALL_BODY).await.map_err(|error| lost(&error))?;
+        let mut response = HttpResponse::build(answer.status());
+        for name in [CONTENT_TYPE, RETRY_AFTER] {
+            if let Some(value) = answer.headers().get(&name) {
+                response.insert_header((name, value.clone()));
+            }
+        }
+        Ok(response.body(body))
+    }
+
+    /// Makes a request to the same path of another server. Over HTTPS it uses the name in that
+    /// server's certificate, whatever its address is.
+    async fn request_to(
+        &self,
+        server: ServerId,
+        address: &str,
+        request: &HttpRequest,
+    ) -> io::Result<ClientRequest> {
+        let config = &self.shared.config;
+        let timeout = config.limits.request_timeout;
+        let connector = Connector::new().timeout(timeout).handshake_timeout(timeout);
+        let client = awc::Client::builder().timeout(timeout).disable_redirects();
+        let Some(tls) = &config.tls else {
+            let location = self.location(request, address);
+            return Ok(client.connector(connector).finish().post(location));
+        };
+        // The host may have several addresses, and the server listen at only one of them.
+        let found = tokio::time::timeout(timeout, TcpStream::connect(address)).await??;
+        let client = client.connector(connector.rustls_0_23(tls.https_client_config())).finish();
+        let location = self.location(request, &tls.server_name(server));
+        Ok(client.post(location).address(found.peer_addr()?))
+    }
+}
+
+/// The largest small body, in bytes.
+const MAX_SMALL_BODY: usize = 16 * 1024;
+/// The number of the server that forwarded a request.
+const FORWARDED_BY: &str = "x-jangada-forwarded-by";
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+
+    use super::super::testing;
+    use super::*;
+    use jangada_actors::{ClockKind, run};
+
+    /// A client that is told that nothing was changed would retry, and could have it done twice.
+    #[test]
+    fn losing_the_leader_leaves_the_outcome_unknown() {
+        let refused = run(ClockKind::Real, async {
+            let sandbox = testing::sandbox();
+            let worker = testing::worker(sandbox.client());
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let request = TestRequest::post().uri("/v1/cluster/transfer").to_http_request();
+            let leader = async {
+                let (mut asked, _) = listener.accept().await.unwrap();
+                assert!(asked.read(&mut [0; 4096]).await.unwrap() > 0);
+            };
+            let forwarded = worker.forward(&request, Bytes::new(), ServerId(2), &address);
+            tokio::join!(forwarded, leader).0.unwrap_err()
+        });
+        assert_eq!(refused.unwrap().code, Code::OutcomeUnknown);
+    }
+}

@@ -1,0 +1,524 @@
+//! The byte stream below HTTP, with timeouts for slow clients.
+//!
+//! It adds what actix-web lacks:
+//!
+//! - **Timeouts** for a client that never finishes the headers of a request, or that reads a
+//!   response byte by byte.
+//! - **Problem details** for input that is not HTTP: actix-web answers it with a bare status, which
+//!   is replaced here.
+//! - **Backpressure.** actix-web reads all available input and parses every request in it before it
+//!   answers the first. Each takes kilobytes of memory until then, and anyone can send thousands of
+//!   tiny ones, without a token, and read no response. So input is passed on in small pieces, and
+//!   not at all while the client reads no response.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+use std::{io, mem};
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep_until};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+use super::connection_permit::ConnectionPermit;
+use super::problem::{Code, Problem};
+
+/// A client's connection, with timeouts for reading and writing.
+pub(super) struct Connection {
+    io: MaybeTlsStream,
+    pub(super) requests: Rc<RequestTracker>,
+    reading: Timer,
+    writing: Timer,
+    /// Bytes passed on since the reader last had to wait.
+    forwarded_bytes: u64,
+    /// When writing became blocked, if it is.
+    blocked: Option<Instant>,
+    /// How long writing may stay blocked. Time spent blocked uses it up, written bytes restore it.
+    credit: Duration,
+    /// The problem that is being sent, in place of a bare response of actix-web or because the
+    /// headers are too large.
+    replacement: Bytes,
+    permit: ConnectionPermit,
+}
+
+/// A socket, or TLS over one.
+pub(super) type MaybeTlsStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// The state of the requests of one connection, shared between the stream below HTTP and the
+/// handlers above it.
+pub(super) struct RequestTracker {
+    /// The number of requests being answered.
+    in_flight: Cell<usize>,
+    /// When the headers of the next request must be complete.
+    deadline: Cell<Option<Instant>>,
+    /// The input is the rest of a body that was refused.
+    refused: Cell<bool>,
+    /// The size of the input since the last request began: of the headers of the next one.
+    header_bytes: Cell<usize>,
+    /// The response to the latest request is a watch, which lasts until the client closes it.
+    is_watch: Cell<bool>,
+    /// Input arrived that belongs to no known request, and nothing was written since. Only then can
+    /// a response be actix-web's own, and not a content that looks like one.
+    fresh: Cell<bool>,
+    /// The body of the latest request is being read.
+    has_reader: Cell<bool>,
+    /// More input arrived while the latest request was being answered.
+    is_pipelined: Cell<bool>,
+    /// To be woken when more input may be passed on.
+    blocked_reader: Cell<Option<Waker>>,
+    /// How long headers may take.
+    header_timeout: Duration,
+    /// How long a connection may take from the end of a request, or a piece of its response, to the
+    /// end of the next request's headers.
+    idle_timeout: Duration,
+}
+
+/// Counts a request as being answered until it is dropped.
+pub(super) struct InFlight(Rc<RequestTracker>);
+
+/// A timer whose deadline may change.
+#[derive(Default)]
+struct Timer(Option<Pin<Box<Sleep>>>);
+
+/// How long the rest of a refused body is still read, so that its client gets to read the response.
+pub(super) const LINGER: Duration = Duration::from_secs(30);
+/// The largest headers of a request. Anyone can send them, and actix-web would buffer 128 KiB.
+pub(super) const MAX_HEADER_BYTES: usize = 32 * 1024;
+/// The most input that is passed on at a time: some eighty of the smallest requests, or a whole
+/// small upload.
+const READ_BUDGET: u64 = 2048;
+/// The same while a body is being read, which should be fast.
+const BODY_READ_BUDGET: u64 = 16 * 1024;
+/// How actix-web's own responses begin, and the problems that replace them.
+const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
+    (b"HTTP/1.1 400 ", Code::BadRequest, NOT_VALID),
+    (b"HTTP/1.1 408 ", Code::TooSlow, "the headers of the request did not arrive in time"),
+    (b"HTTP/1.1 431 ", Code::HeadersTooLarge, HEADERS_TOO_LARGE),
+];
+/// curl, for one, sends the query of a URL as it was typed.
+const NOT_VALID: &str = "this is not a valid HTTP/1.1 request: does the URL have characters that \
+                         must be percent-encoded?";
+const HEADERS_TOO_LARGE: &str = "the headers of the request are too large";
+/// A bare response has this header; those of this server have a body.
+const ZERO_LENGTH_HEADER: &[u8] = b"\r\ncontent-length: 0\r\n";
+/// No bare response is longer, in bytes.
+const MAX_BARE_RESPONSE: usize = 256;
+
+impl Connection {
+    pub(super) fn new(io: MaybeTlsStream, permit: ConnectionPermit) -> Self {
+        let limits = &permit.shared.config.limits;
+        let requests = RequestTracker {
+            in_flight: Cell::new(0),
+            deadline: Cell::new(None),
+            refused: Cell::new(false),
+            header_bytes: Cell::new(0),
+            is_watch: Cell::new(false),
+            fresh: Cell::new(true),
+            has_reader: Cell::new(false),
+            is_pipelined: Cell::new(false),
+            blocked_reader: Cell::new(None),
+            header_timeout: limits.header_timeout,
+            idle_timeout: limits.keep_alive + limits.silence + limits.header_timeout,
+        };
+        Self {
+            io,
+            requests: Rc::new(requests),
+            reading: Timer::default(),
+            writing: Timer::default(),
+            forwarded_bytes: 0,
+            blocked: None,
+            credit: limits.silence,
+            replacement: Bytes::new(),
+            permit,
+        }
+    }
+
+    /// Records that `bytes` were written, and restores some credit for them.
+    fn on_written(&mut self, bytes: usize) {
+        let waited = self.unblock();
+        let limits = &self.permit.shared.config.limits;
+        let earned =
+            Duration::from_secs_f64(bytes as f64 / limits.min_bytes_per_second.max(1) as f64);
+        self.credit = (self.credit.saturating_sub(waited) + earned).min(limits.silence);
+        self.requests.on_written();
+    }
+
+    /// Records that writing is possible again. Returns how long it was blocked.
+    fn unblock(&mut self) -> Duration {
+        let Some(since) = self.blocked.take() else { return Duration::ZERO };
+        self.requests.wake_reader();
+        since.elapsed()
+    }
+
+    /// Records that writing is blocked. Fails when that has lasted longer than the credit.
+    fn poll_write_stalled<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let since = *self.blocked.get_or_insert_with(Instant::now);
+        self.writing.poll_expired(since + self.credit, context).map(|()| Err(too_slow()))
+    }
+
+    /// Reads some input, if it may be passed on now.
+    fn poll_read_limited(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.blocked.is_some() || self.requests.should_defer_reads() {
+            self.requests.blocked_reader.set(Some(context.waker().clone()));
+            return Poll::Pending;
+        }
+        let most = if self.requests.has_reader.get() { BODY_READ_BUDGET } else { READ_BUDGET };
+        let room = most.saturating_sub(mem::take(&mut self.forwarded_bytes));
+        if room == 0 {
+            // Let actix-web process what it has before it reads more.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let mut some = AsyncReadExt::take(&mut self.io, room);
+        ready!(Pin::new(&mut some).poll_read(context, buffer))?;
+        self.forwarded_bytes = most - some.limit();
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.replacement.is_empty() {
+            match Pin::new(&mut self.io).poll_write(context, &self.replacement) {
+                Poll::Ready(written) => {
+                    let bytes = written?;
+                    self.replacement.advance(bytes);
+                    self.on_written(bytes);
+                }
+                Poll::Pending => return self.poll_write_stalled(context),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl RequestTracker {
+    /// Counts a request as being answered until the returned value is dropped.
+    pub(super) fn begin(self: Rc<Self>) -> InFlight {
+        self.in_flight.set(self.in_flight.get() + 1);
+        self.deadline.set(None);
+        self.refused.set(false);
+        self.header_bytes.set(0);
+        self.is_watch.set(false);
+        InFlight(self)
+    }
+
+    /// Records that the latest request was refused before its body was read. Most clients send all
+    /// of it before they read the response.
+    pub(super) fn refuse(&self) {
+        self.refused.set(true);
+    }
+
+    /// Records that the latest request is a watch, which the client ends by closing its side of the
+    /// connection. For any other response, a half-closed connection does not mean that the client
+    /// has gone: it may still be reading.
+    pub(super) fn watch(&self) {
+        self.is_watch.set(true);
+    }
+
+    /// Records that the body of the latest request is being read.
+    pub(super) fn read_body(&self) {
+        self.has_reader.set(true);
+        self.wake_reader();
+    }
+
+    /// Whether further input would only wait for the response to an earlier request.
+    fn should_defer_reads(&self) -> bool {
+        self.is_pipelined.get() && !self.has_reader.get() && self.is_answering()
+    }
+
+    fn is_answering(&self) -> bool {
+        self.in_flight.get() > 0 || self.is_watch.get()
+    }
+
+    fn wake_reader(&self) {
+        if let Some(reader) = self.blocked_reader.take() {
+            reader.wake();
+        }
+    }
+
+    /// Records input. If no request is being answered, it begins a new one, or is the rest of a
+    /// refused body, and a deadline applies.
+    fn on_read(&self, bytes: usize) {
+        self.is_pipelined.set(self.is_answering());
+        if self.in_flight.get() == 0 {
+            self.fresh.set(true);
+            let deadline =
+                Instant::now() + if self.refused.get() { LINGER } else { self.header_timeout };
+            self.deadline
+                .set(Some(self.deadline.get().map_or(deadline, |before| before.min(deadline))));
+            if !self.refused.get() {
+                self.header_bytes.set(self.header_bytes.get() + bytes);
+            }
+        }
+    }
+
+    /// Records output: the response to the last request is still being sent.
+    fn on_written(&self) {
+        self.fresh.set(false);
+        if self.deadline.get().is_some() {
+            self.deadline.set(Some(Instant::now() + self.idle_timeout));
+        }
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let RequestTracker { in_flight, deadline, idle_timeout, has_reader, .. } = &*self.0;
+        in_flight.set(in_flight.get() - 1);
+        if in_flight.get() == 0 {
+            deadline.set(Some(Instant::now() + *idle_timeout));
+            has_reader.set(false);
+        }
+        self.0.wake_reader();
+    }
+}
+
+impl Timer {
+    /// Is ready at `at` and not before, whatever deadline it was polled with last.
+    fn poll_expired(&mut self, at: Instant, context: &mut Context<'_>) -> Poll<()> {
+        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
+        if at < sleep.deadline() {
+            sleep.as_mut().reset(at);
+        }
+        while sleep.as_mut().poll(context).is_ready() {
+            if sleep.deadline() >= at {
+                return Poll::Ready(());
+            }
+            sleep.as_mut().reset(at);
+        }
+        Poll::Pending
+    }
+}
+
+/// The problem to send instead, if this is a bare response of actix-web.
+fn problem_for_bare_response(answer: &[u8]) -> Option<Bytes> {
+    let (_, code, detail) =
+        BARE_RESPONSES.iter().find(|(begins, ..)| answer.starts_with(begins))?;
+    let bare = answer.len() <= MAX_BARE_RESPONSE
+        && answer.ends_with(b"\r\n\r\n")
+        && answer.windows(ZERO_LENGTH_HEADER.len()).any(|part| part == ZERO_LENGTH_HEADER);
+    bare.then(|| Problem::new(*code, *detail).to_raw_response())
+}
+
+fn too_slow() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client is too slow")
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        let read = this.poll_read_limited(context, buffer);
+        if read.is_ready() {
+            let bytes = buffer.filled().len() - before;
+            if bytes > 0 {
+                this.requests.on_read(bytes);
+                if this.requests.header_bytes.get() > MAX_HEADER_BYTES {
+                    // actix-web takes this for the end of the input: it flushes, and closes the
+                    // connection.
+                    buffer.set_filled(before);
+                    this.replacement =
+                        Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE).to_raw_response();
+                }
+            } else if this.requests.is_watch.get() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
+            return read;
+        }
+        match this.requests.deadline.get() {
+            Some(deadline) => {
+                this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
+            }
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.requests.fresh.get()
+            && this.replacement.is_empty()
+            && let Some(problem) = problem_for_bare_response(buffer)
+        {
+            // actix-web only flushes after this. That sends the replacement.
+            this.replacement = problem;
+            return Poll::Ready(Ok(buffer.len()));
+        }
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_write(context, buffer) {
+            Poll::Ready(written) => {
+                if let Ok(bytes) = written {
+                    this.on_written(bytes);
+                }
+                Poll::Ready(written)
+            }
+            Poll::Pending => this.poll_write_stalled(context),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_flush(context) {
+            Poll::Pending => this.poll_write_stalled(context),
+            flushed => {
+                // No output is pending, and time until the next response must not count as blocked.
+                this.unblock();
+                flushed
+            }
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_shutdown(context) {
+            Poll::Pending => this.poll_write_stalled(context),
+            shut => shut,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::net::Shutdown;
+
+    use actix_http::{HttpService, Protocol};
+    use actix_service::{Service, ServiceFactory, map_config};
+    use actix_web::dev::AppConfig;
+    use actix_web::{App, HttpRequest, web};
+    use tokio::io::AsyncWriteExt;
+
+    use super::super::body::Body;
+    use super::super::config::Limits;
+    use super::super::testing;
+    use super::*;
+    use jangada_actors::{ClockKind, run};
+
+    /// A connection, and its other end, which has sent these bytes.
+    async fn connected(sent: &[u8]) -> (Connection, std::net::TcpStream) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let socket = TcpStream::connect(address).await.unwrap();
+        let (mut client, _) = listener.accept().unwrap();
+        io::Write::write_all(&mut client, sent).unwrap();
+        let permit =
+            ConnectionPermit::acquire(testing::shared(Limits::default()), address.ip()).unwrap();
+        (Connection::new(MaybeTlsStream::Left(socket), permit), client)
+    }
+
+    /// The number of bytes passed on until the reader has to wait.
+    async fn read_until_pending(stream: &mut Connection) -> u64 {
+        let mut bytes = vec![0; 64 << 10];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        poll_fn(|context| {
+            while Pin::new(&mut *stream).poll_read(context, &mut buffer).is_ready() {}
+            Poll::Ready(())
+        })
+        .await;
+        buffer.filled().len() as u64
+    }
+
+    /// Otherwise thousands of requests of a few bytes each would take many megabytes.
+    #[tokio::test]
+    async fn pipelined_requests_wait_for_earlier_answers() {
+        let (mut stream, _client) = connected(&[b'x'; 32 << 10]).await;
+        // The input has arrived now.
+        stream.read_exact(&mut [0]).await.unwrap();
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET - 1);
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        assert!(poll_fn(|it| Poll::Ready(stream.poll_write_stalled::<()>(it).is_pending())).await);
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        stream.flush().await.unwrap();
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        let in_flight = Rc::clone(&stream.requests).begin();
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        stream.requests.read_body();
+        assert!(read_until_pending(&mut stream).await > READ_BUDGET, "a body is to come fast");
+        drop(in_flight);
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+    }
+
+    /// Otherwise each upload that waits for memory would take 128 KiB, which is counted nowhere.
+    #[test]
+    fn a_body_stays_in_the_socket_until_it_is_read() {
+        let answer = run(ClockKind::Real, async {
+            let (stream, client) =
+                connected(b"PUT / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx").await;
+            client.shutdown(Shutdown::Write).unwrap();
+            let answer = |request: HttpRequest, payload: web::Payload| async move {
+                let payload = payload.into_inner();
+                let mut body = Body::new(&request, payload, &Limits::default(), 1).unwrap();
+                let requests = request.conn_data::<Rc<RequestTracker>>().unwrap();
+                let before = requests.has_reader.get();
+                body.chunk(1).await.unwrap();
+                format!("{before}, then {}", requests.has_reader.get())
+            };
+            let app = App::new().default_service(web::to(answer));
+            let http = HttpService::build()
+                .on_connect_ext(|stream: &Connection, data| {
+                    data.insert(Rc::clone(&stream.requests));
+                })
+                .finish(map_config(app, |()| AppConfig::default()));
+            let http = http.new_service(()).await.unwrap();
+            http.call((stream, Protocol::Http1, None)).await.unwrap();
+            io::read_to_string(client).unwrap()
+        });
+        let answer = answer.unwrap();
+        assert!(answer.ends_with("false, then true"), "{answer}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timer_follows_later_and_earlier_deadlines() {
+        let (start, mut timer) = (Instant::now(), Timer::default());
+        for seconds in [5, 9, 20] {
+            let at = start + Duration::from_secs(seconds);
+            poll_fn(|context| timer.poll_expired(at, context)).await;
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
+        let late = start + Duration::from_secs(100);
+        assert!(poll_fn(|it| Poll::Ready(timer.poll_expired(late, it).is_pending())).await);
+        let soon = start + Duration::from_secs(30);
+        poll_fn(|context| timer.poll_expired(soon, context)).await;
+        assert_eq!(start.elapsed().as_secs(), 30);
+    }
+
+    /// TLS buffers the end of a response until the client reads it. The next response may come much
+    /// later, and the client then has its full credit. So has one that pauses, if it reads enough
+    /// afterwards.
+    #[tokio::test(start_paused = true)]
+    async fn time_without_pending_output_is_not_charged() {
+        let (mut stream, _client) = connected(b"").await;
+        for (flushes, more) in [(true, 0), (false, 16 << 10)] {
+            assert!(
+                poll_fn(|it| Poll::Ready(stream.poll_write_stalled::<()>(it).is_pending())).await
+            );
+            if flushes {
+                stream.flush().await.unwrap();
+            }
+            tokio::time::advance(Duration::from_secs(10)).await;
+            stream.write_all(b"x").await.unwrap();
+            stream.write_all(&vec![7; more]).await.unwrap();
+            assert_eq!(stream.credit, Limits::default().silence, "{more}");
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! Response bodies: the contents of files, read page by page.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use actix_web::HttpResponse;
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::http::header::{CONTENT_LENGTH, HeaderValue};
+use actix_web::rt::task::JoinHandle;
+use bytes::Bytes;
+use jangada_actors::{Client, ClientResponse};
+use jangada_files::{Answer, CHUNK_BYTES, Query};
+use uuid::Uuid;
+
+use super::connection::InFlight;
+use super::worker::MemoryPermits;
+
+pub(super) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
+
+/// The most memory that a download takes: the page that is being sent, and the next one.
+pub(super) const DOWNLOAD_MEMORY: usize = 2 * CHUNK_BYTES;
+
+/// A range of a file's content. Fetches one page while the previous one is sent.
+pub(super) struct PagedBody {
+    /// Reads from this server, which keeps a content that is being read here even if the file is
+    /// replaced or deleted.
+    local: Client,
+    /// Reads from the cluster what this server lacks, because it may be behind.
+    client: Client,
+    /// Identifies the content. It only grows, so the bytes within the size of a version belong to
+    /// that version.
+    uuid: Uuid,
+    size: u64,
+    /// The range that is still to be fetched.
+    remaining: Range<u64>,
+    loaded: Option<Bytes>,
+    pending: Option<JoinHandle<Result<Bytes, String>>>,
+    _memory: MemoryPermits,
+    /// Keeps requests behind it in the socket. actix-web would buffer them, and poll the connection
+    /// without a pause once that buffer is full.
+    _in_flight: Option<InFlight>,
+}
+
+/// A body that is complete in memory.
+pub(super) struct BufferedBody {
+    /// What is still to be sent.
+    pub(super) bytes: Bytes,
+    /// The most bytes that are passed on at a time: actix-web copies them.
+    pub(super) piece: usize,
+    pub(super) _memory: Option<MemoryPermits>,
+}
+
+/// The size of a body that is not sent.
+pub(super) struct HeadBody(pub(super) BodySize);
+
+/// The response to `HEAD`: the length of the body, but not the body itself. actix-http omits it,
+/// too, but decides that by the latest request received, which may be a pipelined one after this.
+pub(super) fn without_body(response: HttpResponse) -> HttpResponse {
+    response.map_body(|head, body| match body.size() {
+        BodySize::Sized(length @ 1..) => {
+            head.no_chunking(true);
+            head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
+            BoxBody::new(HeadBody(BodySize::Stream))
+        }
+        _ => body,
+    })
+}
+
+impl PagedBody {
+    /// A body with this range of a content. `loaded` is its beginning, or empty.
+    pub(super) fn new(
+        local: Client,
+        client: Client,
+        uuid: Uuid,
+        range: Range<u64>,
+        loaded: Bytes,
+        memory: MemoryPermits,
+        in_flight: Option<InFlight>,
+    ) -> Self {
+        let size = range.end - range.start;
+        let remaining = range.start + loaded.len() as u64..range.end;
+        let loaded = Some(loaded).filter(|loaded| !loaded.is_empty());
+        let mut pages = Self {
+            local,
+            client,
+            uuid,
+            size,
+            remaining,
+            loaded,
+            pending: None,
+            _memory: memory,
+            _in_flight: in_flight,
+        };
+        pages.fetch_next();
+        pages
+    }
+
+    /// Begins to fetch the next page, if there is one.
+    fn fetch_next(&mut self) {
+        if self.remaining.is_empty() {
+            return;
+        }
+        let offset = self.remaining.start;
+        let limit = (self.remaining.end - offset).min(PAGE_BYTES);
+        let query = Query::Read { uuid: self.uuid, offset, limit };
+        let (local, client) = (self.local.clone(), self.client.clone());
+        self.pending = Some(actix_web::rt::spawn(async move {
+            match local.query(query.clone()).await {
+                Ok(ClientResponse { answer: Answer::Content { bytes, .. }, .. })
+                    if !bytes.is_empty() =>
+                {
+                    Ok(bytes)
+                }
+                _ => match client.query(query).await.map_err(|error| error.to_string())?.answer {
+                    Answer::Content { bytes, .. } if !bytes.is_empty() => Ok(bytes),
+                    _ => Err("the content ended before its size".to_owned()),
+                },
+            }
+        }));
+    }
+}
+
+impl Drop for PagedBody {
+    fn drop(&mut self) {
+        if let Some(pending) = &self.pending {
+            pending.abort();
+        }
+    }
+}
+
+impl MessageBody for PagedBody {
+    /// After it, the connection is closed, before all of the content was sent.
+    type Error = String;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.size)
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, String>>> {
+        let this = self.get_mut();
+        if let Some(loaded) = this.loaded.take() {
+            return Poll::Ready(Some(Ok(loaded)));
+        }
+        let Some(pending) = &mut this.pending else { return Poll::Ready(None) };
+        let page = ready!(Pin::new(pending).poll(context));
+        this.pending = None;
+        let page = page.unwrap_or_else(|error| Err(error.to_string()));
+        match &page {
+            Ok(bytes) => {
+                this.remaining.start += bytes.len() as u64;
+                this.fetch_next();
+            }
+            Err(error) => log::warn!("a download breaks off: {error}"),
+        }
+        Poll::Ready(Some(page))
+    }
+}
+
+impl MessageBody for BufferedBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.bytes.len() as u64)
+    }
+
+    /// Returns the next piece. actix-http polls again once it is sent, and drops this at the end.
+    fn poll_next(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        let Self { bytes, piece, .. } = self.get_mut();
+        let piece = bytes.split_to(bytes.len().min(*piece));
+        Poll::Ready((!piece.is_empty()).then_some(Ok(piece)))
+    }
+}
+
+impl MessageBody for HeadBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        self.0
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        Poll::Ready(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::body::{MessageBody, to_bytes};
+    use actix_web::http::header::RANGE;
+    use actix_web::test::TestRequest;
+
+    use super::super::testing;
+    use jangada_actors::{ClockKind, Sandbox, SandboxOptions, run};
+    use jangada_files::{FileName, FileStore, HistoryLimits};
+
+    /// A busy cluster discards old versions of a file within seconds.
+    #[test]
+    fn a_download_goes_on_though_the_file_grows() {
+        let sent = vec![7_u8; 1 << 20];
+        let received = run(ClockKind::Virtual, async {
+            let options = SandboxOptions { servers: 1, ..SandboxOptions::default() };
+            let sandbox = Sandbox::start(options.with_state_machine(|| {
+                let limits = HistoryLimits { changes: 1, ..HistoryLimits::default() };
+                FileStore::default().with_history(limits)
+            }))
+            .unwrap();
+            let client = sandbox.client();
+            client.load_bytes("a", sent.clone()).await.unwrap();
+            let worker = testing::worker(client.clone());
+            let request = TestRequest::get().uri("/v1/files/a").to_http_request();
+            let answer = worker.get(&request, None, &FileName::new("a").unwrap()).await.unwrap();
+            for _ in 0..3 {
+                client.append_bytes("a", "more").await.unwrap();
+            }
+            to_bytes(answer.into_body()).await.unwrap()
+        });
+        assert!(received.unwrap() == sent);
+    }
+
+    /// Otherwise a few bytes would take as long as 256 KiB, and as much memory until they are sent.
+    #[test]
+    fn a_small_range_fetches_no_more_than_that() {
+        let received = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let client = sandbox.client();
+            client.load_bytes("a", vec![7_u8; 100 << 10]).await.unwrap();
+            let worker = testing::worker(client);
+            let request = TestRequest::get().uri("/v1/files/a").insert_header((RANGE, "bytes=5-9"));
+            let (request, name) = (request.to_http_request(), FileName::new("a").unwrap());
+            let answer = worker.get(&request, None, &name).await.unwrap();
+            answer.into_body().try_into_bytes().unwrap()
+        });
+        let memory = received.unwrap().try_into_mut().unwrap();
+        assert_eq!((memory.len(), memory.capacity()), (5, 5));
+    }
+
+    /// What they fetch at first is not counted towards the memory for bodies.
+    #[test]
+    fn many_requests_at_once_fetch_little_at_first() {
+        let sent = vec![7_u8; 100 << 10];
+        let received = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let client = sandbox.client();
+            client.load_bytes("a", sent.clone()).await.unwrap();
+            let worker = testing::worker(client);
+            worker.shared.metrics.in_flight.set(4096);
+            assert!(4096 * worker.shared.first_page_bytes() <= 128 << 20);
+            let request = TestRequest::get().uri("/v1/files/a").to_http_request();
+            let answer = worker.get(&request, None, &FileName::new("a").unwrap()).await.unwrap();
+            to_bytes(answer.into_body()).await.unwrap()
+        });
+        assert!(received.unwrap() == sent);
+    }
+}

@@ -1,0 +1,112 @@
+//! Parses arbitrary bytes as parts of a request, for `fuzz/` and for property tests.
+
+use actix_web::http::Method;
+use jangada_client::api::ChangeMembers;
+use jangada_client::api::etag;
+use jangada_files::FileName;
+use serde::de::DeserializeOwned;
+
+use super::cluster::HandOver;
+use super::files::NewName;
+use super::idempotency::RequestId;
+use super::parameters::{self, AdminParameters, Change, Get, List, NoParameters, Put, Watch, Why};
+use super::preconditions::Versions;
+use super::problem::{Details, Problem};
+use super::route::{self, Route};
+
+/// Feeds `data` to every parser of paths, queries and headers. Each must accept it, or reject it as
+/// an error of the client. Names must survive encoding and decoding.
+pub fn http_path(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (path, query) = text.split_once('?').unwrap_or((&text, ""));
+    for method in [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE] {
+        match Route::parse(&method, path) {
+            Ok(route) => drop(route.role()),
+            Err(problem) => check(&problem),
+        }
+    }
+    if let Ok(name) = route::decode_name(path) {
+        assert_eq!(
+            route::decode_name(&jangada_client::api::encode(name.as_str())).ok(),
+            Some(name)
+        );
+    }
+    read::<Put>(query);
+    read::<Get>(query);
+    read::<Change>(query);
+    read::<List>(query);
+    read::<Watch>(query);
+    read::<Why>(query);
+    read::<AdminParameters>(query);
+    read::<NoParameters>(query);
+    if let Some(Versions::These(versions)) = Versions::parse(query) {
+        let again: Vec<_> = versions.iter().map(|version| etag(*version)).collect();
+        assert_eq!(Versions::parse(&again.join(",")), Some(Versions::These(versions)));
+    }
+    let _ = RequestId::parse(query, "a");
+}
+
+/// Feeds `data` to the parser of every JSON body.
+pub fn http_body(data: &[u8]) {
+    body::<ChangeMembers>(data);
+    body::<HandOver>(data);
+    if let Some(NewName { to, .. }) = body(data)
+        && let Ok(name) = FileName::new(&to)
+    {
+        assert_eq!(name.as_str(), to);
+    }
+}
+
+fn read<T: DeserializeOwned>(query: &str) {
+    if let Err(problem) = parameters::parse::<T>(query) {
+        check(&problem);
+    }
+}
+
+fn body<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
+    parameters::json(data).map_err(|problem| check(&problem)).ok()
+}
+
+/// Checks that a problem is an error of the client, and survives serialization.
+fn check(problem: &Problem) {
+    assert!((400..500).contains(&problem.status), "{problem}");
+    let json = serde_json::to_vec(problem).expect("invariant: problems serialize");
+    let parsed: Details = serde_json::from_slice(&json).expect("invariant: problems can be parsed");
+    assert_eq!((parsed.code, &parsed.detail), (problem.code, &problem.detail));
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_path_is_read_or_refused(data in proptest::collection::vec(any::<u8>(), 0..80)) {
+            http_path(&data);
+        }
+
+        #[test]
+        fn any_path_that_looks_like_one_is_read_or_refused(
+            data in "/(v1|livez)(/files|/cluster|/watch)?(/([a-z.]{0,3}|%[0-9a-fA-F]{2}|%)){0,4}\
+                     (/append|/stat|/rename)?(\\?([a-z]{1,6}=[\"a-z0-9%,.*-]{0,40}|\
+                     [a-z0-9=&%:*\"W/, .-]{0,60}|\\PC{0,300}))?"
+        ) {
+            http_path(data.as_bytes());
+        }
+
+        #[test]
+        fn any_body_is_read_or_refused(data in proptest::collection::vec(any::<u8>(), 0..80)) {
+            http_body(&data);
+        }
+
+        #[test]
+        fn any_body_that_looks_like_one_is_read_or_refused(
+            data in "\\{(\"(to|add|id|remove|voters|if|learner)\":[\\[{\"]{0,2}[0-9a-z./\\\\]{0,20}\
+                     [\\]}\"]{0,2},?){0,3}\\}"
+        ) {
+            http_body(data.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,685 @@
+//! Generates the OpenAPI document from a table of operations and the types of the API.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use actix_web::body::MessageBody;
+use actix_web::http::{Method, StatusCode};
+use jangada_client::api::ChangeEvent;
+use jangada_client::api::{Appended, File, Page, Renamed};
+use jangada_client::api::{ChangeMembers, Status};
+use utoipa::ToSchema;
+use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
+use utoipa::openapi::request_body::RequestBodyBuilder;
+use utoipa::openapi::schema::{KnownFormat, SchemaFormat, Type};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{
+    ComponentsBuilder, ContentBuilder, HeaderBuilder, HttpMethod, InfoBuilder, LicenseBuilder,
+    ObjectBuilder, OpenApi, OpenApiBuilder, Paths, Ref, RefOr, Required, ResponseBuilder, Schema,
+};
+
+use super::super::cluster::{HandOver, Health, Version};
+use super::super::files::NewName;
+use super::super::problem::{Code, Details};
+use super::super::route::Route;
+
+struct Operation {
+    method: HttpMethod,
+    path: &'static str,
+    summary: &'static str,
+    parameters: &'static [&'static Parameter],
+    body: Option<Media>,
+    /// The successful responses: status, description and body.
+    answers: &'static [(&'static str, &'static str, Option<Media>)],
+    /// Possible errors, besides those that [`Operation::problems`] adds.
+    codes: &'static [Code],
+}
+
+/// A parameter of the query, a header, or the name in the path.
+struct Parameter {
+    location: ParameterIn,
+    name: &'static str,
+    description: &'static str,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Text,
+    Number,
+    Flag,
+    OneOf(&'static [&'static str]),
+}
+
+/// The type of a body.
+#[derive(Clone, Copy)]
+enum Media {
+    /// The bytes of a file.
+    Bytes,
+    Text,
+    Metrics,
+    /// Changes, as server-sent events.
+    Events,
+    /// This schema, in JSON.
+    Json(&'static str),
+    /// A document like this one.
+    OpenApi,
+}
+
+const fn query(name: &'static str, description: &'static str, kind: Kind) -> Parameter {
+    Parameter { location: ParameterIn::Query, name, description, kind }
+}
+
+const fn header(name: &'static str, description: &'static str, kind: Kind) -> Parameter {
+    Parameter { location: ParameterIn::Header, name, description, kind }
+}
+
+const NAME: Parameter = Parameter {
+    location: ParameterIn::Path,
+    name: "name",
+    description: "The name of the file, percent-encoded. A `/` need not be encoded.",
+    kind: Kind::Text,
+};
+const BY: Parameter = query(
+    "by",
+    "How to read the name in the path. With `any`, it may also be a uuid, or at least \
+     its first 4 digits.",
+    Kind::OneOf(&["name", "any"]),
+);
+const REDIRECT: Parameter = query(
+    "redirect",
+    "Whether a server that does not lead redirects to the leader (307), instead of \
+     forwarding the request.",
+    Kind::Flag,
+);
+const REPLACE: Parameter = query(
+    "replace",
+    "Whether an existing file of this name is replaced; true by default.",
+    Kind::Flag,
+);
+const AT: Parameter =
+    query("at", "The file as it was after the log entry with this index.", Kind::Number);
+const CONSISTENCY: Parameter = query(
+    "consistency",
+    "What the answer may miss: nothing (`linearizable`); nothing as long as clocks \
+     are steady (`lease`); what this server has not applied yet (`stale`).",
+    Kind::OneOf(&["linearizable", "lease", "stale"]),
+);
+const AFTER: Parameter =
+    query("after", "Only names after this one: `next` of the previous page.", Kind::Text);
+const LIMIT: Parameter =
+    query("limit", "The maximum number of files, from 1 to 500; 100 by default.", Kind::Number);
+const FROM: Parameter =
+    query("from", "Only changes after this log index; by default, new changes.", Kind::Number);
+const PREFIX: Parameter =
+    query("prefix", "Only files whose name begins with this, or did before a rename.", Kind::Text);
+const QUESTION: Parameter =
+    query("q", "The question, as at the console, such as `why no-leader`.", Kind::Text);
+const KEY: Parameter = header(
+    "Idempotency-Key",
+    "Retries with the same key make the change only once. `CLIENT-UUID:NUMBER`, or \
+     any text that is unique to this request.",
+    Kind::Text,
+);
+const PREFER: Parameter = header(
+    "Prefer",
+    "`wait=SECONDS`: how long the server retries while the cluster refuses the request, for \
+     example because it has no leader; 5 s by default, and at most.",
+    Kind::Text,
+);
+const IF_MATCH: Parameter = header(
+    "If-Match",
+    "Only if the file is one of these versions (ETags), or exists at all (`*`).",
+    Kind::Text,
+);
+const IF_NONE_MATCH: Parameter = header(
+    "If-None-Match",
+    "Only if the file is none of these versions (ETags), or does not exist (`*`).",
+    Kind::Text,
+);
+const RANGE: Parameter = header("Range", "A single range of bytes.", Kind::Text);
+const IF_RANGE: Parameter =
+    header("If-Range", "`Range` applies only to this version (ETag).", Kind::Text);
+const LAST_EVENT: Parameter = header(
+    "Last-Event-ID",
+    "The id of the last event received: only changes after this log index.",
+    Kind::Number,
+);
+
+/// The headers of responses, besides those that all have.
+const RESPONSE_HEADERS: &[Parameter] = &[
+    header("ETag", "The version of the file, as `\"UUID.REVISION\"`.", Kind::Text),
+    header("X-Jangada-Revision", "The revision of the file.", Kind::Number),
+    header("X-Jangada-Index", "The log index that the response reflects.", Kind::Number),
+    header(
+        "X-Jangada-Hash",
+        "The BLAKE3 hash of the whole file, in hexadecimal. Missing for older versions.",
+        Kind::Text,
+    ),
+    header("Content-Range", "Which bytes of the file these are, and its size.", Kind::Text),
+    header(
+        "Location",
+        "The path of the file; with 307, the URL of the same request at the leader.",
+        Kind::Text,
+    ),
+    header("Retry-After", "After how many seconds a retry may succeed.", Kind::Number),
+];
+
+/// Errors of all operations on files.
+const FILES: &[Code] = &[Code::NotLeader, Code::NoLeader, Code::NoQuorum, Code::Unavailable];
+/// Errors of operations that have the name of a file in their path.
+const NAMES: &[Code] = &[Code::BadName];
+/// Errors of operations on a file that has to exist.
+const EXISTING: &[Code] = &[Code::NoSuchFile];
+const CHANGES: &[Code] = &[
+    Code::BadHeader,
+    Code::PreconditionFailed,
+    Code::KeyReused,
+    Code::KeyForgotten,
+    Code::OutcomeUnknown,
+    Code::StoreFull,
+];
+const BODIES: &[Code] =
+    &[Code::TooLarge, Code::TooSlow, Code::Incomplete, Code::BadBody, Code::BadHeader];
+const UPLOADS: &[Code] = &[Code::LengthRequired, Code::UploadLost];
+/// Errors of operations that the leader alone can carry out.
+const LEADING: &[Code] =
+    &[Code::Unavailable, Code::NotLeader, Code::NoLeader, Code::Refused, Code::OutcomeUnknown];
+/// Errors of operations that require a role.
+const AUTHORIZATION: &[Code] = &[Code::Unauthorized, Code::Forbidden];
+/// Errors of all operations except those for monitoring.
+const ALWAYS: &[Code] = &[Code::TooManyRequests, Code::Overloaded, Code::Internal];
+/// Errors of all operations: these checks come first.
+const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
+
+const FILE: &str = "/v1/files/{name}";
+
+/// What an operation is, unless it says otherwise.
+const DEFAULT: Operation = Operation {
+    method: HttpMethod::Get,
+    path: "",
+    summary: "",
+    parameters: &[],
+    body: None,
+    answers: &[],
+    codes: &[],
+};
+
+const OPERATIONS: &[Operation] = &[
+    Operation {
+        method: HttpMethod::Put,
+        path: FILE,
+        summary: "Stores the body as a file, atomically",
+        parameters: &[&NAME, &REPLACE, &REDIRECT, &KEY, &IF_MATCH, &IF_NONE_MATCH],
+        body: Some(Media::Bytes),
+        answers: &[
+            ("201", "The file was created", Some(Media::Json("FileMetadata"))),
+            ("200", "An existing file was replaced", Some(Media::Json("FileMetadata"))),
+        ],
+        codes: &[Code::NameExists],
+    },
+    Operation {
+        path: FILE,
+        summary: "Returns the content of a file, or a part of it",
+        parameters: &[
+            &NAME,
+            &AT,
+            &CONSISTENCY,
+            &BY,
+            &REDIRECT,
+            &RANGE,
+            &IF_RANGE,
+            &IF_MATCH,
+            &IF_NONE_MATCH,
+        ],
+        answers: &[
+            ("200", "The whole content", Some(Media::Bytes)),
+            ("206", "The requested range", Some(Media::Bytes)),
+            ("304", "Not modified: the client has this version", None),
+        ],
+        codes: &[
+            Code::RangeNotSatisfiable,
+            Code::PreconditionFailed,
+            Code::BadHeader,
+            Code::HistoryGone,
+            Code::NotYet,
+        ],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Head,
+        path: FILE,
+        summary: "Returns the headers of a file",
+        parameters: &[&NAME, &AT, &CONSISTENCY, &BY, &REDIRECT, &IF_MATCH, &IF_NONE_MATCH],
+        answers: &[
+            ("200", "The file exists", None),
+            ("304", "Not modified: the client has this version", None),
+        ],
+        codes: &[Code::PreconditionFailed, Code::BadHeader, Code::HistoryGone, Code::NotYet],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Delete,
+        path: FILE,
+        summary: "Deletes a file",
+        parameters: &[&NAME, &BY, &REDIRECT, &KEY, &IF_MATCH, &IF_NONE_MATCH],
+        answers: &[("204", "The file was deleted", None)],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/files/{name}/append",
+        summary: "Appends the body to a file, atomically",
+        parameters: &[&NAME, &BY, &REDIRECT, &KEY, &IF_MATCH, &IF_NONE_MATCH],
+        body: Some(Media::Bytes),
+        answers: &[("200", "The body was appended", Some(Media::Json("Appended")))],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/files/{name}/rename",
+        summary: "Renames a file or a folder",
+        parameters: &[&NAME, &BY, &REDIRECT, &KEY, &IF_MATCH, &IF_NONE_MATCH],
+        body: Some(Media::Json("NewName")),
+        answers: &[
+            ("200", "The file was renamed", Some(Media::Json("Renamed"))),
+            ("204", "The folder was renamed", None),
+        ],
+        codes: &[Code::NameExists],
+    },
+    Operation {
+        path: "/v1/files/{name}/stat",
+        summary: "Returns the metadata of a file",
+        parameters: &[&NAME, &AT, &CONSISTENCY, &BY, &REDIRECT, &IF_MATCH, &IF_NONE_MATCH],
+        answers: &[
+            ("200", "The file exists", Some(Media::Json("FileMetadata"))),
+            ("304", "Not modified: the client has this version", None),
+        ],
+        codes: &[Code::PreconditionFailed, Code::BadHeader, Code::HistoryGone, Code::NotYet],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/v1/files",
+        summary: "Lists the files by name, in pages",
+        parameters: &[&AFTER, &LIMIT, &CONSISTENCY, &REDIRECT],
+        answers: &[("200", "A page of files", Some(Media::Json("Page")))],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/v1/watch",
+        summary: "Sends changes of files as server-sent events, whose ids are log indexes",
+        parameters: &[&FROM, &PREFIX, &LAST_EVENT],
+        answers: &[(
+            "200",
+            "Events, until the server stops, or forgets the next changes (event `gone`)",
+            Some(Media::Events),
+        )],
+        codes: &[Code::HistoryGone, Code::NotYet, Code::BadHeader, Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/v1/cluster",
+        summary: "Returns the state of the server, and of the cluster as it knows it",
+        answers: &[("200", "The state", Some(Media::Json("Status")))],
+        codes: &[Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/cluster/members",
+        summary: "Changes the members",
+        parameters: &[&REDIRECT],
+        body: Some(Media::Json("ChangeMembers")),
+        answers: &[("202", "The operation has begun", None)],
+        codes: LEADING,
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/cluster/transfer",
+        summary: "Transfers the leadership",
+        parameters: &[&REDIRECT],
+        body: Some(Media::Json("HandOver")),
+        answers: &[("202", "The operation has begun", None)],
+        codes: LEADING,
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/cluster/snapshot",
+        summary: "Makes this server take a snapshot",
+        answers: &[("202", "The operation has begun", None)],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/v1/cluster/why",
+        summary: "Explains a state of the cluster",
+        parameters: &[&QUESTION],
+        answers: &[("200", "The explanation", Some(Media::Text))],
+        codes: &[Code::Refused, Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/chaos",
+        summary: "Injects a fault, if the server was started with `chaos`: a command of the \
+                  console, as text",
+        body: Some(Media::Text),
+        answers: &[("202", "The fault was injected", None)],
+        codes: &[Code::Refused, Code::OutcomeUnknown],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/livez",
+        summary: "Whether the process is healthy",
+        answers: &[("200", "The process is healthy", Some(Media::Json("Health")))],
+        codes: &[Code::NotReady],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/readyz",
+        summary: "Whether the server is ready for clients",
+        answers: &[("200", "The server is ready", Some(Media::Json("Health")))],
+        codes: &[Code::NotReady],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/metrics",
+        summary: "Returns the metrics, as OpenMetrics text",
+        answers: &[("200", "The metrics", Some(Media::Metrics))],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/version",
+        summary: "Returns the version",
+        answers: &[("200", "The version", Some(Media::Json("Version")))],
+        ..DEFAULT
+    },
+    Operation {
+        path: "/openapi.json",
+        summary: "Returns this document",
+        answers: &[("200", "The document", Some(Media::OpenApi))],
+        ..DEFAULT
+    },
+];
+
+fn document() -> String {
+    let mut paths = Paths::new();
+    for operation in OPERATIONS {
+        let method = vec![operation.method.clone()];
+        paths.add_path_operation(operation.path, method, to_openapi(operation));
+    }
+    let token = HttpBuilder::new()
+        .scheme(HttpAuthScheme::Bearer)
+        .description(Some("A token with the role that the operation requires."))
+        .build();
+    let mut schemas = Vec::new();
+    add::<File>(&mut schemas);
+    add::<Appended>(&mut schemas);
+    add::<NewName>(&mut schemas);
+    add::<Renamed>(&mut schemas);
+    add::<Page>(&mut schemas);
+    add::<ChangeEvent>(&mut schemas);
+    add::<Status>(&mut schemas);
+    add::<ChangeMembers>(&mut schemas);
+    add::<HandOver>(&mut schemas);
+    add::<Health>(&mut schemas);
+    add::<Version>(&mut schemas);
+    add::<Details>(&mut schemas);
+    let mut components = ComponentsBuilder::new()
+        .schemas_from_iter(schemas)
+        .security_scheme("token", SecurityScheme::Http(token));
+    for header in RESPONSE_HEADERS {
+        let built = HeaderBuilder::new()
+            .schema(Some(header.kind.schema()))
+            .description(Some(header.description));
+        components = components.header(header.name, built.build());
+    }
+    let license = "MIT OR Apache-2.0";
+    let license = LicenseBuilder::new().name(license).identifier(Some(license)).build();
+    let info = InfoBuilder::new()
+        .title("jangada")
+        .version("v1")
+        .description(Some("A replicated file store; docs/http.md has the details."))
+        .license(Some(license))
+        .build();
+    let document: OpenApi =
+        OpenApiBuilder::new().info(info).paths(paths).components(Some(components.build())).build();
+    let mut text = document.to_pretty_json().expect("invariant: the document serializes");
+    text.push('\n');
+    text
+}
+
+/// Adds the schema of a type, and those it refers to.
+fn add<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+    schemas.push((T::name().into_owned(), T::schema()));
+    T::schemas(schemas);
+}
+
+fn method(operation: &Operation) -> Method {
+    match operation.method {
+        HttpMethod::Put => Method::PUT,
+        HttpMethod::Post => Method::POST,
+        HttpMethod::Delete => Method::DELETE,
+        HttpMethod::Head => Method::HEAD,
+        _ => Method::GET,
+    }
+}
+
+/// Converts an operation to its form in the document.
+fn to_openapi(operation: &Operation) -> OperationBuilder {
+    let (route, is_head) = (operation.route(), method(operation) == Method::HEAD);
+    let id = if is_head { "head" } else { route.label() };
+    let mut built = OperationBuilder::new().summary(Some(operation.summary)).operation_id(Some(id));
+    if let Some(role) = route.role() {
+        built = built
+            .description(Some(format!("Requires the role `{role}`.")))
+            .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
+    }
+    let of_all_files = operation.path.starts_with("/v1/files").then_some(&&PREFER);
+    for parameter in operation.parameters.iter().chain(of_all_files) {
+        let required = matches!(parameter.location, ParameterIn::Path) || parameter.name == "q";
+        let required = if required { Required::True } else { Required::False };
+        let parameter = ParameterBuilder::new()
+            .name(parameter.name)
+            .parameter_in(parameter.location.clone())
+            .required(required)
+            .description(Some(parameter.description))
+            .schema(Some(parameter.kind.schema()));
+        built = built.parameter(parameter);
+    }
+    if let Some(media) = operation.body {
+        let content = ContentBuilder::new().schema(Some(media.schema())).build();
+        let required =
+            if operation.path.ends_with("transfer") { Required::False } else { Required::True };
+        let body = RequestBodyBuilder::new()
+            .content(media.kind(), content)
+            .required(Some(required))
+            .build();
+        built = built.request_body(Some(body));
+    }
+    for (status, description, media) in operation.answers {
+        let mut answer = ResponseBuilder::new().description(*description);
+        if let Some(media) = media {
+            let content = ContentBuilder::new().schema(Some(media.schema())).build();
+            answer = answer.content(media.kind(), content);
+        }
+        built = built.response(*status, operation.with_headers(answer, status));
+    }
+    for (status, codes) in operation.problems() {
+        let mut answer = ResponseBuilder::new().description(codes.join(", "));
+        if !is_head {
+            let problem = Media::Json("Problem").schema();
+            let content = ContentBuilder::new().schema(Some(problem)).build();
+            answer = answer.content("application/problem+json", content);
+        }
+        let status = status.to_string();
+        let answer = operation.with_headers(answer, &status);
+        built = built.response(status, answer);
+    }
+    built
+}
+
+impl Operation {
+    fn route(&self) -> Route {
+        let route = Route::parse(&method(self), &self.path.replace("{name}", "name"));
+        route.expect("invariant: every operation has a route")
+    }
+
+    /// Adds the headers that the response with this status has, besides those of all responses.
+    fn with_headers(&self, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
+        let of_version =
+            self.path.starts_with(FILE) && matches!(status, "200" | "201" | "206" | "304");
+        let has = |name: &str| match name {
+            "ETag" | "X-Jangada-Revision" => of_version,
+            "X-Jangada-Index" => of_version || status == "204",
+            "X-Jangada-Hash" => {
+                self.path == FILE
+                    && !matches!(self.method, HttpMethod::Put)
+                    && matches!(status, "200" | "206")
+            }
+            "Content-Range" => matches!(status, "206" | "416"),
+            "Location" => {
+                matches!(status, "201" | "307")
+                    || (status == "200" && self.path.ends_with("rename"))
+            }
+            _ => matches!(status, "429" | "503" | "504"),
+        };
+        let names = RESPONSE_HEADERS.iter().map(|header| header.name).filter(|name| has(name));
+        names.fold(answer, |answer, name| {
+            answer.header_ref(name, Ref::new(format!("#/components/headers/{name}")))
+        })
+    }
+
+    /// All possible errors, by status.
+    fn problems(&self) -> BTreeMap<u16, Vec<String>> {
+        let route = self.route();
+        let of_file = self.path.starts_with("/v1/files");
+        let changes =
+            matches!(self.method, HttpMethod::Put | HttpMethod::Post | HttpMethod::Delete);
+        let (none, named): (&[Code], _) = (&[], self.path.starts_with(FILE));
+        let all = [
+            self.codes,
+            if of_file { FILES } else { none },
+            if named { NAMES } else { none },
+            if named && !matches!(self.method, HttpMethod::Put) { EXISTING } else { none },
+            if changes && of_file { CHANGES } else { none },
+            if self.body.is_some() { BODIES } else { none },
+            if matches!(self.body, Some(Media::Bytes)) { UPLOADS } else { none },
+            if route.role().is_some() { AUTHORIZATION } else { none },
+            if route.is_monitoring() { none } else { ALWAYS },
+            HOST_CHECKS,
+            // This document is returned whatever the parameters are.
+            if self.path == "/openapi.json" { none } else { &[Code::BadParameter] },
+        ];
+        let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+        for code in all.into_iter().flatten() {
+            let names = problems.entry(code.status().as_u16()).or_default();
+            let name = format!("`{code}`");
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        if self.parameters.iter().any(|parameter| parameter.name == REDIRECT.name) {
+            let status = StatusCode::TEMPORARY_REDIRECT.as_u16();
+            problems.insert(status, vec![format!("`{}`", Code::NotLeader)]);
+        }
+        problems
+    }
+}
+
+impl Kind {
+    fn schema(self) -> RefOr<Schema> {
+        let schema = match self {
+            Kind::Text => ObjectBuilder::new().schema_type(Type::String),
+            Kind::Number => ObjectBuilder::new()
+                .schema_type(Type::Integer)
+                .format(Some(SchemaFormat::KnownFormat(KnownFormat::Int64)))
+                .minimum(Some(0)),
+            Kind::Flag => ObjectBuilder::new().schema_type(Type::Boolean),
+            Kind::OneOf(words) => {
+                ObjectBuilder::new().schema_type(Type::String).enum_values(Some(words.to_vec()))
+            }
+        };
+        RefOr::T(Schema::Object(schema.build()))
+    }
+}
+
+impl Media {
+    fn kind(self) -> &'static str {
+        match self {
+            Media::Bytes => "application/octet-stream",
+            Media::Text => "text/plain",
+            Media::Metrics => "application/openmetrics-text",
+            Media::Events => "text/event-stream",
+            Media::Json(_) | Media::OpenApi => "application/json",
+        }
+    }
+
+    fn schema(self) -> RefOr<Schema> {
+        match self {
+            Media::Bytes => {
+                let bytes = ObjectBuilder::new()
+                    .schema_type(Type::String)
+                    .format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary)));
+                RefOr::T(Schema::Object(bytes.build()))
+            }
+            Media::Text | Media::Metrics => Kind::Text.schema(),
+            Media::Events => RefOr::Ref(Ref::from_schema_name("ChangeEvent")),
+            Media::Json(name) => RefOr::Ref(Ref::from_schema_name(name)),
+            Media::OpenApi => {
+                let object = ObjectBuilder::new().schema_type(Type::Object);
+                RefOr::T(Schema::Object(object.build()))
+            }
+        }
+    }
+}
+
+/// `JANGADA_BLESS=1 cargo test --lib http::openapi` updates it.
+#[test]
+fn committed_document_is_up_to_date() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+    if std::env::var_os("JANGADA_BLESS").is_some() {
+        std::fs::write(path, document()).unwrap();
+    }
+    let committed = std::fs::read_to_string(path).unwrap_or_default();
+    assert!(committed == document(), "docs/openapi.json is old: bless it (see this test)");
+}
+
+/// Otherwise a thousand clients that do not read it would take 100 MB.
+#[tokio::test]
+async fn document_is_passed_on_in_pieces() {
+    let (mut body, mut whole) = (super::response().into_body(), Vec::new());
+    while let Some(piece) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await {
+        let piece = piece.unwrap();
+        assert!(piece.len() <= super::PIECE_BYTES);
+        whole.extend_from_slice(&piece);
+    }
+    assert!(whole == include_bytes!("../../../../docs/openapi.json"));
+}
+
+/// openapi-generator refuses a licence without an identifier. Clients from openapi-python-client
+/// failed where a schema was named `File`, as their own type for bodies is, and when they parsed the
+/// body of an error that `HEAD` does not have.
+#[test]
+fn client_generators_accept_the_document() {
+    let document: serde_json::Value = serde_json::from_str(&document()).unwrap();
+    assert!(document["info"]["license"]["identifier"].is_string());
+    assert!(document["components"]["schemas"].get("File").is_none());
+    let of_head = document["paths"][FILE]["head"]["responses"].as_object().unwrap();
+    assert!(of_head.values().all(|answer| answer.get("content").is_none()));
+    let operations = document["paths"].as_object().unwrap().values();
+    let operations = operations.flat_map(|path| path.as_object().unwrap().values());
+    let ids: BTreeSet<_> = operations.filter_map(|it| it["operationId"].as_str()).collect();
+    assert_eq!(ids.len(), OPERATIONS.len());
+}
+
+#[test]
+fn every_reference_resolves() {
+    let document: serde_json::Value = serde_json::from_str(&document()).unwrap();
+    let text = document.to_string();
+    for (at, mark) in text.match_indices("\"$ref\":\"#") {
+        let rest = &text[at + mark.len()..];
+        let place = &rest[..rest.find('"').unwrap()];
+        assert!(document.pointer(place).is_some(), "{place}");
+    }
+}

@@ -1,0 +1,168 @@
+//! Query parameters, and small JSON bodies.
+
+use std::error::Error;
+
+use actix_web::HttpRequest;
+use actix_web::error::QueryPayloadError;
+use actix_web::web::Query;
+use jangada_actors::Consistency;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::problem::{Code, Problem};
+use super::route::percent_decode;
+
+/// How the NAME in the path identifies a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum By {
+    /// As a name.
+    #[default]
+    Name,
+    /// As a name, else as a uuid, else as the first digits of one.
+    Any,
+}
+
+/// Parameters of `PUT`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Put {
+    pub(super) replace: bool,
+    pub(super) redirect: bool,
+}
+
+/// Parameters of `append`, `rename` and `DELETE`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Change {
+    pub(super) by: By,
+    pub(super) redirect: bool,
+}
+
+/// Parameters of `GET` and `stat`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Get {
+    pub(super) at: Option<u64>,
+    pub(super) consistency: Consistency,
+    pub(super) by: By,
+    pub(super) redirect: bool,
+}
+
+/// Parameters of the list of files.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct List {
+    pub(super) after: Option<String>,
+    pub(super) limit: Option<u64>,
+    pub(super) consistency: Consistency,
+    pub(super) redirect: bool,
+}
+
+/// Parameters of `watch`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Watch {
+    pub(super) from: Option<u64>,
+    pub(super) prefix: String,
+}
+
+/// Parameters of `why`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Why {
+    pub(super) q: String,
+}
+
+/// Parameters of changes to the cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct AdminParameters {
+    pub(super) redirect: bool,
+}
+
+/// For everything that has no parameters.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
+
+impl Default for Put {
+    fn default() -> Self {
+        Self { replace: true, redirect: false }
+    }
+}
+
+/// Parses the query parameters of a request.
+///
+/// # Errors
+/// If one is unknown, repeated or invalid: a typo must not change what a request does.
+pub(super) fn from_request<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, Problem> {
+    parse(request.query_string())
+}
+
+pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
+    // actix-web would replace what is not UTF-8, and a list would begin behind another name.
+    percent_decode(query).map_err(|reason| {
+        Problem::new(Code::BadParameter, format!("the query `?{query}`: {reason}"))
+    })?;
+    let read = |part: &str| Query::<T>::from_query(part).map(Query::into_inner);
+    let bad = |error: QueryPayloadError| {
+        // The error does not always name the parameter. Parse each on its own to find the bad one.
+        let mut parts = query.split('&').filter(|part| !part.is_empty());
+        let (whose, error) = match parts.find_map(|part| Some((part, read(part).err()?))) {
+            Some((part, error)) => (format!("the parameter `{part}`"), error),
+            None => (format!("the query `?{query}`"), error),
+        };
+        // Leave out the prefix of the outer error, which only says that this is about a query.
+        let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+        Problem::new(Code::BadParameter, format!("{whose}: {reason}"))
+    };
+    read(query).map_err(bad)
+}
+
+/// Parses a JSON body.
+///
+/// # Errors
+/// If it does not match `T`.
+pub(crate) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(body).map_err(|error| {
+        Problem::new(Code::BadBody, format!("the body is not the JSON that is expected: {error}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_and_repeated_parameters_are_rejected() {
+        assert!(parse::<Put>("").unwrap().replace);
+        assert!(!parse::<Put>("replace=false").unwrap().replace);
+        let list: List = parse("after=a%2Fb&limit=7&consistency=stale").unwrap();
+        assert_eq!((list.after.as_deref(), list.limit), (Some("a/b"), Some(7)));
+        assert_eq!(list.consistency, Consistency::Stale);
+        for bad in ["replce=false", "replace=no", "replace=false&replace=true", "replace"] {
+            assert_eq!(parse::<Put>(bad).unwrap_err().code, Code::BadParameter, "{bad}");
+        }
+        // An `é` in Latin-1.
+        assert_eq!(parse::<List>("after=%E9").unwrap_err().code, Code::BadParameter);
+        assert!(parse::<NoParameters>("x=1").is_err());
+        assert!(parse::<Get>("at=-1").is_err());
+    }
+
+    #[test]
+    fn error_names_the_bad_parameter() {
+        for (query, named) in [
+            ("after=a&limit=-1&redirect=true", "the parameter `limit=-1`: "),
+            ("limit=7&consistency=no", "the parameter `consistency=no`: unknown variant `no`"),
+            ("limit=7&limt=7", "the parameter `limt=7`: unknown field `limt`"),
+            ("limit=7&limit=8", "the query `?limit=7&limit=8`: duplicate field `limit`"),
+        ] {
+            let detail = parse::<List>(query).unwrap_err().detail.clone();
+            assert!(detail.starts_with(named), "{detail}");
+        }
+        let detail = parse::<Why>("").unwrap_err().detail.clone();
+        assert_eq!(detail, "the query `?`: missing field `q`");
+        assert!(json::<u64>(b"").unwrap_err().detail.contains("JSON"));
+    }
+}

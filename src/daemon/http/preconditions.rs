@@ -1,0 +1,192 @@
+//! Versions of files as ETags, and conditional requests (RFC 9110, section 13).
+
+use actix_web::http::header::{
+    HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_RANGE,
+};
+use jangada_client::api::{Version, etag};
+use jangada_files::{Command, MAX_VERSIONS};
+use uuid::Uuid;
+
+use super::problem::{Code, Problem};
+
+/// The versions that a header names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Versions {
+    /// `*`: any.
+    Any,
+    /// These. ETags that no file here can have are left out.
+    These(Vec<Version>),
+}
+
+/// The conditions under which a request is carried out.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Preconditions {
+    if_match: Option<Versions>,
+    if_none_match: Option<Versions>,
+}
+
+impl Versions {
+    /// Parses the value of `If-Match` or `If-None-Match`: `*`, or ETags separated by commas. `None`
+    /// if it is neither. A weak tag (`W/…`) counts as the version that it names.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim();
+        if text == "*" {
+            return Some(Versions::Any);
+        }
+        let separators = [' ', '\t', ','];
+        let mut versions = Vec::new();
+        let mut rest = text.trim_start_matches(separators);
+        while !rest.is_empty() {
+            let tag = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"')?;
+            // It ends at the quote, not at a comma: tags of other servers may contain commas.
+            let (tag, behind) = tag.split_once('"')?;
+            if !behind.is_empty() && !behind.starts_with(separators) {
+                return None;
+            }
+            versions.extend(parse_version(tag));
+            rest = behind.trim_start_matches(separators);
+        }
+        Some(Versions::These(versions))
+    }
+
+    fn include(&self, found: Version) -> bool {
+        match self {
+            Versions::Any => true,
+            Versions::These(versions) => versions.contains(&found),
+        }
+    }
+}
+
+/// Parses the version in an ETag, given without its quotes.
+pub(super) fn parse_version(tag: &str) -> Option<Version> {
+    let (uuid, revision) = tag.split_once('.')?;
+    Some((Uuid::try_parse(uuid).ok()?, revision.parse().ok()?))
+}
+
+impl Preconditions {
+    /// Reads the conditions from the headers.
+    ///
+    /// # Errors
+    /// If one is malformed: ignoring it would treat it as fulfilled.
+    pub(super) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
+        let versions = |name: HeaderName| -> Result<Option<Versions>, Problem> {
+            if !headers.contains_key(&name) {
+                return Ok(None);
+            }
+            // Several lines are one list (RFC 9110, section 5.3).
+            let lines = headers.get_all(&name).map(HeaderValue::to_str);
+            let lines = lines.collect::<Result<Vec<_>, _>>().ok();
+            let versions = lines.and_then(|lines| Versions::parse(&lines.join(",")));
+            let is_allowed = |versions: &Versions| match versions {
+                Versions::Any => true,
+                Versions::These(versions) => versions.len() <= MAX_VERSIONS,
+            };
+            versions.filter(is_allowed).map(Some).ok_or_else(|| {
+                let detail =
+                    format!("`{name}` must be * or ETags in quotes, {MAX_VERSIONS} at the most");
+                Problem::new(Code::BadHeader, detail)
+            })
+        };
+        Ok(Self { if_match: versions(IF_MATCH)?, if_none_match: versions(IF_NONE_MATCH)? })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Wraps a command so that it is applied only if the conditions hold for the file at that time.
+    pub(super) fn guard(self, file: &str, command: Command) -> Command {
+        let conditions = [(self.if_none_match, false), (self.if_match, true)];
+        conditions.into_iter().fold(command, |command, (versions, is)| match versions {
+            None => command,
+            Some(Versions::Any) => command.if_version(file, Vec::new(), is),
+            // None of the ETags can belong to a file. An empty list would match any version, so use
+            // one that no file has.
+            Some(Versions::These(versions)) if versions.is_empty() => {
+                command.if_version(file, vec![(Uuid::nil(), 0)], is)
+            }
+            Some(Versions::These(versions)) => command.if_version(file, versions, is),
+        })
+    }
+
+    /// Evaluates the conditions for a read of this version. Returns whether the client has it
+    /// already.
+    ///
+    /// # Errors
+    /// If `If-Match` does not hold.
+    pub(super) fn evaluate(&self, found: Version) -> Result<bool, Problem> {
+        if self.if_match.as_ref().is_some_and(|versions| !versions.include(found)) {
+            let detail = format!("the file is now {}, which `If-Match` does not name", etag(found));
+            return Err(Problem::new(Code::PreconditionFailed, detail));
+        }
+        Ok(self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+    }
+}
+
+/// Whether `Range` applies to this version: `If-Range` names no other.
+pub(super) fn if_range_matches(headers: &HeaderMap, found: Version) -> bool {
+    headers.get(IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag(found).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const A: Version = (Uuid::from_u128(0xa), 3);
+    const B: Version = (Uuid::from_u128(0xb), 1);
+
+    #[test]
+    fn etag_lists_are_parsed() {
+        let (a, b) = (etag(A), etag(B));
+        let these = |versions: &[Version]| Some(Versions::These(versions.to_vec()));
+        assert_eq!(Versions::parse(&a), these(&[A]));
+        assert_eq!(Versions::parse(&format!(" {a} ,\t{b},")), these(&[A, B]));
+        assert_eq!(Versions::parse(&format!("W/{a}")), these(&[A]));
+        assert_eq!(Versions::parse("\"foreign\", \"1.2\""), these(&[]));
+        assert_eq!(Versions::parse(&format!("\"a,b\", {b}")), these(&[B]));
+        assert_eq!(Versions::parse(" * "), Some(Versions::Any));
+        for bad in ["x", "\"x", "x\"", "*, \"a\"", "\"a\"\"b\"", "'a'"] {
+            assert_eq!(Versions::parse(bad), None, "{bad}");
+        }
+    }
+
+    fn headers(all: &[(HeaderName, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in all {
+            headers.append(name.clone(), HeaderValue::from_str(value).unwrap());
+        }
+        headers
+    }
+
+    #[test]
+    fn malformed_precondition_is_rejected() {
+        let many = vec![etag(A); MAX_VERSIONS + 1].join(",");
+        for value in ["x", "", many.as_str()] {
+            let found = Preconditions::from_headers(&headers(&[(IF_MATCH, value)]));
+            match value {
+                "" => assert!(found.is_ok(), "no tag at all never matches"),
+                _ => assert_eq!(found.unwrap_err().code, Code::BadHeader, "{value}"),
+            }
+        }
+        let several = headers(&[(IF_MATCH, "*"), (IF_MATCH, "*")]);
+        assert_eq!(Preconditions::from_headers(&several).unwrap_err().code, Code::BadHeader);
+    }
+
+    #[test]
+    fn range_is_ignored_unless_if_range_matches() {
+        assert!(if_range_matches(&headers(&[]), A));
+        assert!(if_range_matches(&headers(&[(IF_RANGE, &etag(A))]), A));
+        assert!(!if_range_matches(&headers(&[(IF_RANGE, &etag(B))]), A));
+        assert!(!if_range_matches(&headers(&[(IF_RANGE, "Mon, 23 Nov 2026 00:00:00 GMT")]), A));
+    }
+
+    proptest! {
+        #[test]
+        fn any_etag_round_trips(uuid in any::<u128>(), revision in any::<u64>()) {
+            let version = (Uuid::from_u128(uuid), revision);
+            prop_assert_eq!(Versions::parse(&etag(version)), Some(Versions::These(vec![version])));
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Routing: parses the method and the raw path of a request.
+
+use actix_web::http::Method;
+use actix_web::http::header::ALLOW;
+use jangada_client::api::FILES;
+use jangada_files::FileName;
+
+use super::problem::{Code, Problem};
+use super::tokens::Role;
+
+/// An operation of the API.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Route {
+    Put(FileName),
+    Get(FileName),
+    Delete(FileName),
+    Append(FileName),
+    Rename(FileName),
+    Stat(FileName),
+    List,
+    Watch,
+    Cluster,
+    Members,
+    Transfer,
+    Snapshot,
+    Why,
+    Chaos,
+    Live,
+    Ready,
+    Metrics,
+    Version,
+    OpenApi,
+}
+
+impl Route {
+    /// Parses a raw path: without the query, and still percent-encoded.
+    ///
+    /// # Errors
+    /// If there is no such path, it does not support the method, or it has an invalid file name.
+    pub(crate) fn parse(method: &Method, path: &str) -> Result<Self, Problem> {
+        if let Some(tail) = path.strip_prefix(FILES) {
+            return Self::of_file(method, tail);
+        }
+        let (route, allowed) = match path {
+            "/v1/files" => (Route::List, Method::GET),
+            "/v1/watch" => (Route::Watch, Method::GET),
+            "/v1/cluster" => (Route::Cluster, Method::GET),
+            "/v1/cluster/members" => (Route::Members, Method::POST),
+            "/v1/cluster/transfer" => (Route::Transfer, Method::POST),
+            "/v1/cluster/snapshot" => (Route::Snapshot, Method::POST),
+            "/v1/cluster/why" => (Route::Why, Method::GET),
+            "/v1/chaos" => (Route::Chaos, Method::POST),
+            "/livez" => (Route::Live, Method::GET),
+            "/readyz" => (Route::Ready, Method::GET),
+            "/metrics" => (Route::Metrics, Method::GET),
+            "/version" => (Route::Version, Method::GET),
+            "/openapi.json" => (Route::OpenApi, Method::GET),
+            _ => {
+                let detail = "there is nothing at this path; /openapi.json lists the paths";
+                return Err(Problem::new(Code::NoSuchRoute, detail));
+            }
+        };
+        let fits = *method == allowed || (allowed == Method::GET && *method == Method::HEAD);
+        let named = if allowed == Method::GET { "GET, HEAD" } else { "POST" };
+        if fits { Ok(route) } else { Err(Problem::method_not_allowed(named)) }
+    }
+
+    /// Parses the part of the path behind `FILES`. `/append`, `/rename` or `/stat` at its end is an
+    /// action, whatever the method: otherwise `PUT` would store a file at a path where `GET`
+    /// returns something else. It belongs to the name if the `/` is encoded.
+    fn of_file(method: &Method, tail: &str) -> Result<Self, Problem> {
+        let (front, last) = tail.rsplit_once('/').unwrap_or((tail, ""));
+        match (method, last) {
+            (&Method::POST, "append") => Ok(Route::Append(decode_name(front)?)),
+            (&Method::POST, "rename") => Ok(Route::Rename(decode_name(front)?)),
+            (&(Method::GET | Method::HEAD), "stat") => Ok(Route::Stat(decode_name(front)?)),
+            (_, "append" | "rename") => Err(action_not_allowed(last, "POST")),
+            (_, "stat") => Err(action_not_allowed(last, "GET, HEAD")),
+            (&Method::PUT, _) => Ok(Route::Put(decode_name(tail)?)),
+            (&(Method::GET | Method::HEAD), _) => Ok(Route::Get(decode_name(tail)?)),
+            (&Method::DELETE, _) => Ok(Route::Delete(decode_name(tail)?)),
+            _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, DELETE")),
+        }
+    }
+
+    /// The role that it requires; `None` if anyone may use it.
+    pub(super) fn role(&self) -> Option<Role> {
+        match self {
+            Route::Live | Route::Ready | Route::Version | Route::OpenApi => None,
+            Route::Get(_)
+            | Route::Stat(_)
+            | Route::List
+            | Route::Watch
+            | Route::Cluster
+            | Route::Why => Some(Role::Read),
+            Route::Metrics => Some(Role::Metrics),
+            Route::Put(_) | Route::Delete(_) | Route::Append(_) | Route::Rename(_) => {
+                Some(Role::Write)
+            }
+            Route::Members | Route::Transfer | Route::Snapshot => Some(Role::Admin),
+            Route::Chaos => Some(Role::Chaos),
+        }
+    }
+
+    /// Whether it is for monitoring, and exempt from rate and request limits.
+    pub(super) fn is_monitoring(&self) -> bool {
+        matches!(self, Route::Live | Route::Ready | Route::Metrics | Route::Version)
+    }
+
+    /// Its name in metrics and in the OpenAPI document.
+    pub(super) fn label(&self) -> &'static str {
+        match self {
+            Route::Put(_) => "put",
+            Route::Get(_) => "get",
+            Route::Delete(_) => "delete",
+            Route::Append(_) => "append",
+            Route::Rename(_) => "rename",
+            Route::Stat(_) => "stat",
+            Route::List => "list",
+            Route::Watch => "watch",
+            Route::Cluster => "cluster",
+            Route::Members => "members",
+            Route::Transfer => "transfer",
+            Route::Snapshot => "snapshot",
+            Route::Why => "why",
+            Route::Chaos => "chaos",
+            Route::Live => "livez",
+            Route::Ready => "readyz",
+            Route::Metrics => "metrics",
+            Route::Version => "version",
+            Route::OpenApi => "openapi",
+        }
+    }
+}
+
+/// The path ends in an action, which takes only these methods.
+fn action_not_allowed(action: &str, methods: &str) -> Problem {
+    let detail = format!(
+        "`/{action}` at the end of a path is an action, which takes {methods} alone; if the name \
+         of a file ends so, write `%2F{action}`"
+    );
+    Problem::new(Code::MethodNotAllowed, detail).with_header(ALLOW, methods)
+}
+
+/// Decodes the file name in a part of a path, once. An encoded `/` counts as a `/`.
+pub(super) fn decode_name(encoded: &str) -> Result<FileName, Problem> {
+    let wrong = |detail: &str| Problem::new(Code::BadName, detail);
+    let name = percent_decode(encoded).map_err(wrong)?;
+    FileName::new(&name).map_err(|reason| wrong(&format!("the file name is not valid: {reason}")))
+}
+
+/// Decodes a part of a URL, once.
+///
+/// # Errors
+/// If it is not UTF-8 in percent-encoding.
+pub(super) fn percent_decode(encoded: &str) -> Result<String, &'static str> {
+    let mut decoded = Vec::with_capacity(encoded.len());
+    let mut rest = encoded.bytes();
+    while let Some(byte) = rest.next() {
+        if byte != b'%' {
+            decoded.push(byte);
+            continue;
+        }
+        let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
+        let (Some(high), Some(low)) = (digit(rest.next()), digit(rest.next())) else {
+            return Err("a `%` must be followed by two hexadecimal digits (`%25` is a `%`)");
+        };
+        decoded.push((high << 4 | low) as u8);
+    }
+    String::from_utf8(decoded).map_err(|_| "what is percent-encoded is not UTF-8")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use jangada_client::api::file_path;
+
+    fn parse(method: &str, path: &str) -> Result<Route, Code> {
+        let method = Method::from_bytes(method.as_bytes()).unwrap();
+        Route::parse(&method, path).map_err(|problem| problem.code)
+    }
+
+    fn file(text: &str) -> FileName {
+        FileName::new(text).unwrap()
+    }
+
+    #[test]
+    fn names_are_percent_decoded_once() {
+        for (path, expected) in [
+            ("notes.txt", "notes.txt"),
+            ("a/b/c", "a/b/c"),
+            ("a%2Fb", "a/b"),
+            ("%61", "a"),
+            ("%2561", "%61"),
+            ("100%25", "100%"),
+            ("a+b", "a+b"),
+            ("%C3%A9", "é"),
+            ("é", "é"),
+            ("e%CC%81", "e\u{301}"),
+        ] {
+            assert_eq!(parse("GET", &format!("/v1/files/{path}")), Ok(Route::Get(file(expected))));
+        }
+    }
+
+    #[test]
+    fn file_actions_need_their_method_and_a_plain_slash() {
+        assert_eq!(parse("POST", "/v1/files/a/b/append"), Ok(Route::Append(file("a/b"))));
+        assert_eq!(parse("POST", "/v1/files/a/rename"), Ok(Route::Rename(file("a"))));
+        assert_eq!(parse("GET", "/v1/files/a/stat"), Ok(Route::Stat(file("a"))));
+        assert_eq!(parse("HEAD", "/v1/files/a/stat"), Ok(Route::Stat(file("a"))));
+        assert_eq!(parse("GET", "/v1/files/a%2Fstat"), Ok(Route::Get(file("a/stat"))));
+        assert_eq!(parse("GET", "/v1/files/stat"), Ok(Route::Get(file("stat"))));
+        assert_eq!(parse("PUT", "/v1/files/a%2Fappend"), Ok(Route::Put(file("a/append"))));
+        assert_eq!(parse("DELETE", "/v1/files/a%2Fstat"), Ok(Route::Delete(file("a/stat"))));
+        assert_eq!(parse("POST", "/v1/files/a"), Err(Code::MethodNotAllowed));
+        assert_eq!(parse("POST", "/v1/files/a%2Fappend"), Err(Code::MethodNotAllowed));
+        assert_eq!(parse("PATCH", "/v1/files/a/append"), Err(Code::MethodNotAllowed));
+        assert_eq!(parse("POST", "/v1/files//append"), Err(Code::BadName));
+    }
+
+    /// `PUT` at such a path stored a file that `GET` at the same path did not return.
+    #[test]
+    fn a_path_is_an_action_for_all_methods_or_for_none() {
+        for (action, takes) in
+            [("append", &["POST"][..]), ("rename", &["POST"]), ("stat", &["GET", "HEAD"])]
+        {
+            for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
+                let found = parse(method, &format!("/v1/files/a/{action}"));
+                match takes.contains(&method) {
+                    true => assert!(found.is_ok(), "{method} {action}"),
+                    false => assert_eq!(found, Err(Code::MethodNotAllowed), "{method} {action}"),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn paths_match_literally() {
+        assert_eq!(parse("GET", "/v1/files"), Ok(Route::List));
+        assert_eq!(parse("POST", "/v1/files"), Err(Code::MethodNotAllowed));
+        for path in ["/", "/v1", "/v2/files/a", "/v1/%66iles/a", "//v1/files", "/V1/files", "*"] {
+            assert_eq!(parse("GET", path), Err(Code::NoSuchRoute), "{path}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_name_round_trips_through_its_path(text in "\\PC{1,60}") {
+            if let Ok(file) = FileName::new(&text) {
+                let route = Route::parse(&Method::GET, &file_path(&text));
+                prop_assert_eq!(route.ok(), Some(Route::Get(file)));
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The HTTP server: its sockets and workers, how it starts and how it stops.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_http::error::DispatchError;
+use actix_http::{HttpService, Protocol};
+use actix_service::{ServiceFactoryExt, apply_fn_factory, fn_service, map_config};
+use actix_web::dev::{AppConfig, Payload, Server, ServerHandle};
+use actix_web::{App, HttpRequest, web};
+use jangada_actors::Client;
+use jangada_net::tls::Tls;
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use super::admin::Admin;
+use super::config::Config;
+use super::connection::{Connection, LINGER, MaybeTlsStream};
+use super::connection_permit::ConnectionPermit;
+use super::expect_continue;
+use super::worker::{Shared, Worker};
+
+/// A running HTTP server.
+pub(crate) struct Http {
+    handle: ServerHandle,
+    addresses: Vec<SocketAddr>,
+}
+
+/// How far the clock that actix-web uses for the header timeout may lag. It is added to the
+/// timeout, so that no client has less time than configured.
+const HEADER_TIMER_RESOLUTION: Duration = Duration::from_millis(500);
+/// How long requests may still take when the server stops.
+const SHUTDOWN_TIMEOUT_SECONDS: u64 = 3;
+/// The most connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
+
+/// Starts an HTTP server in the actor system of the current thread, on sockets that [`listen`]
+/// opened. Its workers have their own threads, and `client` is called on each of them.
+/// [`daemon::Server`](crate::Server) is a complete file server that includes one.
+///
+/// # Errors
+/// If the system refuses to use a socket.
+pub(crate) fn start(
+    mut config: Config,
+    listeners: Vec<(SocketAddr, TcpListener)>,
+    client: impl Fn() -> Client + Send + Sync + 'static,
+    admin: Arc<dyn Admin>,
+) -> io::Result<Http> {
+    config.limits.header_timeout += HEADER_TIMER_RESOLUTION;
+    let (limits, workers) = (config.limits.clone(), config.workers.max(1));
+    let tls = config.tls.as_ref().map(acceptor);
+    let shared = Arc::new(Shared::new(config, admin));
+    let client = Arc::new(client);
+    let mut server = Server::build()
+        .workers(workers)
+        .max_concurrent_connections(limits.connections.div_ceil(workers))
+        .shutdown_timeout(SHUTDOWN_TIMEOUT_SECONDS)
+        .disable_signals();
+    let stopping = server.graceful_shutdown_signal();
+    let addresses = listeners.iter().map(|(address, _)| *address).collect();
+    for (_, listener) in listeners {
+        let (limits, tls, stopping) = (limits.clone(), tls.clone(), stopping.clone());
+        let (shared, client) = (Arc::clone(&shared), Arc::clone(&client));
+        let service = move || {
+            let worker = Rc::new(Worker::new(Arc::clone(&shared), client()));
+            let answer = move |request: HttpRequest, payload: web::Payload| {
+                let payload: Payload = payload.into_inner();
+                Rc::clone(&worker).answer(request, payload)
+            };
+            let app = || {
+                let app = App::new().default_service(web::to(answer.clone()));
+                map_config(app, |()| AppConfig::default())
+            };
+            let stopping = stopping.clone();
+            let http = HttpService::build()
+                .graceful_shutdown_signal(move || {
+                    let stopping = stopping.clone();
+                    async move { stopping.notified().await }
+                })
+                .client_request_timeout(limits.header_timeout)
+                .client_disconnect_timeout(LINGER)
+                .keep_alive(limits.keep_alive)
+                .on_connect_ext(|stream: &Connection, data| {
+                    data.insert(Rc::clone(&stream.requests));
+                })
+                .expect(apply_fn_factory(app(), expect_continue::start))
+                .finish(apply_fn_factory(app(), expect_continue::resume));
+            let (tls, shared) = (tls.clone(), Arc::clone(&shared));
+            let begin = move |socket| connect(socket, tls.clone(), Arc::clone(&shared));
+            fn_service(begin).and_then(http)
+        };
+        server = server.listen("http", listener, service)?;
+    }
+    let server = server.run();
+    let handle = server.handle();
+    actix_web::rt::spawn(async move {
+        if let Err(error) = server.await {
+            log::error!("the HTTP server ended: {error}");
+        }
+    });
+    Ok(Http { handle, addresses })
+}
+
+impl Http {
+    pub(crate) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// Stops accepting connections, and gives requests in flight 3 s to complete. Watches end with
+    /// [`Admin::is_stopping`].
+    pub(crate) async fn stop(&self) {
+        self.handle.stop(true).await;
+    }
+}
+
+/// Offers HTTP/1.1 only. The limits do not work for HTTP/2: a connection may carry any number of
+/// requests, and it is not visible here which responses its client does not read.
+fn acceptor(tls: &Arc<Tls>) -> TlsAcceptor {
+    let mut config = tls.https_server_config();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    TlsAcceptor::from(Arc::new(config))
+}
+
+/// Sets up an accepted connection, with its TLS handshake if there is TLS.
+async fn connect(
+    socket: TcpStream,
+    tls: Option<TlsAcceptor>,
+    shared: Arc<Shared>,
+) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
+    let peer = socket.peer_addr()?;
+    let permit = ConnectionPermit::acquire(shared, peer.ip())?;
+    // Failure only costs latency.
+    let _ = socket.set_nodelay(true);
+    let stream = match tls {
+        None => MaybeTlsStream::Left(socket),
+        Some(tls) => {
+            let timeout = permit.shared.config.limits.header_timeout;
+            let handshake = tokio::time::timeout(timeout, tls.accept(socket)).await;
+            let stream = handshake.map_err(|_| DispatchError::SlowRequestTimeout)??;
+            MaybeTlsStream::Right(Box::new(stream))
+        }
+    };
+    Ok((Connection::new(stream, permit), Protocol::Http1, Some(peer)))
+}
+
+/// Opens a socket for [`start`], and returns it with its actual address: port 0 is any free one.
+/// On Linux, its connections are closed if the client does not acknowledge sent data for this long.
+pub(crate) fn listen(
+    address: SocketAddr,
+    silence: Duration,
+) -> io::Result<(SocketAddr, TcpListener)> {
+    let socket =
+        Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    limit_unacknowledged(&socket, silence)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    let listener = TcpListener::from(socket);
+    Ok((listener.local_addr()?, listener))
+}
+
+#[cfg(target_os = "linux")]
+fn limit_unacknowledged(socket: &Socket, silence: Duration) -> io::Result<()> {
+    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
+    /// when less than half of this is unsent.
+    const NOTSENT_LOWAT: u32 = 32 * 1024;
+    socket.set_tcp_user_timeout(Some(silence))?;
+    // Keep the kernel's send buffer small, so that a slow client is noticed.
+    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn limit_unacknowledged(_: &Socket, _: Duration) -> io::Result<()> {
+    Ok(())
+}

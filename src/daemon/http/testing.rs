@@ -1,0 +1,87 @@
+//! Shared by the tests of this module: a worker without sockets.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_actors::{Client, Sandbox, SandboxOptions};
+use jangada_client::api::{ChangeMembers, Status};
+use jangada_raft::ServerId;
+
+use super::admin::{Admin, AdminFuture, HealthResult, Leader};
+use super::config::{Config, Limits};
+use super::problem::{Code, Problem};
+use super::worker::{Shared, Worker};
+
+/// Refuses all operations, and never stops.
+struct StubAdmin;
+
+/// The state that workers share, with these limits.
+pub(super) fn shared(limits: Limits) -> Arc<Shared> {
+    let config = Config {
+        server: ServerId(1),
+        tls: None,
+        hosts: Vec::new(),
+        origins: Vec::new(),
+        tokens: None,
+        workers: 1,
+        limits,
+    };
+    Arc::new(Shared::new(config, Arc::new(StubAdmin)))
+}
+
+pub(super) fn worker(client: Client) -> Rc<Worker> {
+    Rc::new(Worker::new(shared(Limits::default()), client))
+}
+
+/// A sandbox with one server.
+pub(super) fn sandbox() -> Sandbox {
+    Sandbox::start(SandboxOptions { servers: 1, ..SandboxOptions::default() }).unwrap()
+}
+
+fn ended<T: Send + 'static>() -> AdminFuture<'static, T> {
+    Box::pin(async { Err(Problem::new(Code::Unavailable, "there is no server")) })
+}
+
+impl Admin for StubAdmin {
+    fn status(&self) -> AdminFuture<'_, Status> {
+        ended()
+    }
+
+    fn change_members(&self, _: ChangeMembers) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn transfer(&self, _: Option<u64>) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn snapshot(&self) {}
+
+    fn chaos(&self, _: String) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn why(&self, _: String) -> AdminFuture<'_, String> {
+        ended()
+    }
+
+    fn leader(&self) -> Option<Leader> {
+        None
+    }
+
+    fn live(&self) -> HealthResult {
+        Ok(())
+    }
+
+    fn ready(&self) -> HealthResult {
+        Ok(())
+    }
+
+    fn metrics(&self) -> String {
+        String::new()
+    }
+
+    fn is_stopping(&self) -> bool {
+        false
+    }
+}

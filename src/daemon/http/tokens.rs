@@ -1,0 +1,260 @@
+//! Tokens, their roles and their rate limits.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use jangada_net::lock;
+use tokio::sync::Semaphore;
+use tokio::time::{Duration, Instant};
+
+use super::worker::MEMORY_UNIT;
+
+/// What a token allows. `Read` includes `Metrics`; otherwise no role includes another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Role {
+    /// See the metrics, and no files.
+    Metrics,
+    /// Read files, watch them, and see the status of the cluster.
+    Read,
+    /// Change files.
+    Write,
+    /// Change members, leader and snapshots.
+    Admin,
+    /// Inject faults.
+    Chaos,
+}
+
+/// The tokens of a server, which can be replaced while it runs. Only their hashes are stored.
+#[derive(Debug, Default)]
+pub struct Tokens(Mutex<Vec<Arc<Token>>>);
+
+/// A token.
+#[derive(Debug)]
+pub(super) struct Token {
+    /// Names it in logs, and separates its idempotency keys from those of others.
+    pub(super) name: String,
+    roles: Vec<Role>,
+    hash: blake3::Hash,
+    /// Its own limit of requests per second.
+    rate: Option<u32>,
+    limiter: RateLimiter,
+    /// Limits its watches.
+    pub(super) watches: Arc<Semaphore>,
+    /// Limits the memory for its uploads and downloads, in units of [`MEMORY_UNIT`] bytes.
+    pub(super) body_memory: Arc<Semaphore>,
+}
+
+/// A token bucket that holds the requests of one second.
+#[derive(Debug, Default)]
+pub(super) struct RateLimiter(Mutex<Option<Level>>);
+
+/// The level of a bucket at some time.
+#[derive(Clone, Copy, Debug)]
+struct Level {
+    at: Instant,
+    /// In nanoseconds: one request takes a second divided by the rate.
+    left: u128,
+}
+
+const MAX_TOKENS: usize = 1000;
+/// The most watches of one token, which leaves some for others.
+pub(super) const MAX_WATCHES: usize = 192;
+/// The most memory for the uploads and downloads of one token, in bytes. It is three quarters of
+/// what all uploads, or all downloads, may have, which leaves some for others.
+pub(super) const MAX_BODY_MEMORY: usize = 144 << 20;
+
+impl Role {
+    fn parse(word: &str) -> Option<Self> {
+        let all = [Role::Metrics, Role::Read, Role::Write, Role::Admin, Role::Chaos];
+        all.into_iter().find(|role| role.to_string() == word)
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Role::Metrics => "metrics",
+            Role::Read => "read",
+            Role::Write => "write",
+            Role::Admin => "admin",
+            Role::Chaos => "chaos",
+        })
+    }
+}
+
+/// The hash of a token as in a token file: `blake3:`, then what `b3sum` prints for the token.
+pub fn hash_token(token: &str) -> String {
+    format!("blake3:{}", blake3::hash(token.as_bytes()))
+}
+
+impl Tokens {
+    /// Parses a token file. Each line is `NAME ROLES HASH [RATE/s]`, with commas between roles.
+    /// Empty lines and lines that begin with `#` are ignored.
+    ///
+    /// # Errors
+    /// If a line is malformed, or two lines have the same name or the same token: which one, and
+    /// what is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut tokens: Vec<Arc<Token>> = Vec::new();
+        for (line, text) in (1..).zip(text.lines()) {
+            let text = text.trim();
+            if text.is_empty() || text.starts_with('#') {
+                continue;
+            }
+            let wrong = |reason: String| {
+                format!(
+                    "line {line} of the tokens: {reason}; a line is NAME ROLES HASH [RATE/s], such \
+                     as `backup read,write blake3:0f3a… 100/s`"
+                )
+            };
+            let token = Token::parse(text).map_err(wrong)?;
+            if tokens.iter().any(|other| other.name == token.name) {
+                return Err(wrong(format!("the name `{}` is already used", token.name)));
+            }
+            if let Some(other) = tokens.iter().find(|other| other.hash == token.hash) {
+                return Err(wrong(format!("the token of `{}` is the same", other.name)));
+            }
+            if tokens.len() == MAX_TOKENS {
+                return Err(wrong(format!("there are more than {MAX_TOKENS} tokens")));
+            }
+            tokens.push(Arc::new(token));
+        }
+        Ok(Self(Mutex::new(tokens)))
+    }
+
+    /// Whether there are no tokens, so that every client is refused.
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.0).is_empty()
+    }
+
+    pub(crate) fn replace(&self, others: &Self) {
+        *lock(&self.0) = lock(&others.0).clone();
+    }
+
+    /// Whether this token admits to the native port, where every client can read and write.
+    pub(crate) fn admits(&self, presented: &str) -> bool {
+        let token = self.find(presented);
+        token.is_some_and(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
+    }
+
+    /// Finds the presented token. How long it takes does not say which one matches, or how nearly.
+    pub(super) fn find(&self, presented: &str) -> Option<Arc<Token>> {
+        let hash = blake3::hash(presented.as_bytes());
+        let mut found = None;
+        for token in lock(&self.0).iter() {
+            // `blake3::Hash` compares in constant time.
+            if token.hash == hash {
+                found = Some(Arc::clone(token));
+            }
+        }
+        found
+    }
+}
+
+impl Token {
+    fn parse(line: &str) -> Result<Self, String> {
+        let mut words = line.split_whitespace();
+        let mut word = || words.next();
+        let (Some(name), Some(roles), Some(hash), rate, None) =
+            (word(), word(), word(), word(), word())
+        else {
+            return Err(format!("it has {} words", line.split_whitespace().count()));
+        };
+        let role = |word| Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"));
+        let roles = roles.split(',').map(role).collect::<Result<_, _>>()?;
+        let digits = hash.strip_prefix("blake3:").ok_or("the hash must begin with `blake3:`")?;
+        let hash = blake3::Hash::from_hex(digits).map_err(|error| format!("the hash: {error}"))?;
+        if hash == blake3::hash(b"") {
+            return Err("the hash is that of an empty token".to_owned());
+        }
+        let rate = match rate {
+            None => None,
+            Some(rate) => {
+                let number = rate.strip_suffix("/s").and_then(|number| number.parse().ok());
+                let number = number.filter(|number| *number > 0);
+                Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
+            }
+        };
+        let (name, limiter) = (name.to_owned(), RateLimiter::default());
+        let watches = Arc::new(Semaphore::new(MAX_WATCHES));
+        let body_memory = Arc::new(Semaphore::new(MAX_BODY_MEMORY / MEMORY_UNIT));
+        Ok(Self { name, roles, hash, rate, limiter, watches, body_memory })
+    }
+
+    /// Whether it has the role, or one that includes it.
+    pub(super) fn has_role(&self, role: Role) -> bool {
+        self.roles.contains(&role) || (role == Role::Metrics && self.has_role(Role::Read))
+    }
+
+    /// Counts a request; `false` if there are too many. `rate` applies if it has no own limit.
+    pub(super) fn try_acquire(&self, rate: Option<u32>, now: Instant) -> bool {
+        self.rate.or(rate).is_none_or(|rate| self.limiter.try_acquire(rate, now))
+    }
+}
+
+impl RateLimiter {
+    /// Counts a request; `false` if there are more than `rate` per second.
+    pub(super) fn try_acquire(&self, rate: u32, now: Instant) -> bool {
+        let full = Duration::from_secs(1).as_nanos();
+        let one = full / u128::from(rate.max(1));
+        let mut level = lock(&self.0);
+        let before = level.unwrap_or(Level { at: now, left: full });
+        let gained = now.saturating_duration_since(before.at).as_nanos();
+        let left = (before.left + gained).min(full);
+        let taken = left >= one;
+        *level =
+            Some(Level { at: now.max(before.at), left: if taken { left - one } else { left } });
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(name: &str, roles: &str, token: &str) -> String {
+        format!("{name} {roles} {}", hash_token(token))
+    }
+
+    #[test]
+    fn parse_error_names_the_line_and_the_reason() {
+        let good = line("a", "read", "x");
+        let cases = [
+            ("a read".to_owned(), "2 words"),
+            (line("a", "reed", "x"), "`reed` is not a role"),
+            ("a read x".to_owned(), "must begin with `blake3:`"),
+            ("a read blake3:12".to_owned(), "the hash"),
+            // `printf %s "$TOKEN" | b3sum`, without a TOKEN.
+            (line("a", "read,write", ""), "an empty token"),
+            (format!("{good} fast"), "`fast` is not a rate"),
+            (format!("{good} 0/s"), "`0/s` is not a rate"),
+            (format!("{good} 1/s more"), "5 words"),
+            (format!("{good}\n{}", line("a", "read", "y")), "the name `a` is already used"),
+            (format!("{good}\n{}", line("b", "read", "x")), "the token of `a`"),
+        ];
+        for (text, reason) in cases {
+            let error = Tokens::parse(&text).unwrap_err();
+            let line = format!("line {} of the tokens: ", text.lines().count());
+            assert!(error.starts_with(&line) && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn rate_limiter_allows_one_second_of_burst() {
+        let limiter = RateLimiter::default();
+        let start = Instant::now();
+        let taken = |from: u64, to: u64| {
+            (from..to)
+                .filter(|ms| limiter.try_acquire(10, start + Duration::from_millis(*ms)))
+                .count()
+        };
+        assert_eq!(taken(0, 1), 1);
+        // The bucket is full at first, and gains its whole capacity each second.
+        assert_eq!(taken(1, 2000), 9 + 20 - 1);
+        assert_eq!(taken(60_000, 60_001), 1);
+        assert_eq!(
+            (0..100).filter(|_| limiter.try_acquire(10, start + Duration::from_secs(90))).count(),
+            10
+        );
+    }
+}

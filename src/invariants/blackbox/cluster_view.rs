@@ -1,0 +1,350 @@
+//! The cluster as seen in the recordings: the monitor, the trace, and which messages were sent.
+//!
+//! Durable copies are counted only once all recordings cover a second.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::sync::Arc;
+
+use jangada_raft::{
+    AppendOutcome, Configuration, Index, Message, Node, Position, Seconds, ServerId, Time,
+};
+
+use super::digest::fingerprint;
+use super::replayer::NodeReplayer;
+use crate::{DiskState, EntryDigest, Fact, Monitor, Violation};
+
+/// By how much clocks may differ, in nanoseconds.
+pub(super) const SKEW: u64 = 1_000_000_000;
+
+/// The state that the replays of all servers share.
+#[derive(Default)]
+pub(super) struct ClusterView<'a> {
+    /// The servers that have a recording.
+    recorded: BTreeSet<ServerId>,
+    monitor: Option<Monitor>,
+    /// The index from which the monitor counts, so that it need not remember every one before.
+    origin: u64,
+    /// Up to this time by the clock of every server, one may depend on what another did and is not
+    /// replayed yet.
+    unclear_until: u64,
+    clear: bool,
+    /// Servers whose facts the monitor does not get, because too many are missing.
+    muted: BTreeSet<ServerId>,
+    /// Servers that had writes in progress when the monitor started, and the last of those. Until
+    /// it is durable, it is not known what was on their disks before.
+    under_way: BTreeMap<ServerId, u64>,
+    /// The first violation, if there was one.
+    pub(super) violation: Option<Violation>,
+    /// The fingerprint of every message that was sent, and its number in the trace.
+    sent: BTreeMap<u64, u64>,
+    pub(super) messages: u64,
+    trace: Option<&'a mut dyn Write>,
+    pub(super) trace_failed: Option<std::io::Error>,
+    /// The current time, and that of the first record.
+    pub(super) wall: u64,
+    begun: u64,
+}
+
+impl<'a> ClusterView<'a> {
+    pub(super) fn new(
+        recorded: BTreeSet<ServerId>,
+        trace: Option<&'a mut dyn Write>,
+        begun: u64,
+    ) -> Self {
+        Self { recorded, clear: true, trace, wall: begun, begun, ..Self::default() }
+    }
+
+    pub(super) fn is_monitored(&self) -> bool {
+        self.monitor.is_some()
+    }
+
+    /// Returns the current time, counted from the first record.
+    pub(super) fn elapsed(&self) -> Time {
+        Time::from_nanos(self.wall.saturating_sub(self.begun))
+    }
+
+    pub(super) fn was_sent(&self, from: ServerId, to: ServerId, message: &Message) -> bool {
+        self.sent.contains_key(&fingerprint(&(from, to, message)))
+    }
+
+    /// Records that a server may depend on something unknown at this time by its own clock.
+    pub(super) fn mark_unclear_at(&mut self, wall: u64) {
+        self.unclear_until = self.unclear_until.max(wall.saturating_add(SKEW));
+        self.clear = false;
+        if let Some(monitor) = &mut self.monitor {
+            monitor.set_partial_view(true);
+        }
+    }
+
+    /// Records that all servers have reached this time, each by its own clock. Returns whether it
+    /// has just become clear what they depend on.
+    pub(super) fn advance_to(&mut self, wall: u64) -> bool {
+        let clear = wall >= self.unclear_until;
+        if let Some(monitor) = &mut self.monitor {
+            monitor.set_partial_view(!clear);
+        }
+        clear && !std::mem::replace(&mut self.clear, clear)
+    }
+
+    /// Starts or restarts the monitor with the current state of all servers; what happened before
+    /// is not checked. Nothing is known about members without a recording, except that `newborn`
+    /// ones have done nothing.
+    pub(super) fn restart_monitor(
+        &mut self,
+        replayers: &[(&NodeReplayer, bool)],
+        newborn: &BTreeSet<ServerId>,
+    ) {
+        let members =
+            replayers.iter().flat_map(|(replayer, _)| replayer.node.configuration().members());
+        let members: BTreeSet<_> = members.collect();
+        if members.is_empty() {
+            return;
+        }
+        let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
+        let (committed, gap) = committed(replayers);
+        let is_grounded = |node: &&Node| node.log_base().index >= gap;
+        let bases = nodes().filter(is_grounded).map(|node| node.log_base().index);
+        // The base itself is an entry that is known.
+        self.origin = bases.min().unwrap_or_default().0.saturating_sub(1);
+        let committed = committed.range(Index(self.origin).next()..);
+        let committed: Vec<_> = committed.map(|(_, entry_digest)| *entry_digest).collect();
+        let known = nodes().flat_map(|node| {
+            let commit = node.commit_index();
+            node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
+        });
+        let known: BTreeMap<Index, Arc<Configuration>> = known.cloned().collect();
+        let mut before =
+            known.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
+        let founding =
+            before.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
+        let behind = known.range(Index(self.origin).next()..);
+        let behind: Vec<_> = behind.map(|(at, it)| (self.shift(*at), it.clone())).collect();
+        let mut monitor = Monitor::from_committed(founding, &committed, &behind);
+        // Until `advance_to` decides.
+        monitor.set_partial_view(true);
+        self.monitor = Some(monitor);
+        self.muted.clear();
+        self.under_way.clear();
+        let here: BTreeSet<_> = replayers.iter().map(|(replayer, _)| replayer.node.id()).collect();
+        for server in members.iter().filter(|id| !here.contains(id) && !newborn.contains(id)) {
+            self.tell(&Fact::Unobserved { server: *server });
+        }
+        for (replayer, seen) in replayers {
+            let (node, server) = (&replayer.node, replayer.node.id());
+            // A recovering server has lost something that nobody here has seen.
+            if node.is_recovering() {
+                self.tell(&Fact::Unobserved { server });
+            }
+            let is_empty = node.last_log().index == Index(0);
+            if !is_grounded(&node) && !is_empty {
+                self.mute(server);
+                continue;
+            }
+            self.found(replayer);
+            if !seen {
+                self.tell(&Fact::Unobserved { server });
+            }
+        }
+    }
+
+    /// Stops passing facts of this server to the monitor, because too many are missing.
+    fn mute(&mut self, server: ServerId) {
+        self.tell(&Fact::Unobserved { server });
+        self.muted.insert(server);
+    }
+
+    /// Whether there is a server whose facts the monitor does not get.
+    pub(super) fn mutes_any(&self) -> bool {
+        !self.muted.is_empty()
+    }
+
+    /// Tells the monitor the current state of a server.
+    fn found(&mut self, replayer: &NodeReplayer) {
+        self.started(replayer);
+        let (node, server) = (&replayer.node, replayer.node.id());
+        self.under_way.extend(replayer.under_way().map(|write| (server, write)));
+        self.tell(&Fact::Committed { server, index: node.commit_index() });
+        // A snapshot may be on the disk, but not in the state machine yet.
+        if replayer.applied > node.snapshot().last_included.index {
+            self.tell(&Fact::Restored { server, index: replayer.applied, digest: None });
+        }
+        self.tell(&Fact::Became { server, role: node.role(), term: node.term() });
+    }
+
+    /// Tells the monitor that a server has started from what is on its disk.
+    pub(super) fn started(&mut self, replayer: &NodeReplayer) {
+        let (node, server) = (&replayer.node, replayer.node.id());
+        self.muted.remove(&server);
+        let snapshot = node.snapshot();
+        let disk = DiskState {
+            term: node.term(),
+            voted_for: node.voted_for(),
+            snapshot: snapshot.last_included.index,
+            configuration: (snapshot.configured_at, &snapshot.configuration),
+            base: node.log_base(),
+            log: &replayer.entry_digests(),
+            recovering: node.is_recovering(),
+        };
+        self.tell(&Fact::Started { server, disk });
+        let commit = node.commit_index();
+        for (at, configuration) in node.log_configurations() {
+            if *at > commit && *at > node.log_base().index {
+                self.tell(&Fact::AppendedConfiguration { server, at: *at, configuration });
+            }
+        }
+    }
+
+    /// Whether the monitor can check a server that starts in this state: it knows what the log is
+    /// based on, and what was on the disk before.
+    pub(super) fn knows_of(&self, replayer: &NodeReplayer) -> bool {
+        if self.under_way.contains_key(&replayer.node.id()) {
+            return false;
+        }
+        let (base, snapshot) = (replayer.node.log_base().index, replayer.node.snapshot());
+        let commit = self.monitor.as_ref().map_or(Index(0), Monitor::commit_index);
+        let grounded = base.0 > self.origin || (self.origin == 0 && base.0 == 0);
+        let empty = replayer.node.last_log().index == Index(0);
+        self.shift(snapshot.last_included.index) <= commit && (grounded || empty)
+    }
+
+    fn shift(&self, index: Index) -> Index {
+        Index(index.0.saturating_sub(self.origin))
+    }
+
+    /// Whether a fact builds on something that the monitor has not seen.
+    fn is_beyond(&self, fact: &Fact<'_>) -> bool {
+        let Some(monitor) = self.monitor.as_ref().filter(|monitor| !monitor.has_full_view()) else {
+            return false;
+        };
+        let before = |index: Index| self.origin > 0 && index.0 <= self.origin;
+        match fact {
+            Fact::WroteSnapshot { last_included: Position { index, .. }, .. } => {
+                before(*index) || self.shift(*index) > monitor.commit_index()
+            }
+            Fact::WroteEntries { first, .. } => before(*first),
+            _ => false,
+        }
+    }
+
+    /// Passes the fact to the monitor, with its indexes counted from the origin.
+    fn observe(&mut self, fact: &Fact<'_>) {
+        let shift = |index: &mut Index| *index = self.shift(*index);
+        let mut shifted = *fact;
+        match &mut shifted {
+            Fact::Started { disk: DiskState { snapshot, configuration, base, .. }, .. } => {
+                [snapshot, &mut configuration.0, &mut base.index].into_iter().for_each(shift);
+            }
+            Fact::WroteSnapshot { last_included, configuration, .. } => {
+                [&mut last_included.index, &mut configuration.0].into_iter().for_each(shift);
+            }
+            Fact::Sent { message: Message::AppendEntriesReply(reply), .. } => {
+                if let AppendOutcome::Matched(index) = &mut reply.outcome {
+                    shift(index);
+                }
+            }
+            Fact::WroteEntries { first: index, .. }
+            | Fact::AppendedConfiguration { at: index, .. }
+            | Fact::Committed { index, .. }
+            | Fact::Applied { index, .. }
+            | Fact::Reset { index, .. }
+            | Fact::Restored { index, .. }
+            | Fact::Digest { index, .. } => shift(index),
+            _ => {}
+        }
+        let Some(monitor) = &mut self.monitor else { return };
+        if self.violation.is_some() {
+            return;
+        }
+        if let Err(mut violation) = monitor.observe(&shifted) {
+            if self.origin > 0 {
+                let from = self.origin;
+                violation.text.push_str(&format!(" (indexes count from {from} on)"));
+            }
+            self.violation = Some(violation);
+        }
+    }
+
+    pub(super) fn tell(&mut self, fact: &Fact<'_>) {
+        if let Fact::Sent { server, to, message } = fact {
+            self.messages += 1;
+            let number = self.messages;
+            self.sent.insert(fingerprint(&(*server, *to, message)), number);
+            self.line(format_args!("{server} -> {to} #{number} {message}"));
+        }
+        if let Fact::Durable { server, write } = fact
+            && self.under_way.get(server).is_some_and(|last| last <= write)
+        {
+            self.under_way.remove(server);
+        }
+        if let (Fact::AppendedConfiguration { configuration, .. }, Some(monitor)) =
+            (fact, &mut self.monitor)
+        {
+            // New members may be among them.
+            let members = configuration.members().into_iter();
+            members
+                .filter(|id| !self.recorded.contains(id))
+                .for_each(|id| monitor.mark_unobserved(id));
+        }
+        if self.is_beyond(fact) {
+            self.mute(fact.server());
+        }
+        if !self.muted.contains(&fact.server()) {
+            self.observe(fact);
+        }
+    }
+
+    /// Records in the trace that a server receives a message.
+    pub(super) fn received(&mut self, server: ServerId, from: ServerId, message: &Message) {
+        if self.trace.is_some() {
+            match self.sent.get(&fingerprint(&(from, server, message))).copied() {
+                Some(number) => self.line(format_args!("{server} <- {from} #{number}")),
+                None => self.line(format_args!("{server} <- {from} from the dark: {message}")),
+            }
+        }
+    }
+
+    /// Adds a line to the trace, if there is one.
+    pub(super) fn line(&mut self, line: std::fmt::Arguments<'_>) {
+        let at = Seconds(self.elapsed());
+        if let Some(trace) = &mut self.trace
+            && let Err(error) = writeln!(trace, "{at} {line}")
+        {
+            (self.trace, self.trace_failed) = (None, Some(error));
+        }
+    }
+}
+
+/// Returns the committed entries, according to the logs of the servers that know them, and the
+/// index after which none is missing.
+fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDigest>, Index) {
+    let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
+    let commits = nodes().filter_map(|node| {
+        let index = node.commit_index();
+        Some(Position::new(node.term_at(index)?, index))
+    });
+    let positions: Vec<_> = nodes().map(Node::log_base).chain(commits).collect();
+    let mut committed = BTreeMap::new();
+    for (replayer, _) in replayers {
+        // Logs that have a committed entry agree up to there (section 5.3).
+        let has = |it: &&Position| replayer.node.term_at(it.index) == Some(it.term);
+        let last = positions.iter().filter(has).map(|it| it.index.0).max().unwrap_or_default();
+        let indexes = (replayer.node.log_base().index.0 + 1..=last).map(Index);
+        committed.extend(indexes.zip(replayer.entry_digests()));
+    }
+    let (mut before, mut gap) = (Index(0), Index(0));
+    for index in committed.keys().copied() {
+        if index > before.next() {
+            gap = index.previous();
+        }
+        before = index;
+    }
+    // Of the entry that a log is based on, only the term is known.
+    for Position { term, index } in nodes().map(Node::log_base).filter(|it| it.index > Index(0)) {
+        committed.entry(index).or_insert_with(|| {
+            gap = gap.max(index);
+            EntryDigest { term, payload: 0 }
+        });
+    }
+    (committed, gap)
+}

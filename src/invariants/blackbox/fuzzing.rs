@@ -1,0 +1,81 @@
+//! Replays arbitrary bytes as a recording, for `fuzz/` and for the property tests.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use jangada_raft::{Configuration, Node, Options, PersistentState, ServerId, Time};
+
+use super::cluster_view::ClusterView;
+use super::digest::digest;
+use super::file::{Header, Records, file_of};
+use super::hashes::Hashes;
+use super::record::{Checkpoint, Digest, Record, Step, offset_by};
+use super::replayer::NodeReplayer;
+
+/// Replays the bytes as a file, as a single record with valid checksums, and as records after a
+/// checkpoint. They are rejected or replayed. Nothing may panic except the core, which may do so at
+/// input that no server would give it.
+pub fn fuzz(bytes: &[u8]) {
+    play(bytes.to_vec());
+    if let Ok((record, _)) = postcard::take_from_bytes::<Record>(bytes) {
+        play(file_of(&header(), &[record]));
+    }
+    replay_after_checkpoint(bytes);
+}
+
+fn header() -> Header {
+    Header {
+        cluster: uuid::Uuid::nil(),
+        server: ServerId(1),
+        number: 1,
+        life: 1,
+        part: 0,
+        wall: 0,
+        local: Time::default(),
+        lost: 0,
+        version: String::new(),
+    }
+}
+
+/// Replays these records after a valid checkpoint, as if a core had recorded them.
+fn replay_after_checkpoint(mut bytes: &[u8]) {
+    let header = header();
+    let founding = PersistentState::founding(Configuration::new([1, 2, 3].map(ServerId)));
+    let node = Node::new(header.server, Options::default(), founding, header.local, &mut || 0);
+    let checkpoint = Checkpoint { node, hashes: Hashes::default(), writes: 0, durable: 0 };
+    let (mut replayer, mut now) = (NodeReplayer::new(&header, checkpoint), header.local);
+    while let Ok((mut record, rest)) = postcard::take_from_bytes::<Record>(bytes) {
+        bytes = rest;
+        if let Record::Step(step) = &mut record {
+            now = offset_by(now, step.delta);
+            let node = replayer.node.clone();
+            if catch_unwind(AssertUnwindSafe(|| sign(step, node, now))).is_err() {
+                return;
+            }
+        }
+        if replayer.play(&record, &mut ClusterView::default()).is_err() {
+            return;
+        }
+    }
+}
+
+/// Sets the draws and the digest of a step to those of the core.
+fn sign(step: &mut Step, mut node: Node, now: Time) {
+    let (mut draws, mut effects) = (Vec::new(), Vec::new());
+    let mut rng = || {
+        draws.push(step.draws.get(draws.len()).copied().unwrap_or_default());
+        draws[draws.len() - 1]
+    };
+    step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
+    (step.draws, step.digest) = (draws, Some(Digest(digest(&effects))));
+}
+
+fn play(bytes: Vec<u8>) {
+    let Ok((header, mut records)) = Records::of(bytes) else { return };
+    let Some(Ok((_, Record::Checkpoint(checkpoint)))) = records.next() else { return };
+    let mut replayer = NodeReplayer::new(&header, *checkpoint);
+    while let Some(Ok((_, record))) = records.next() {
+        if replayer.play(&record, &mut ClusterView::default()).is_err() {
+            return;
+        }
+    }
+}

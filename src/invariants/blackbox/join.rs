@@ -1,0 +1,434 @@
+//! Joins the recordings of a cluster: one order of all events, sends before receives.
+//!
+//! Each server's events keep the order in which they were recorded. Between servers, Unix time
+//! decides, but no message is received before it was sent, so clocks need not agree. A message that
+//! was never sent is detected, unless the recording of its sender has a gap at about that time.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use jangada_raft::{Index, Message, Node, ServerId, Term};
+
+use super::cluster_view::{ClusterView, SKEW};
+use super::file::Header;
+use super::reader::{Event, Gap, Recording, RecordingError, Stream};
+use super::record::{Record, RecordedInput, StateSummary, Step};
+use super::replayer::{Divergence, NodeReplayer};
+use super::report::{Difference, Report, ServerReport};
+use crate::Fact;
+
+/// For how long after a gap in a server's recording messages may arrive that it sent during the
+/// gap, in nanoseconds: they take up to a second, and clocks differ.
+const LATE: u64 = 1_000_000_000 + SKEW;
+/// A server without an event for this long, in nanoseconds, may have been paused. It then receives
+/// what was sent to it meanwhile.
+const STOPPED: u64 = 500_000_000;
+/// The most differences that the report names; further ones are only counted.
+const MAX_DIFFERENCES: usize = 20;
+
+struct Participant {
+    server: ServerId,
+    stream: Stream,
+    next: Option<Event>,
+    /// The Unix time of `next`, in nanoseconds.
+    due: u64,
+    /// The start and the end of its latest pause.
+    pause: (u64, u64),
+    replayer: Option<NodeReplayer>,
+    /// Since when its recording is complete; `None` during a gap.
+    seen_since: Option<u64>,
+    /// Whether the replay differs from the recording, so that the rest of this file is useless.
+    lost: bool,
+    /// The numbers of the current file, and of the current record in it.
+    file: u64,
+    record: u64,
+    server_report: ServerReport,
+}
+
+/// Replays the recordings of some or all servers of a cluster, and reports whether they do the same
+/// again. What happens is written to `trace`, one line per event.
+///
+/// # Errors
+/// If the recordings do not belong together, or cannot be read.
+pub fn replay(
+    recordings: &[Recording],
+    trace: Option<&mut dyn Write>,
+) -> Result<Report, RecordingError> {
+    let servers: BTreeSet<_> = recordings.iter().map(Recording::server).collect();
+    if servers.len() < recordings.len() {
+        let text = "two of the recordings belong to the same server".to_owned();
+        return Err(RecordingError::Incompatible(text));
+    }
+    let clusters: BTreeSet<_> = recordings.iter().map(Recording::cluster).collect();
+    if clusters.len() > 1 {
+        let text = "the recordings belong to servers of different clusters".to_owned();
+        return Err(RecordingError::Incompatible(text));
+    }
+    let mut participants =
+        recordings.iter().map(Participant::new).collect::<Result<Vec<_>, _>>()?;
+    let begun = participants.iter().map(|participant| participant.due).min().unwrap_or_default();
+    let waiting = participants.iter().filter(|participant| participant.initial().is_none());
+    let waiting = waiting.map(|participant| participant.server).collect();
+    // A server that has lost its disk begins with an empty one, too. A server that may found the
+    // cluster is assumed to be new.
+    let founds = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
+    let mut newborn = BTreeSet::new();
+    for participant in participants.iter_mut().filter(|it| it.initial().filter(founds).is_some()) {
+        newborn.insert(participant.server);
+        participant.seen_since = Some(0);
+    }
+    let cluster_view = ClusterView::new(servers, trace, begun);
+    let mut join = Join {
+        participants,
+        waiting,
+        newborn,
+        cluster_view,
+        differences: Vec::new(),
+        more: 0,
+        violation: None,
+    };
+    while let Some(place) = join.choose() {
+        join.advance(place)?;
+    }
+    Ok(join.report())
+}
+
+struct Join<'a> {
+    participants: Vec<Participant>,
+    /// Servers whose recordings have not begun yet, and do not begin with an empty disk. Until they
+    /// have begun, the monitor would not know enough.
+    waiting: BTreeSet<ServerId>,
+    /// Servers that did nothing before their recordings.
+    newborn: BTreeSet<ServerId>,
+    cluster_view: ClusterView<'a>,
+    differences: Vec<Difference>,
+    /// How many differences are not named.
+    more: u64,
+    violation: Option<Difference>,
+}
+
+impl Participant {
+    fn new(recording: &Recording) -> Result<Self, RecordingError> {
+        let mut participant = Self {
+            server: recording.server(),
+            stream: recording.stream(),
+            next: None,
+            due: 0,
+            pause: (0, 0),
+            replayer: None,
+            seen_since: None,
+            lost: false,
+            file: 0,
+            record: 0,
+            server_report: ServerReport::new(recording),
+        };
+        participant.fetch()?;
+        Ok(participant)
+    }
+
+    fn fetch(&mut self) -> Result<(), RecordingError> {
+        self.next = self.stream.next()?;
+        let before = self.due;
+        self.due = match (&self.next, &self.replayer) {
+            (Some(Event::Begin { header, .. }), _) => header.wall,
+            (Some(Event::Record(_, record)), Some(replayer)) => replayer.wall_at(record),
+            _ => self.due,
+        };
+        if self.due > before.saturating_add(STOPPED) {
+            self.pause = (before, self.due);
+        }
+        Ok(())
+    }
+
+    /// Returns the initial state of the server, if its recording begins with an empty disk.
+    fn initial(&self) -> Option<&Node> {
+        match &self.next {
+            Some(Event::Begin { header, checkpoint, .. }) => {
+                let node = &checkpoint.node;
+                let nothing = (node.term(), node.last_log().index) == (Term(0), Index(0));
+                (header.part == 0 && nothing).then_some(node)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns since when the message that it receives next may have been in flight.
+    fn hears_from(&self) -> u64 {
+        let (stopped, went_on) = self.pause;
+        if self.due <= went_on.saturating_add(LATE) { stopped } else { self.due }
+    }
+
+    /// Returns the message that it receives next, and the sender.
+    fn awaits(&self) -> Option<(ServerId, &Message)> {
+        match &self.next {
+            Some(Event::Record(_, record)) if !self.lost => sender(record),
+            _ => None,
+        }
+    }
+}
+
+impl Join<'_> {
+    /// Returns whose turn it is: the earliest server that does not wait for a message to be sent.
+    /// If all wait, it is the earliest one whose message may have been sent during a gap, or else
+    /// the earliest of all.
+    fn choose(&self) -> Option<usize> {
+        let there = || self.participants.iter().enumerate().filter(|(_, it)| it.next.is_some());
+        let free = there().filter(|(_, participant)| !self.waits(participant));
+        let earliest =
+            |(_, participant): &(usize, &Participant)| (participant.due, participant.server);
+        let may_be_dark = || there().filter(|(_, participant)| !self.never_sent(participant));
+        let first = free.min_by_key(earliest);
+        let first = first.or_else(|| may_be_dark().min_by_key(earliest));
+        first.or_else(|| there().min_by_key(earliest)).map(|(place, _)| place)
+    }
+
+    /// Whether it receives a message next that has not been sent yet in the replay. If the
+    /// recording of the sender had a gap just before, the message may be missing, so it is waited
+    /// for only as long as the sender may still send it.
+    fn waits(&self, participant: &Participant) -> bool {
+        let Some((from, _)) = participant.awaits() else { return false };
+        let sender = self.participants.iter().find(|participant| participant.server == from);
+        let sees = |sender: &&Participant| match sender.next {
+            Some(Event::Begin { .. }) => true,
+            Some(_) => sender.seen_since.is_some(),
+            None => false,
+        };
+        let may = sender.filter(sees).is_some_and(|it| it.due <= participant.due + SKEW);
+        (may && !self.has_been_sent(participant)) || self.never_sent(participant)
+    }
+
+    fn has_been_sent(&self, participant: &Participant) -> bool {
+        let sent = |(from, message)| self.cluster_view.was_sent(from, participant.server, message);
+        participant.awaits().is_none_or(sent)
+    }
+
+    /// Whether it receives a message next that was never sent, by a server whose messages are all
+    /// known.
+    fn never_sent(&self, participant: &Participant) -> bool {
+        let sent_from = participant.hears_from();
+        let known = participant.awaits().is_some_and(|(from, _)| self.is_known(from, sent_from));
+        known && !self.has_been_sent(participant)
+    }
+
+    /// Whether all messages that this server had sent by then are known.
+    fn is_known(&self, server: ServerId, wall: u64) -> bool {
+        let participant = self.participants.iter().find(|participant| participant.server == server);
+        let since = participant.and_then(|participant| participant.seen_since);
+        since.is_some_and(|since| wall >= since.saturating_add(LATE) || since == 0)
+    }
+
+    fn advance(&mut self, place: usize) -> Result<(), RecordingError> {
+        let unsent = self.never_sent(&self.participants[place]);
+        let participant = &mut self.participants[place];
+        let Some(event) = participant.next.take() else { return Ok(()) };
+        let due = participant.due;
+        self.cluster_view.wall = self.cluster_view.wall.max(due);
+        let others = self.participants.iter().filter(|participant| participant.next.is_some());
+        let all_at = others.fold(due, |earliest, it| earliest.min(it.due));
+        if self.cluster_view.advance_to(all_at) && self.cluster_view.mutes_any() {
+            // What was missing may be known by now.
+            self.restart_monitor();
+        }
+        let participant = &mut self.participants[place];
+        match event {
+            Event::Begin { header, checkpoint, continues } => {
+                if participant.server_report.began(&header) {
+                    self.cluster_view.line(format_args!("{} started", participant.server));
+                }
+                (participant.file, participant.record) = (header.number, 0);
+                if continues && !participant.lost {
+                    participant.server_report.checkpoints += 1;
+                    let met = match &mut participant.replayer {
+                        Some(replayer) => replayer.check_checkpoint(&header, &checkpoint),
+                        None => Ok(()),
+                    };
+                    if let Err(Divergence(text)) = met {
+                        self.record_divergence(place, text);
+                        self.begin(place, &header, *checkpoint);
+                    } else if self.cluster_view.mutes_any() {
+                        self.restart_monitor();
+                    }
+                } else {
+                    self.begin(place, &header, *checkpoint);
+                }
+            }
+            Event::Record(..) if participant.lost => {}
+            Event::Record(number, record) => {
+                participant.record = number;
+                self.play(place, &record, unsent);
+            }
+            Event::Gap(why) => self.handle_gap(place, &why),
+        }
+        self.note_violation(place);
+        self.participants[place].fetch()
+    }
+
+    fn begin(&mut self, place: usize, header: &Header, checkpoint: super::record::Checkpoint) {
+        let participant = &mut self.participants[place];
+        let replayer = NodeReplayer::new(header, checkpoint);
+        let starts = header.part == 0;
+        let born = participant.replayer.is_none() && self.newborn.contains(&participant.server);
+        let ended_well = std::mem::take(&mut participant.server_report.ended_well);
+        // If the disk has changed since then, the server has run without a recording.
+        let before = participant.replayer.as_ref().filter(|_| starts && ended_well);
+        let continues = before.is_some_and(|it| it.promised() == replayer.promised());
+        participant.lost = false;
+        // Even if its disk has not changed, it may have sent messages without a recording.
+        participant.seen_since = Some(if born { 0 } else { header.wall });
+        let complete = continues || born;
+        if !complete {
+            participant.pause = (0, header.wall);
+            self.cluster_view.mark_unclear_at(header.wall);
+        }
+        let server = participant.server;
+        replayer.trace_state(&mut self.cluster_view);
+        participant.replayer = Some(replayer);
+        self.waiting.remove(&server);
+        if ended_well && !complete {
+            self.cluster_view.tell(&Fact::Unobserved { server });
+        }
+        if !self.waiting.is_empty() {
+            return;
+        }
+        let Some(replayer) = &self.participants[place].replayer else { return };
+        if starts && self.cluster_view.is_monitored() && self.cluster_view.knows_of(replayer) {
+            self.cluster_view.started(replayer);
+        } else {
+            self.restart_monitor();
+        }
+    }
+
+    fn restart_monitor(&mut self) {
+        let replayers = self.participants.iter().filter_map(|participant| {
+            Some((participant.replayer.as_ref()?, participant.seen_since.is_some()))
+        });
+        let replayers: Vec<_> = replayers.collect();
+        self.cluster_view.restart_monitor(&replayers, &self.newborn);
+    }
+
+    fn play(&mut self, place: usize, record: &Record, unsent: bool) {
+        let participant = &mut self.participants[place];
+        let server = participant.server;
+        if let Some((from, message)) = sender(record) {
+            if unsent {
+                let text = format!(
+                    "it received {message} from {from}, which {from} did not send according to its \
+                     recording"
+                );
+                self.record_divergence(place, text);
+                return;
+            }
+            if !self.cluster_view.was_sent(from, server, message) {
+                participant.server_report.unmatched_messages += 1;
+                self.cluster_view.mark_unclear_at(participant.due);
+            }
+        }
+        let Some(replayer) = &mut participant.replayer else { return };
+        match record {
+            Record::StateSummary(_) => participant.server_report.summaries += 1,
+            Record::Step(_) => participant.server_report.steps += 1,
+            _ => {}
+        }
+        if let Err(Divergence(text)) = replayer.play(record, &mut self.cluster_view) {
+            self.record_divergence(place, text);
+        }
+    }
+
+    /// Handles a gap in a server's recording, or its end.
+    fn handle_gap(&mut self, place: usize, why: &Gap) {
+        let participant = &mut self.participants[place];
+        let server = participant.server;
+        participant.server_report.add_gap(why);
+        // The server may start again without a recording.
+        participant.seen_since = None;
+        if *why == Gap::Ended {
+            participant.server_report.ended_well = true;
+            self.cluster_view.line(format_args!("{server} stopped"));
+            self.cluster_view.tell(&Fact::Ended { server });
+        } else {
+            // Unless it was killed, it may have gone on.
+            let what = if *why == Gap::Killed { "crashed" } else { "has a gap in its recording" };
+            self.cluster_view.line(format_args!("{server} {what}"));
+            self.cluster_view.tell(&Fact::Unobserved { server });
+        }
+    }
+
+    /// Records that the replay of a server differs from its recording, which is then useless up to
+    /// its next file.
+    fn record_divergence(&mut self, place: usize, text: String) {
+        let participant = &mut self.participants[place];
+        participant.lost = true;
+        participant.seen_since = None;
+        let server = participant.server;
+        if self.differences.len() < MAX_DIFFERENCES {
+            self.differences.push(self.difference(place, text));
+        } else {
+            self.more += 1;
+        }
+        self.cluster_view.tell(&Fact::Unobserved { server });
+    }
+
+    /// Attributes the first violation to the current record of this server.
+    fn note_violation(&mut self, place: usize) {
+        if let (None, Some(violation)) = (&self.violation, &self.cluster_view.violation) {
+            self.violation = Some(self.difference(place, violation.to_string()));
+        }
+    }
+
+    /// Describes something about the current record of this server.
+    fn difference(&self, place: usize, text: String) -> Difference {
+        let Participant { server, file, record, .. } = self.participants[place];
+        Difference { server, at: self.cluster_view.elapsed(), file, record, text }
+    }
+
+    fn report(mut self) -> Report {
+        let mut notes = Vec::new();
+        if !self.waiting.is_empty() {
+            let who = ServerId::comma_separated(&self.waiting);
+            notes.push(format!(
+                "the recordings of {who} have no usable beginning: the invariants were not checked"
+            ));
+        } else if !self.cluster_view.is_monitored() {
+            notes.push("no recording has the members: the invariants were not checked".to_owned());
+        }
+        let members = self.participants.iter().filter_map(|it| it.replayer.as_ref());
+        let members = members.flat_map(|replayer| replayer.node.configuration().members());
+        let recorded =
+            |id: ServerId| self.participants.iter().any(|participant| participant.server == id);
+        let members: BTreeSet<_> = members.filter(|id| !recorded(*id)).collect();
+        if !members.is_empty() {
+            let who = ServerId::comma_separated(&members);
+            notes.push(format!(
+                "there is no recording of {who}: they are assumed to have behaved correctly, and \
+                 whether entries were on enough disks was not checked"
+            ));
+        }
+        let trace_failed = self.cluster_view.trace_failed.take();
+        notes.extend(trace_failed.map(|error| format!("the trace ends early: {error}")));
+        let server_reports = self.participants.into_iter().map(|participant| {
+            let Participant { mut server_report, replayer, stream, .. } = participant;
+            server_report.state = replayer.map(|replayer| StateSummary::of(&replayer.node));
+            server_report.damage.extend(stream.unusable);
+            server_report
+        });
+        Report {
+            server_reports: server_reports.collect(),
+            differences: self.differences,
+            more: self.more,
+            violation: self.violation,
+            elapsed: self.cluster_view.elapsed(),
+            messages: self.cluster_view.messages,
+            notes,
+        }
+    }
+}
+
+/// Returns the message in a record, and its sender.
+fn sender(record: &Record) -> Option<(ServerId, &Message)> {
+    match record {
+        Record::Step(Step { input: RecordedInput::Message { from, message, .. }, .. }) => {
+            Some((*from, message))
+        }
+        _ => None,
+    }
+}

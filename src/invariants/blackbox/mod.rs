@@ -1,0 +1,70 @@
+//! The black box: records the inputs of a server's core, and replays them.
+//!
+//! The core is a pure function of its inputs, so a recording of these (messages, proposals, disk
+//! reports, the time by the server's clock, random draws) is all that it takes to reproduce what it
+//! did. A [`BlackBox`] records them beside the core, in a ring of files. [`replay`] joins the
+//! recordings of a cluster's servers, gives each core exactly its recorded inputs, reports the
+//! resulting facts to the monitor of `invariants/`, and compares: every step must have the same
+//! effects as then, and every checkpoint must equal the replayed state.
+//!
+//! **What is not recorded**: payloads. The core never sees them; for each there is its size and a
+//! hash, by which the monitor tells entries apart. Neither are answers to clients, nor what the
+//! state machine does; but now and then there is a hash of its state, which must be equal on all
+//! servers.
+//!
+//! **What may be missing.** Old files are deleted when the ring is full; records are left out when
+//! the disk does not keep up; the last tenth of a second or so of a process that was killed was
+//! never written; a file may be damaged. During such a gap, the monitor trusts the server
+//! (`Fact::Unobserved`), and messages may arrive from it whose sending was not recorded. Each file
+//! begins with the whole state of the core, so that every file can be used.
+//!
+//! `file.rs` and `record.rs` define the format, byte by byte; `tests/golden/blackbox/` has an
+//! example.
+
+mod cluster_view;
+mod digest;
+mod encode;
+mod file;
+#[cfg(any(test, feature = "fuzzing"))]
+mod fuzzing;
+mod hashes;
+mod join;
+mod reader;
+mod record;
+mod recorder;
+mod replayer;
+mod report;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use fuzzing::fuzz;
+pub use join::replay;
+pub use reader::{Recording, RecordingError};
+pub use recorder::BlackBox;
+pub use report::Report;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use record::Payloads;
+
+/// The folder of a recording in a data directory.
+pub const FOLDER: &str = "blackbox";
+
+/// The smallest size of a recording, in bytes.
+pub const MIN_BYTES: u64 = 8 << 20;
+
+/// The metrics of a recording. Clones share their values.
+#[derive(Clone, Debug, Default)]
+pub struct RecordingMetrics {
+    /// How many records were left out, because the disk was too slow.
+    pub lost_records: Counter,
+    /// The size of all files, in bytes.
+    pub bytes: Gauge<u64, AtomicU64>,
+}

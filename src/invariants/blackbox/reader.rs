@@ -1,0 +1,255 @@
+//! Reads a recording: its files one after the other, and what is missing between them.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use jangada_raft::ServerId;
+use uuid::Uuid;
+
+use super::FOLDER;
+use super::file::{FileError, HEADER_BYTES, Header, Records};
+use super::record::{Checkpoint, Record};
+use super::writer::files_in;
+
+/// The recording of one server.
+#[derive(Debug)]
+pub struct Recording {
+    folder: PathBuf,
+    server: ServerId,
+    cluster: Uuid,
+    files: VecDeque<PathBuf>,
+    /// Files that cannot be used, and why.
+    unusable: Vec<String>,
+}
+
+/// Why a directory cannot be replayed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordingError {
+    /// There are no files of a recording.
+    #[error(
+        "{} has no recording: give the data directory of a server that was started with `blackbox`",
+        .0.display()
+    )]
+    None(PathBuf),
+    /// The directory or a file of it cannot be read.
+    #[error("cannot read {}: {error}", .path.display())]
+    Io {
+        /// The path.
+        path: PathBuf,
+        /// The error.
+        error: io::Error,
+    },
+    /// No file of it can be used.
+    #[error("no file of the recording in {} can be used: {why}", .folder.display())]
+    Unusable {
+        /// The folder of the recording.
+        folder: PathBuf,
+        /// What is wrong with the first.
+        why: String,
+    },
+    /// A file of another server or cluster is among the others.
+    #[error("{} belongs to {server} of cluster {cluster}, but the files before it do \
+             not", .path.display())]
+    Mixed {
+        /// The file.
+        path: PathBuf,
+        /// Its server.
+        server: ServerId,
+        /// Its cluster.
+        cluster: Uuid,
+    },
+    /// Two recordings are of one server, or of different clusters.
+    #[error("{0}")]
+    Incompatible(String),
+}
+
+pub(super) enum Event {
+    /// A file begins, with the whole state of the core.
+    Begin {
+        header: Header,
+        checkpoint: Box<Checkpoint>,
+        /// Whether nothing is missing before it.
+        continues: bool,
+    },
+    /// The record with this number in the file.
+    Record(u64, Record),
+    /// What follows is missing.
+    Gap(Gap),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Gap {
+    /// The server stopped and recorded that, so nothing is missing.
+    Ended,
+    /// The process was killed, and its last records were not written.
+    Killed,
+    /// This many records were left out, because the disk was too slow.
+    Lost(u64),
+    /// A file is missing, or damaged.
+    Damaged(String),
+}
+
+pub(super) struct Stream {
+    files: VecDeque<PathBuf>,
+    /// The current file, and its name.
+    open: Option<(Records, String)>,
+    latest: Option<Header>,
+    /// Whether it is known and reported that the next file does not continue the previous one.
+    broken: bool,
+    /// The files that could not be used at all, and why.
+    pub(super) unusable: Vec<String>,
+}
+
+impl Recording {
+    /// Opens the recording in a server's data directory, or in a folder of its own.
+    ///
+    /// # Errors
+    /// If there is none, or nothing of it can be used.
+    pub fn open(path: &Path) -> Result<Self, RecordingError> {
+        let inner = path.join(FOLDER);
+        let folder = if inner.is_dir() { inner } else { path.to_owned() };
+        let io = |path: &Path, error| RecordingError::Io { path: path.to_owned(), error };
+        let all = files_in(&folder).map_err(|error| io(&folder, error))?;
+        if all.is_empty() {
+            return Err(RecordingError::None(path.to_owned()));
+        }
+        let (mut files, mut unusable, mut whose) = (VecDeque::new(), Vec::new(), None);
+        for (_, file) in all {
+            match header_of(&file).map_err(|error| io(&file, error))? {
+                Ok(Header { server, cluster, .. }) => {
+                    if *whose.get_or_insert((server, cluster)) != (server, cluster) {
+                        return Err(RecordingError::Mixed { path: file, server, cluster });
+                    }
+                    files.push_back(file);
+                }
+                // The process was killed, or the power failed, before the header was on the disk.
+                Err(FileError::Torn(_)) => {}
+                Err(fault) => unusable.push(format!("{}: {fault}", name(&file))),
+            }
+        }
+        let Some((server, cluster)) = whose else {
+            return Err(match unusable.into_iter().next() {
+                Some(why) => RecordingError::Unusable { folder, why },
+                None => RecordingError::None(path.to_owned()),
+            });
+        };
+        Ok(Self { folder, server, cluster, files, unusable })
+    }
+
+    /// Returns the server that was recorded.
+    pub fn server(&self) -> ServerId {
+        self.server
+    }
+
+    /// Returns the cluster that the server was a member of.
+    pub fn cluster(&self) -> Uuid {
+        self.cluster
+    }
+
+    /// Returns the folder of the recording.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    pub(super) fn stream(&self) -> Stream {
+        let (files, unusable) = (self.files.clone(), self.unusable.clone());
+        Stream { files, open: None, latest: None, broken: true, unusable }
+    }
+}
+
+/// Reads the header of a file, or returns why it is invalid.
+fn header_of(path: &Path) -> io::Result<Result<Header, FileError>> {
+    let mut head = Vec::with_capacity(HEADER_BYTES);
+    fs::File::open(path)?.take(HEADER_BYTES as u64).read_to_end(&mut head)?;
+    Ok(Header::decode(&head).map(|(header, _)| header))
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Stream {
+    /// Returns the next event; `None` at the end.
+    ///
+    /// # Errors
+    /// If a file cannot be read at all.
+    pub(super) fn next(&mut self) -> Result<Option<Event>, RecordingError> {
+        if let Some((records, name)) = &mut self.open {
+            let gap = match records.next() {
+                Some(Ok((_, Record::End))) => Some(Gap::Ended),
+                Some(Ok((number, record))) => return Ok(Some(Event::Record(number, record))),
+                Some(Err(fault)) => {
+                    let text = format!("{name}: {fault}");
+                    Some(self.classify_damage(&fault, text))
+                }
+                None => None,
+            };
+            self.open = None;
+            if let Some(gap) = gap {
+                self.broken = true;
+                return Ok(Some(Event::Gap(gap)));
+            }
+        }
+        while let Some(path) = self.files.pop_front() {
+            let bytes = fs::read(&path)
+                .map_err(|error| RecordingError::Io { path: path.clone(), error })?;
+            let (header, mut records) = match Records::of(bytes) {
+                Ok(file) => file,
+                Err(fault) => {
+                    self.unusable.push(format!("{}: {fault}", name(&path)));
+                    continue;
+                }
+            };
+            let checkpoint = match records.next() {
+                Some(Ok((_, Record::Checkpoint(checkpoint)))) => checkpoint,
+                Some(Err(fault)) if !matches!(fault, FileError::Torn(_)) => {
+                    self.unusable.push(format!("{}: {fault}", name(&path)));
+                    continue;
+                }
+                // As above: nothing after the header, or only a part of the checkpoint.
+                _ => continue,
+            };
+            let before = self.latest.replace(header.clone());
+            let gap = before.filter(|_| !self.broken).and_then(|before| gap(&before, &header));
+            if let Some(gap) = gap {
+                // Report the gap first, and begin this file after that.
+                self.files.push_front(path);
+                self.broken = true;
+                return Ok(Some(Event::Gap(gap)));
+            }
+            self.open = Some((records, name(&path)));
+            let continues = !std::mem::replace(&mut self.broken, false);
+            return Ok(Some(Event::Begin { header, checkpoint, continues }));
+        }
+        let killed = !std::mem::replace(&mut self.broken, true);
+        Ok(killed.then_some(Event::Gap(Gap::Killed)))
+    }
+
+    /// A process that was killed leaves a truncated record at the end of its recording. Everything
+    /// else is damage.
+    fn classify_damage(&self, fault: &FileError, text: String) -> Gap {
+        let life = |path: &PathBuf| header_of(path).ok()?.ok().map(|header| header.life);
+        let next = self.files.front().and_then(life);
+        let goes_on = next.is_some() && next == self.latest.as_ref().map(|latest| latest.life);
+        match fault {
+            FileError::Torn(_) if !goes_on => Gap::Killed,
+            _ => Gap::Damaged(text),
+        }
+    }
+}
+
+/// Returns what is missing between two files, if anything is.
+fn gap(before: &Header, after: &Header) -> Option<Gap> {
+    if before.life != after.life {
+        Some(Gap::Killed)
+    } else if after.lost > 0 {
+        Some(Gap::Lost(after.lost))
+    } else if after.part != before.part + 1 {
+        Some(Gap::Damaged(format!("a file before {:08} is missing", after.number)))
+    } else {
+        None
+    }
+}

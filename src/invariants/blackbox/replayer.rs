@@ -1,0 +1,402 @@
+//! Replays one server: its core is given the recorded inputs, and must do the same as then.
+
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use jangada_raft::{
+    Configuration, Effect, Index, Input, Message, Node, Position, RoleChangeReason, RoleKind,
+    ServerId, SnapshotMeta, Term, Time,
+};
+
+use super::cluster_view::ClusterView;
+use super::digest::digest;
+use super::file::Header;
+use super::hashes::Hashes;
+use super::record::{
+    Checkpoint, PayloadDigest, Record, RecordedInput, StateSummary, Step, configuration_hash,
+    entry_digest, offset_by,
+};
+use super::recorder::follow;
+use crate::{EntryDigest, Fact, panic_message};
+
+/// A server's core, and the state around it.
+pub(super) struct NodeReplayer {
+    pub(super) node: Node,
+    pub(super) hashes: Hashes,
+    /// How many writes it has asked for, and how many of them are durable.
+    writes: u64,
+    durable: u64,
+    /// The write of a vote that is not durable yet, and the messages that wait for it.
+    gate: Option<u64>,
+    outbox: Vec<(ServerId, Message)>,
+    /// The applied index that the monitor knows.
+    pub(super) applied: Index,
+    /// The index of an installed snapshot that is not in the state machine yet.
+    restoring: Option<Index>,
+    now: Time,
+    wall: (u64, Time),
+}
+
+/// A difference between the replayed core and the recorded one.
+pub(super) struct Divergence(pub(super) String);
+
+impl NodeReplayer {
+    pub(super) fn new(header: &Header, checkpoint: Checkpoint) -> Self {
+        let Checkpoint { node, hashes, writes, durable } = checkpoint;
+        let applied = node.applied();
+        let (gate, outbox, restoring) = (None, Vec::new(), None);
+        let (now, wall) = (header.local, (header.wall, header.local));
+        Self { node, hashes, writes, durable, gate, outbox, applied, restoring, now, wall }
+    }
+
+    /// Returns the checkpoint of a file that would begin here.
+    #[cfg(test)]
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        let Self { node, hashes, writes, durable, .. } = self;
+        let (node, hashes) = (node.clone(), hashes.clone());
+        Checkpoint { node, hashes, writes: *writes, durable: *durable }
+    }
+
+    /// Adds to the trace which members and which leader the server knows. It may have learnt of
+    /// them long before its recording begins.
+    pub(super) fn trace_state(&self, cluster: &mut ClusterView<'_>) {
+        let (role, term) = (self.node.role(), self.node.term());
+        if let Some(known) = self.node.snapshot_at(self.node.commit_index()) {
+            let (at, configuration) = (known.configured_at, Arc::new(known.configuration));
+            self.trace(&Effect::Configured { at, configuration }, cluster);
+        }
+        if let leader @ Some(_) = self.node.leader() {
+            let why = match role {
+                RoleKind::Leader => RoleChangeReason::VotesWon,
+                _ => RoleChangeReason::HeardLeader,
+            };
+            self.trace(&Effect::Became { role, term, leader, why }, cluster);
+        }
+    }
+
+    /// Returns what must survive a restart: term, vote and log.
+    pub(super) fn promised(&self) -> (Term, Option<ServerId>, Position, &Hashes) {
+        let Self { node, hashes, .. } = self;
+        (node.term(), node.voted_for(), node.last_log(), hashes)
+    }
+
+    /// Returns the last write that it has asked for, if that is not durable.
+    pub(super) fn under_way(&self) -> Option<u64> {
+        (self.writes > self.durable).then_some(self.writes)
+    }
+
+    /// Returns the time of the latest step, in nanoseconds of Unix time.
+    pub(super) fn wall(&self) -> u64 {
+        self.wall_of(self.now)
+    }
+
+    /// Returns the time of the record that comes next.
+    pub(super) fn wall_at(&self, record: &Record) -> u64 {
+        match record {
+            Record::Step(step) => self.wall_of(offset_by(self.now, step.delta)),
+            _ => self.wall(),
+        }
+    }
+
+    fn wall_of(&self, local: Time) -> u64 {
+        let (wall, begun) = self.wall;
+        let since = local.as_nanos() as i64 - begun.as_nanos() as i64;
+        wall.saturating_add_signed(since)
+    }
+
+    /// Compares the state with the checkpoint of the next file. Nothing may be missing between the
+    /// two.
+    pub(super) fn check_checkpoint(
+        &mut self,
+        header: &Header,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), Divergence> {
+        (self.now, self.wall) = (header.local, (header.wall, header.local));
+        let (replayed, recorded) =
+            (StateSummary::of(&self.node), StateSummary::of(&checkpoint.node));
+        same(&replayed, &recorded)?;
+        if let Some(index) = self.hashes.difference(&checkpoint.hashes) {
+            return Err(Divergence(format!("entry {index} differs from the recorded one")));
+        }
+        let counts = (self.writes, self.durable) == (checkpoint.writes, checkpoint.durable);
+        if !counts || self.node != checkpoint.node || self.hashes != checkpoint.hashes {
+            let text = "term, vote, log and indexes are as recorded, but timers, the progress of \
+                        peers or pending operations are not";
+            return Err(Divergence(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Replays a record, and tells `cluster` what the server does.
+    pub(super) fn play(
+        &mut self,
+        record: &Record,
+        cluster: &mut ClusterView<'_>,
+    ) -> Result<(), Divergence> {
+        match record {
+            Record::Checkpoint(_) | Record::End => Ok(()),
+            Record::Durable(writes) => self.synced(*writes, cluster),
+            Record::Applied(index) => {
+                self.step_applied(*index, cluster);
+                Ok(())
+            }
+            Record::State(index, hash) => {
+                let mut digest = [0; 32];
+                digest[..8].copy_from_slice(&hash.to_le_bytes());
+                cluster.tell(&Fact::Digest { server: self.node.id(), index: *index, digest });
+                Ok(())
+            }
+            Record::Step(step) => self.step(step, cluster),
+            Record::StateSummary(summary) => same(&StateSummary::of(&self.node), summary),
+        }
+    }
+
+    fn synced(&mut self, writes: u64, cluster: &mut ClusterView<'_>) -> Result<(), Divergence> {
+        if writes > self.writes {
+            let asked = self.writes;
+            let text = format!("{writes} writes are durable, but it requested only {asked}");
+            return Err(Divergence(text));
+        }
+        self.durable = writes;
+        cluster.tell(&Fact::Durable { server: self.node.id(), write: writes });
+        if self.gate.is_some_and(|vote| vote <= writes) {
+            self.gate = None;
+            for (to, message) in std::mem::take(&mut self.outbox) {
+                cluster.tell(&Fact::Sent { server: self.node.id(), to, message });
+            }
+        }
+        Ok(())
+    }
+
+    fn step_applied(&mut self, index: Index, cluster: &mut ClusterView<'_>) {
+        let server = self.node.id();
+        self.node.step(self.now, Input::Applied(index), &mut || 0, &mut Vec::new());
+        if let Some(restored) = self.restoring.take_if(|restored| *restored <= index) {
+            cluster.tell(&Fact::Restored { server, index: restored, digest: None });
+            self.applied = restored;
+        }
+        while self.applied < index {
+            let next = self.applied.next();
+            match self.entry_digest_at(next) {
+                Some(entry) => {
+                    let (answer, request) = (&[][..], None);
+                    cluster.tell(&Fact::Applied { server, index: next, entry, answer, request });
+                    self.applied = next;
+                }
+                // The log no longer reaches that far back.
+                None => {
+                    cluster.tell(&Fact::Restored { server, index, digest: None });
+                    self.applied = index;
+                }
+            }
+        }
+    }
+
+    fn entry_digest_at(&self, index: Index) -> Option<EntryDigest> {
+        let hash = self.hashes.at(index)?;
+        Some(entry_digest(self.node.term_at(index)?, hash))
+    }
+
+    pub(super) fn entry_digests(&self) -> Vec<EntryDigest> {
+        self.node
+            .log_terms()
+            .zip(self.hashes.iter())
+            .map(|(term, hash)| entry_digest(term, hash))
+            .collect()
+    }
+
+    fn step(&mut self, step: &Step, cluster: &mut ClusterView<'_>) -> Result<(), Divergence> {
+        self.now = offset_by(self.now, step.delta);
+        let server = self.node.id();
+        if let RecordedInput::Message { from, message, .. } = &step.input {
+            cluster.received(server, *from, message);
+        }
+        let (mut draws, mut missing) = (step.draws.iter().copied(), false);
+        let mut rng = || {
+            draws.next().unwrap_or_else(|| {
+                missing = true;
+                0
+            })
+        };
+        let (node, now, mut effects) = (&mut self.node, self.now, Vec::new());
+        let stepped = catch_unwind(AssertUnwindSafe(|| {
+            step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
+        }));
+        match (stepped, step.digest) {
+            (Err(panic), recorded) => {
+                let as_then = if recorded.is_none() {
+                    "as in the recording"
+                } else {
+                    "unlike in the recording"
+                };
+                let text = panic_message(&*panic).unwrap_or("without a message");
+                return Err(Divergence(format!("the core panics, {as_then}: {text}")));
+            }
+            (Ok(()), None) => {
+                return Err(Divergence(
+                    "the core panicked in the recording, but not in the replay".to_owned(),
+                ));
+            }
+            (Ok(()), Some(recorded)) => {
+                let drawn = !missing && draws.next().is_none();
+                if !drawn || digest(&effects) != recorded.0 {
+                    let given = step.input.with(|input| described(&input));
+                    let all = effects.iter().map(|effect| format!("{effect:?}"));
+                    let all = all.collect::<Vec<_>>().join(", ");
+                    return Err(Divergence(format!(
+                        "given {given}, its effects differ from the recorded ones: [{all}]"
+                    )));
+                }
+            }
+        }
+        for effect in &effects {
+            self.perform(effect, &step.input, cluster);
+        }
+        follow(&mut self.hashes, &effects, &step.input.hashes(), &self.node);
+        Ok(())
+    }
+
+    fn perform(&mut self, effect: &Effect, given: &RecordedInput, cluster: &mut ClusterView<'_>) {
+        let server = self.node.id();
+        self.trace(effect, cluster);
+        match effect {
+            Effect::SaveVote { term, voted_for } => {
+                let write = self.write();
+                let (term, voted_for) = (*term, *voted_for);
+                cluster.tell(&Fact::WroteVote { server, write, term, voted_for });
+                self.gate = Some(write);
+            }
+            Effect::SaveRecovered => self.save_recovered(cluster),
+            Effect::Append { first, entries } => {
+                let (entry_digests, configurations) = self.appended(given, *first, entries.clone());
+                self.append(*first, &entry_digests, &configurations, cluster);
+            }
+            Effect::AppendNoOp { position } => {
+                self.append(position.index, &[entry_digest(position.term, 0)], &[], cluster);
+            }
+            Effect::AppendConfiguration { position, configuration } => {
+                let entry = entry_digest(position.term, configuration_hash(configuration));
+                let placed = [(position.index, configuration.clone())];
+                self.append(position.index, &[entry], &placed, cluster);
+            }
+            Effect::Install(meta) => self.install(meta, cluster),
+            Effect::Send { to, message } if self.gate.is_some() => {
+                self.outbox.push((*to, *message));
+            }
+            Effect::Send { to, message } => {
+                cluster.tell(&Fact::Sent { server, to: *to, message: *message });
+            }
+            Effect::Commit(index) => cluster.tell(&Fact::Committed { server, index: *index }),
+            Effect::Became { role, term, .. } => {
+                cluster.tell(&Fact::Became { server, role: *role, term: *term });
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds an effect to the trace, as the events of a server are written there.
+    fn trace(&self, effect: &Effect, cluster: &mut ClusterView<'_>) {
+        let server = self.node.id();
+        match effect {
+            Effect::Commit(index) => cluster.line(format_args!("{server} commit_index {index}")),
+            Effect::Became { role, term, leader, why } => match leader {
+                Some(leader) if *leader != server => {
+                    cluster.line(format_args!("{server} follows {leader} (term {term}): {why}"));
+                }
+                _ => cluster.line(format_args!("{server} is {role} (term {term}): {why}")),
+            },
+            Effect::Configured { at, configuration } => cluster
+                .line(format_args!("{server} knows the members as of entry {at}: {configuration}")),
+            Effect::HandingOver { to, why } => {
+                cluster.line(format_args!("{server} hands over to {to}: {why}"));
+            }
+            Effect::HandoverAborted { to } => {
+                cluster.line(format_args!("{server} leads on: {to} did not take over"));
+            }
+            _ => {}
+        }
+    }
+
+    fn save_recovered(&mut self, cluster: &mut ClusterView<'_>) {
+        let (server, write) = (self.node.id(), self.write());
+        cluster.tell(&Fact::WroteRecovered { server, write });
+        match self.node.has_bootstrapped() {
+            true => cluster.line(format_args!("{server} founds a new cluster")),
+            false => cluster.line(format_args!("{server} recovered from a quorum")),
+        }
+        self.gate = Some(write);
+    }
+
+    fn install(&mut self, meta: &SnapshotMeta, cluster: &mut ClusterView<'_>) {
+        let (server, write) = (self.node.id(), self.write());
+        let last_included = meta.last_included;
+        let configuration = (meta.configured_at, &meta.configuration);
+        let fact = Fact::WroteSnapshot { server, write, last_included, configuration };
+        cluster.tell(&fact);
+        cluster.line(format_args!("{server} installed a snapshot up to {last_included}"));
+        self.restoring = Some(last_included.index);
+    }
+
+    /// Returns the entries that are appended, out of those that were `given`, and the
+    /// configurations among them.
+    fn appended(
+        &self,
+        given: &RecordedInput,
+        first: Index,
+        range: Range<usize>,
+    ) -> (Vec<EntryDigest>, Vec<(Index, Arc<Configuration>)>) {
+        match given {
+            RecordedInput::Message { entries, .. } => {
+                let new = entries.get(range).unwrap_or_default();
+                let entry_digests =
+                    new.iter().map(|entry| entry_digest(entry.term, entry.payload.hash()));
+                let placed = (first.0..).map(Index).zip(new);
+                let configurations = placed.filter_map(|(at, entry)| match &entry.payload {
+                    PayloadDigest::Configuration(configuration) => {
+                        Some((at, configuration.clone()))
+                    }
+                    _ => None,
+                });
+                (entry_digests.collect(), configurations.collect())
+            }
+            RecordedInput::Propose(commands) => {
+                let (term, new) = (self.node.term(), commands.get(range).unwrap_or_default());
+                (new.iter().map(|command| entry_digest(term, command.hash)).collect(), Vec::new())
+            }
+            _ => (Vec::new(), Vec::new()),
+        }
+    }
+
+    fn write(&mut self) -> u64 {
+        self.writes += 1;
+        self.writes
+    }
+
+    fn append(
+        &mut self,
+        first: Index,
+        entries: &[EntryDigest],
+        configurations: &[(Index, Arc<Configuration>)],
+        cluster: &mut ClusterView<'_>,
+    ) {
+        let (server, write) = (self.node.id(), self.write());
+        cluster.tell(&Fact::WroteEntries { server, write, first, entries });
+        for (at, configuration) in configurations {
+            cluster.tell(&Fact::AppendedConfiguration { server, at: *at, configuration });
+        }
+    }
+}
+
+fn same(replayed: &StateSummary, recorded: &StateSummary) -> Result<(), Divergence> {
+    let differences = replayed.differences(recorded);
+    if differences.is_empty() { Ok(()) } else { Err(Divergence(differences.join("; "))) }
+}
+
+fn described(input: &Input<'_>) -> String {
+    match input {
+        Input::Message { from, message, .. } => format!("{message} from {from}"),
+        Input::Propose { sizes } => format!("{} proposals", sizes.len()),
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,175 @@
+//! The report of a replay.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use jangada_raft::{Seconds, ServerId, Time};
+
+use super::file::Header;
+use super::reader::{Gap, Recording};
+use super::record::StateSummary;
+
+/// The result of a replay.
+#[derive(Debug)]
+pub struct Report {
+    pub(super) server_reports: Vec<ServerReport>,
+    /// The first differences between the replayed cores and the recordings.
+    pub(super) differences: Vec<Difference>,
+    /// How many more there are.
+    pub(super) more: u64,
+    /// The first violation of an invariant.
+    pub(super) violation: Option<Difference>,
+    /// How long the recordings are.
+    pub(super) elapsed: Time,
+    pub(super) messages: u64,
+    /// What must be known to interpret the rest.
+    pub(super) notes: Vec<String>,
+}
+
+/// One server's recording, as far as it was replayed.
+#[derive(Debug)]
+pub(super) struct ServerReport {
+    pub(super) server: ServerId,
+    pub(super) folder: PathBuf,
+    /// How often it was started, as far as its recording goes back.
+    pub(super) lives: u64,
+    /// Inputs that entered the core.
+    pub(super) steps: u64,
+    /// Whole states that were compared.
+    pub(super) checkpoints: u64,
+    /// Summaries of the state that were compared.
+    pub(super) summaries: u64,
+    /// Messages that it received, but whose sending was not recorded.
+    pub(super) unmatched_messages: u64,
+    /// What is missing without being damaged: the end of a process that was killed, records that
+    /// were left out.
+    pub(super) missing: Vec<String>,
+    pub(super) damage: Vec<String>,
+    pub(super) state: Option<StateSummary>,
+    pub(super) ended_well: bool,
+    life: Option<u64>,
+    version: Option<String>,
+}
+
+/// A difference from a recording, or a violation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Difference {
+    pub(super) server: ServerId,
+    /// When, since the first record of all recordings.
+    pub(super) at: Time,
+    pub(super) file: u64,
+    pub(super) record: u64,
+    pub(super) text: String,
+}
+
+impl Report {
+    /// Whether everything that was recorded happened again, without violation or damage.
+    pub fn is_equal(&self) -> bool {
+        let damaged =
+            self.server_reports.iter().any(|server_report| !server_report.damage.is_empty());
+        self.differences.is_empty() && self.violation.is_none() && !damaged
+    }
+}
+
+impl ServerReport {
+    pub(super) fn new(recording: &Recording) -> Self {
+        Self {
+            server: recording.server(),
+            folder: recording.folder().to_owned(),
+            lives: 0,
+            steps: 0,
+            checkpoints: 0,
+            summaries: 0,
+            unmatched_messages: 0,
+            missing: Vec::new(),
+            damage: Vec::new(),
+            state: None,
+            ended_well: false,
+            life: None,
+            version: None,
+        }
+    }
+
+    /// Records that a file begins. Returns whether it is the first one of its process.
+    pub(super) fn began(&mut self, header: &Header) -> bool {
+        let starts = self.life.replace(header.life) != Some(header.life);
+        self.lives += u64::from(starts);
+        let own = env!("CARGO_PKG_VERSION");
+        if header.version != own && self.version.as_ref() != Some(&header.version) {
+            let version = &header.version;
+            self.missing.push(format!(
+                "recorded by version {version}, replayed by {own}: differences may come from the \
+                 versions"
+            ));
+            self.version = Some(version.clone());
+        }
+        starts
+    }
+
+    pub(super) fn add_gap(&mut self, why: &Gap) {
+        match why {
+            Gap::Ended => {}
+            Gap::Killed => {
+                let life = self.lives;
+                self.missing
+                    .push(format!("process {life} has no end: it was killed, or still runs"));
+            }
+            Gap::Lost(records) => {
+                self.missing
+                    .push(format!("{records} records were left out: the disk was too slow"));
+            }
+            Gap::Damaged(what) => self.damage.push(what.clone()),
+        }
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { server, at, file, record, text } = self;
+        let at = Seconds(*at);
+        write!(f, "{server} at {at} s, file {file:08}, record {record}: {text}")
+    }
+}
+
+impl fmt::Display for ServerReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { server, folder, lives, steps, checkpoints, summaries, .. } = self;
+        writeln!(f, "{server}  {}", folder.display())?;
+        write!(f, "    {steps} steps in {lives} processes; ")?;
+        writeln!(f, "compared {checkpoints} whole states and {summaries} summaries")?;
+        if let Some(StateSummary { term, last, commit, applied, .. }) = &self.state {
+            write!(f, "    at the end: term {term}, log up to {}, ", last.index)?;
+            writeln!(f, "commit_index {commit}, applied {applied}")?;
+        }
+        if self.unmatched_messages > 0 {
+            let messages = self.unmatched_messages;
+            writeln!(f, "    received {messages} messages whose sending was not recorded")?;
+        }
+        for missing in &self.missing {
+            writeln!(f, "    {missing}")?;
+        }
+        self.damage.iter().try_for_each(|damage| writeln!(f, "    damaged: {damage}"))
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.server_reports.iter().try_for_each(|server_report| server_report.fmt(f))?;
+        self.notes.iter().try_for_each(|note| writeln!(f, "note: {note}"))?;
+        self.differences.iter().try_for_each(|it| writeln!(f, "differs: {it}"))?;
+        if self.more > 0 {
+            writeln!(f, "and {} more differences", self.more)?;
+        }
+        if let Some(violation) = &self.violation {
+            writeln!(f, "violated: {violation}")?;
+        }
+        let (seconds, messages) = (Seconds(self.elapsed), self.messages);
+        let verdict = match () {
+            () if self.violation.is_some() => "a property is violated",
+            () if !self.differences.is_empty() => "different from the recording",
+            () if !self.is_equal() => "equal, as far as the recordings can be used",
+            () => "equal",
+        };
+        write!(f, "{verdict}: {seconds} s, {messages} messages")
+    }
+}

@@ -1,0 +1,58 @@
+//! The properties that must always hold, one per file.
+//!
+//! A `Monitor` checks the servers. It observes every `Fact` about them, and reports a [`Violation`]
+//! as soon as a fact breaks a [`Property`]: one of the five in figure 3 of the Raft paper, or one
+//! that these rely on. Any driver of a cluster can supply the facts: the actors, the replay of a
+//! recording, or an exploration of the core alone.
+//!
+//! The clients' view is checked separately:
+//!
+//! * [`linearizable`](check_linearizable): to its clients, the replicated file store behaves like a
+//!   single copy on which every call takes effect at one instant between its invocation and its
+//!   response (section 8 of the Raft paper; Herlihy and Wing 1990).
+//!
+//! A driver (a script, a seed, a user at the prompt) records all file commands in a [`History`],
+//! which is checked at the end. This check does not depend on how the cluster works, only on the
+//! calls and their responses.
+
+#![forbid(unsafe_code)]
+
+mod acknowledged_is_kept;
+pub mod blackbox;
+mod cluster;
+mod committed_is_fixed;
+mod configuration;
+mod configurations;
+mod election_safety;
+mod fact;
+mod fresh_reads;
+mod history;
+mod json_lines;
+mod leader_append_only;
+mod leader_completeness;
+mod linearizable;
+mod log_matching;
+mod memory_bounds;
+mod monitor;
+mod monotonic;
+mod one_vote_a_term;
+mod server;
+mod sessions_apply_once;
+mod stable_storage;
+mod state_hash;
+mod state_machine_safety;
+mod violation;
+
+pub use history::{
+    Answer, AnsweredBeforeInvoked, Call, Content, History, Operation, Outcome, PendingCall,
+};
+pub use linearizable::{
+    LinearizabilityError, NotLinearizable, Summary, Undecided, check_linearizable,
+};
+pub use violation::{Property, Violation};
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use fact::{DiskState, EntryDigest, Fact};
+pub use monitor::Monitor;
+pub use one_vote_a_term::vote_in;
+pub use violation::panic_message;

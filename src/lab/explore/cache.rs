@@ -1,0 +1,256 @@
+//! All servers, messages and monitors that were ever reached, each stored once under a number.
+//!
+//! The effect of an event on a server is computed once and then looked up, and so is its effect on
+//! a monitor. Both are computed for all permutations of the servers at the same time, so that
+//! renaming is a lookup as well.
+
+use jangada_invariants::{Monitor, Violation};
+use jangada_raft::{RoleKind, ServerId, Term};
+
+use super::bit_set::BitSet;
+use super::interner::Interner;
+use super::packet::Packet;
+use super::server::{Action, Server, ServerFact, Setup, Step};
+use super::symmetry::{Images, SymmetryGroup};
+
+pub(crate) struct TransitionCache {
+    setup: Setup,
+    pub(crate) symmetry: SymmetryGroup,
+    pub(crate) servers: Interner<Server>,
+    pub(crate) summaries: Vec<ServerSummary>,
+    pub(crate) packets: Interner<Packet>,
+    /// The messages to each server.
+    pub(crate) addressed: Vec<BitSet>,
+    pub(crate) monitors: Interner<Monitor>,
+    /// Servers and actions; `outcomes` has the same numbers.
+    steps: Interner<(u32, Action)>,
+    pub(crate) outcomes: Vec<Outcome>,
+    /// Monitors and outcomes; `verdicts` has the same numbers.
+    observations: Interner<(u32, u32)>,
+    verdicts: Vec<Result<u32, Violation>>,
+    pub(crate) labels: Interner<String>,
+    pub(crate) server_images: Images,
+    pub(crate) packet_images: Images,
+    pub(crate) monitor_images: Images,
+    outcome_images: Images,
+}
+
+/// The frequently needed properties of a server.
+#[derive(Clone)]
+pub(crate) struct ServerSummary {
+    pub(crate) term: Term,
+    pub(crate) is_leader: bool,
+    pub(crate) may_sync: bool,
+    pub(crate) recovering: bool,
+    pub(crate) progress: u64,
+    /// The lowest number among its images: equal for servers that differ only in names.
+    pub(crate) class: u32,
+    /// Messages known to have no effect on it.
+    pub(crate) ignored: BitSet,
+    /// Messages known to change it.
+    pub(crate) state_changing: BitSet,
+}
+
+/// The result of an event at a server.
+pub(crate) struct Outcome {
+    server: ServerId,
+    pub(crate) next: u32,
+    pub(crate) sent: Vec<u32>,
+    pub(crate) facts: Vec<ServerFact>,
+    /// The message of the core's failed assertion.
+    pub(crate) failed: Option<String>,
+    pub(crate) label: u32,
+}
+
+impl TransitionCache {
+    pub(crate) fn new(setup: Setup) -> Self {
+        let symmetry = SymmetryGroup::new(&setup.kinds());
+        let servers = setup.servers;
+        let permutations = symmetry.all.len();
+        let mut cache = Self {
+            setup,
+            symmetry,
+            servers: Interner::new(),
+            summaries: Vec::new(),
+            packets: Interner::new(),
+            addressed: vec![BitSet::default(); servers as usize],
+            monitors: Interner::new(),
+            steps: Interner::new(),
+            outcomes: Vec::new(),
+            observations: Interner::new(),
+            verdicts: Vec::new(),
+            labels: Interner::new(),
+            server_images: Images::new(permutations),
+            packet_images: Images::new(permutations),
+            monitor_images: Images::new(permutations),
+            outcome_images: Images::new(permutations),
+        };
+        for id in (1..=servers).map(ServerId) {
+            let images: Vec<_> = cache
+                .symmetry
+                .all
+                .iter()
+                .map(|permutation| cache.setup.server(permutation.apply(id)))
+                .collect();
+            cache.add_servers(images);
+        }
+        let mut monitor = Monitor::new(cache.setup.founding.voters());
+        for server in (1..=servers).map(ServerId) {
+            let started = cache.setup.server(server).started();
+            let reported = started.report(server, &mut monitor);
+            reported.expect("invariant: an empty disk breaks nothing");
+        }
+        cache.add_monitors(vec![monitor; permutations]);
+        cache
+    }
+
+    /// The initial servers of a cluster, in order of their IDs, and its monitor.
+    pub(crate) fn initial_servers(&self) -> (Vec<u32>, u32) {
+        let first = |id: ServerId| {
+            let number = (0..self.servers.len() as u32).find(|n| self.servers[*n].id == id);
+            number.expect("invariant: every server has begun")
+        };
+        ((1..=self.setup.servers).map(ServerId).map(first).collect(), 0)
+    }
+
+    /// Returns the number in `outcomes` of the result of an event at a server.
+    pub(crate) fn outcome(&mut self, server: u32, action: Action) -> u32 {
+        let (number, new) = self.steps.insert((server, action));
+        if !new {
+            return number;
+        }
+        let servers = self.server_images.all(server).to_vec();
+        let actions = match action {
+            Action::Deliver(packet) => {
+                self.packet_images.all(packet).iter().copied().map(Action::Deliver).collect()
+            }
+            _ => vec![action; servers.len()],
+        };
+        let images: Vec<_> = servers.iter().copied().zip(actions).collect();
+        let steps: Result<Vec<_>, _> =
+            images.iter().map(|(server, action)| self.step(*server, *action)).collect();
+        let (steps, failed) = match steps {
+            Ok(steps) => (steps, None),
+            Err(text) => (Vec::new(), Some(text)),
+        };
+        let nexts = match failed {
+            None => self.add_servers(steps.iter().map(|step| step.server.clone()).collect()),
+            Some(_) => servers,
+        };
+        let label = self.label(server, action);
+        let mut numbers = Vec::new();
+        for (permutation, image) in images.into_iter().enumerate() {
+            let (number, _) = self.steps.insert(image);
+            if number as usize == self.outcomes.len() {
+                let (sent, facts) = match steps.get(permutation) {
+                    Some(step) => {
+                        let sent = step.sent.iter().map(|packet| self.add_packet(packet));
+                        (sent.collect(), step.facts.clone())
+                    }
+                    None => Default::default(),
+                };
+                let (server, next) = (self.servers[image.0].id, nexts[permutation]);
+                let failed = failed.clone();
+                self.outcomes.push(Outcome { server, next, sent, facts, failed, label });
+            }
+            numbers.push(number);
+        }
+        self.outcome_images.add(&numbers, &self.symmetry);
+        number
+    }
+
+    pub(crate) fn step(&self, server: u32, action: Action) -> Result<Step, String> {
+        self.servers[server].step(action, &self.packets, &self.setup)
+    }
+
+    /// Returns the monitor after an outcome.
+    pub(crate) fn observe(&mut self, monitor: u32, outcome: u32) -> Result<u32, Violation> {
+        if self.outcomes[outcome as usize].facts.is_empty() {
+            return Ok(monitor);
+        }
+        let (number, new) = self.observations.insert((monitor, outcome));
+        if new {
+            let monitors = self.monitor_images.all(monitor).iter().copied();
+            let outcomes = self.outcome_images.all(outcome).iter().copied();
+            let images: Vec<_> = monitors.zip(outcomes).collect();
+            let after: Result<Vec<_>, _> =
+                images.iter().map(|image| self.observe_outcome(*image)).collect();
+            let after = after.map(|after| self.add_monitors(after));
+            for (permutation, image) in images.into_iter().enumerate() {
+                let (number, _) = self.observations.insert(image);
+                if number as usize == self.verdicts.len() {
+                    let verdict = after.as_ref().map(|after| after[permutation]);
+                    self.verdicts.push(verdict.map_err(Clone::clone));
+                }
+            }
+        }
+        self.verdicts[number as usize].clone()
+    }
+
+    fn observe_outcome(&self, (monitor, outcome): (u32, u32)) -> Result<Monitor, Violation> {
+        let mut monitor = self.monitors[monitor].clone();
+        let outcome = &self.outcomes[outcome as usize];
+        for fact in &outcome.facts {
+            fact.report(outcome.server, &mut monitor)?;
+        }
+        Ok(monitor)
+    }
+
+    fn add_servers(&mut self, images: Vec<Server>) -> Vec<u32> {
+        let numbers: Vec<_> =
+            images.into_iter().map(|server| self.servers.insert(server).0).collect();
+        self.server_images.add(&numbers, &self.symmetry);
+        let class = numbers.iter().min().copied().unwrap_or_default();
+        for number in self.summaries.len()..self.servers.len() {
+            let server = &self.servers[number as u32];
+            self.summaries.push(ServerSummary {
+                term: server.node.term(),
+                is_leader: server.is_leader(),
+                may_sync: server.may_sync(),
+                recovering: server.is_recovering(),
+                progress: server.progress(),
+                class,
+                ignored: BitSet::default(),
+                state_changing: BitSet::default(),
+            });
+        }
+        numbers
+    }
+
+    fn add_monitors(&mut self, images: Vec<Monitor>) -> Vec<u32> {
+        let add = |monitor| self.monitors.insert(monitor).0;
+        let numbers: Vec<_> = images.into_iter().map(add).collect();
+        self.monitor_images.add(&numbers, &self.symmetry);
+        numbers
+    }
+
+    fn add_packet(&mut self, packet: &Packet) -> u32 {
+        let mut images = Vec::new();
+        for permutation in &self.symmetry.all {
+            let image = packet.renamed(permutation);
+            let place = image.to.0 as usize - 1;
+            let (number, _) = self.packets.insert(image);
+            self.addressed[place].insert(number);
+            images.push(number);
+        }
+        self.packet_images.add(&images, &self.symmetry);
+        images[0]
+    }
+
+    fn label(&mut self, server: u32, action: Action) -> u32 {
+        let role = self.servers[server].node.role();
+        let label = match action {
+            Action::Deliver(packet) => {
+                let text = self.packets[packet].to_string();
+                format!("{role}: {}", text.split(' ').next().unwrap_or_default())
+            }
+            Action::Timer if role == RoleKind::Leader => format!("{role}: heartbeat"),
+            Action::Timer => format!("{role}: election timeout"),
+            Action::Propose(_) => format!("{role}: proposal"),
+            Action::Change => format!("{role}: change of members"),
+            Action::Sync => format!("{role}: disk done"),
+            Action::Restart => format!("{role}: crash and restart"),
+        };
+        self.labels.insert(label).0
+    }
+}

@@ -1,0 +1,154 @@
+//! Counterexamples in words: the events that lead to a violation, server by server, without those
+//! that do not contribute to it.
+
+use jangada_invariants::Violation;
+use jangada_raft::{Index, Payload, Position, ServerId, Term};
+
+use super::server::{Action, ServerFact};
+use super::state::{State, World};
+use super::visited::VisitedStates;
+
+/// A transition on the path to the violation.
+struct PathStep {
+    /// The server before the transition.
+    server: u32,
+    action: Action,
+    /// The messages sent afterwards without changing any server, in order, each with its sender and
+    /// the cause.
+    implied_sends: Vec<(u32, u32, Action)>,
+}
+
+/// Replays the path to the state with this number, and the transition from there that violates a
+/// property.
+pub(crate) fn counterexample(
+    world: &mut World,
+    visited: &VisitedStates,
+    number: u32,
+) -> Vec<String> {
+    let mut steps = Vec::new();
+    let mut state = world.initial();
+    for next in visited.path_to(number).into_iter().skip(1) {
+        let target = visited.canonical(next);
+        let reaches = |world: &World, after: &State| {
+            after.spent.crashes == target.2 && {
+                let (row, network) = world.canonical(after);
+                row == *target.0 && network == *target.1
+            }
+        };
+        let (step, after) = find(world, &state, |world, taken| match taken {
+            Ok(Some(after)) if reaches(world, after) => true,
+            Ok(_) | Err(_) => false,
+        });
+        steps.push(step);
+        state = after.unwrap_or(state);
+    }
+    steps.push(find(world, &state, |_, taken| taken.is_err()).0);
+    describe_steps(world, &steps)
+}
+
+/// Finds the first transition from a state that has the wanted result.
+fn find(
+    world: &mut World,
+    state: &State,
+    wanted: impl Fn(&World, &Result<Option<State>, Violation>) -> bool,
+) -> (PathStep, Option<State>) {
+    for (place, action) in world.moves(state) {
+        let taken = world.apply(state, place, action);
+        if wanted(world, &taken) {
+            let implied_sends = std::mem::take(&mut world.implied_sends);
+            let step = PathStep { server: state.servers[place], action, implied_sends };
+            return (step, taken.ok().flatten());
+        }
+    }
+    unreachable!("invariant: a state's number says how it was reached")
+}
+
+/// Works backwards from the violation: a message that is delivered must have been sent.
+fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
+    let mut events = Vec::new();
+    let mut needed = Vec::new();
+    for step in steps.iter().rev() {
+        for (packet, server, action) in step.implied_sends.iter().rev() {
+            if needed.contains(packet) {
+                needed.retain(|other| other != packet);
+                events.push((*server, *action));
+                needed.extend(action.packet());
+            }
+        }
+        let sent = world.sent(step.server, step.action);
+        needed.retain(|packet| !sent.contains(packet));
+        events.push((step.server, step.action));
+        needed.extend(step.action.packet());
+    }
+    events.iter().rev().map(|(server, action)| describe(world, *server, *action)).collect()
+}
+
+fn describe(world: &World, server: u32, action: Action) -> String {
+    let cache = &world.cache;
+    let id = cache.servers[server].id;
+    let what = match action {
+        Action::Deliver(packet) => {
+            let packet = &cache.packets[packet];
+            format!("{id} receives {packet} from {}", packet.from)
+        }
+        Action::Timer if cache.summaries[server as usize].is_leader => {
+            format!("{id}'s heartbeat is due")
+        }
+        Action::Timer => format!("{id}'s election timer fires"),
+        Action::Propose(number) => format!("{id} is given command {number} by a client"),
+        Action::Change => format!("{id} is asked for other members"),
+        Action::Sync => format!("{id}'s disk finishes its oldest write"),
+        Action::Restart => format!("{id} crashes and starts again"),
+    };
+    let consequences = match cache.step(server, action) {
+        Ok(step) => {
+            let mut parts: Vec<_> = step.facts.iter().filter_map(describe_fact).collect();
+            for packet in &step.sent {
+                parts.push(format!("sends {packet} to {}", packet.to));
+            }
+            parts
+        }
+        Err(text) => vec![format!("fails: {text}")],
+    };
+    if consequences.is_empty() { what } else { format!("{what}: {}", consequences.join("; ")) }
+}
+
+fn describe_fact(fact: &ServerFact) -> Option<String> {
+    Some(match fact {
+        ServerFact::Started { term, voted_for, log, recovering, .. } => {
+            let log: Vec<_> = log.iter().map(|entry| entry.term.to_string()).collect();
+            let vote = vote(*term, *voted_for);
+            let recovers = if *recovering { ", and recovers" } else { "" };
+            format!("has {vote} and a log of the terms [{}]{recovers}", log.join(" "))
+        }
+        ServerFact::WroteVote { term, voted_for, .. } => {
+            format!("saves {}", vote(*term, *voted_for))
+        }
+        ServerFact::WroteEntries { first, entries, .. } => {
+            let entries = entries.iter().zip(first.0..);
+            let words = entries.map(|(entry, index)| {
+                let position = Position::new(entry.term, Index(index));
+                match &entry.payload {
+                    Payload::Configuration(configuration) => {
+                        format!("{position} ({configuration})")
+                    }
+                    Payload::NoOp | Payload::Command(_) => position.to_string(),
+                }
+            });
+            format!("writes {}", words.collect::<Vec<_>>().join(" "))
+        }
+        ServerFact::Became { role, term, why } => format!("{role} in term {term} ({why})"),
+        ServerFact::Committed { index } => format!("commits up to {index}"),
+        ServerFact::WroteRecovered { .. } => "saves that it has recovered".to_owned(),
+        ServerFact::Durable { .. } | ServerFact::Sent { .. } | ServerFact::Applied { .. } => {
+            return None;
+        }
+    })
+}
+
+fn vote(term: Term, voted_for: Option<ServerId>) -> String {
+    match voted_for {
+        Some(candidate) => format!("term {term} with a vote for {candidate}"),
+        None => format!("term {term} without a vote"),
+    }
+}

@@ -1,0 +1,52 @@
+//! Explores every schedule of a few servers, within bounds. It does not check a model of the
+//! protocol, but the production core, [`raft::Node`](jangada_raft::Node), with the production
+//! checks, the monitor of [`invariants`](jangada_invariants).
+//!
+//! These events may happen at any time and in any order: a timer fires, a message arrives, a client
+//! proposes a command, an operator requests a membership change, a disk completes its oldest write,
+//! a server crashes, loses its incomplete writes and restarts. Terms, commands, membership changes
+//! and crashes are bounded.
+//!
+//! The state space is reduced without losing any behaviour:
+//!
+//! * **Time stands still**, and every timeout is zero: any timer may fire at any time. Check-quorum
+//!   and leader stickiness need a clock, so they are off, and heartbeat rounds have no effect.
+//! * **The set of messages only grows.** A delivered message remains in the network: it may arrive
+//!   again, late, or in any order, and a message that is never delivered is lost. So loss,
+//!   duplication, delay and reordering need no transitions of their own, and the number of messages
+//!   in flight is not bounded. Of two states with the same servers, the one with more messages can
+//!   do everything that the other can, which need not be explored. Messages that can be sent
+//!   without changing any server are sent immediately.
+//! * **Symmetry.** States that differ only in the names of equivalent servers are the same.
+//!   Founding members that remain are equivalent, and so are servers that join. But a leader that
+//!   is removed hands over to the server with the lowest ID among equals, so if one may be removed,
+//!   no two servers are equivalent.
+//! * **Memoization** (`cache`). The effect of an event on the state of a single server is computed
+//!   once and then looked up.
+//!
+//! There are three simplifications. A message is dropped once its sender and its receiver have left
+//! its term, if the receiver would at most refuse it. A message that says that its sender is
+//! recovering is dropped once the sender has recovered. And term and vote are on disk immediately:
+//! before they are, a server sends nothing, so a crash in between is equivalent to a crash before
+//! the event.
+//!
+//! The least advanced states are expanded first, so that few of them turn out to be redundant
+//! later. After a violation, a second, breadth-first search finds a shortest counterexample, which
+//! is reported in words.
+
+mod bit_set;
+mod cache;
+mod counterexample;
+mod interner;
+mod packet;
+mod report;
+mod search;
+mod server;
+mod state;
+mod symmetry;
+#[cfg(test)]
+mod tests;
+mod visited;
+
+pub use report::{Bounds, Progress, Report, Verdict};
+pub use search::explore;

@@ -1,0 +1,96 @@
+//! A message together with the entries that an `AppendEntries` carries.
+
+use std::fmt;
+
+use jangada_raft::{AppendOutcome, Entry, Message, Payload, Round, ServerId, VoteRefusal};
+
+use super::symmetry::Permutation;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Packet {
+    pub(crate) from: ServerId,
+    pub(crate) to: ServerId,
+    pub(crate) message: Message,
+    pub(crate) entries: Vec<Entry>,
+}
+
+impl Packet {
+    /// Creates a packet in the explorer's form, which does not distinguish rounds, or who told a
+    /// candidate to campaign.
+    pub(crate) fn new(
+        from: ServerId,
+        to: ServerId,
+        mut message: Message,
+        entries: Vec<Entry>,
+    ) -> Self {
+        match &mut message {
+            Message::AppendEntries(append) => append.round = Round(0),
+            Message::AppendEntriesReply(reply) => reply.round = Round(0),
+            Message::TimeoutNow(order) => order.round = Round(0),
+            Message::RequestVote(request) => request.forced = None,
+            _ => {}
+        }
+        Self { from, to, message, entries }
+    }
+
+    pub(crate) fn renamed(&self, permutation: &Permutation) -> Self {
+        let mut packet = self.clone();
+        packet.from = permutation.apply(self.from);
+        packet.to = permutation.apply(self.to);
+        if let Message::RequestVoteReply(reply) = &mut packet.message
+            && let Err(VoteRefusal::LeaderAlive(named) | VoteRefusal::AlreadyVoted(named)) =
+                &mut reply.vote
+        {
+            *named = permutation.apply(*named);
+        }
+        for entry in &mut packet.entries {
+            if let Payload::Configuration(configuration) = &mut entry.payload {
+                *configuration = configuration.renamed(|id| permutation.apply(id)).into();
+            }
+        }
+        packet
+    }
+
+    pub(crate) fn is_refusal(&self) -> bool {
+        match &self.message {
+            Message::RequestVoteReply(reply) => reply.vote.is_err(),
+            Message::AppendEntriesReply(reply) => {
+                matches!(reply.outcome, AppendOutcome::Rejected { .. })
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the message is useless once its receiver has left its term.
+    pub(crate) fn is_of_one_term(&self) -> bool {
+        matches!(
+            self.message,
+            Message::RequestVoteReply(_)
+                | Message::AppendEntriesReply(_)
+                | Message::TimeoutNow(_)
+                | Message::Rejoin(_)
+                | Message::RejoinReply(_)
+        )
+    }
+
+    pub(crate) fn is_from_recovering_sender(&self) -> bool {
+        match &self.message {
+            Message::AppendEntriesReply(reply) => reply.recovering,
+            Message::Rejoin(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the message makes its receiver begin the next term.
+    pub(crate) fn begins_a_term(&self) -> bool {
+        matches!(self.message, Message::TimeoutNow(_))
+    }
+}
+
+impl fmt::Display for Packet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // All rounds are 0 here.
+        let text = self.message.to_string();
+        f.write_str(&text.replace(" round=0", ""))
+    }
+}

@@ -1,0 +1,147 @@
+//! The search: the order in which states are expanded, and when it ends.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use jangada_raft::Effect;
+
+use super::counterexample::counterexample;
+use super::report::{Bounds, Progress, Report, Verdict};
+use super::server::Setup;
+use super::state::{State, World};
+use super::visited::VisitedStates;
+
+/// The number of expanded states between two progress reports.
+const PROGRESS_INTERVAL: usize = 1 << 16;
+
+/// Explores every schedule within the bounds, or until a property is violated. Calls `on_progress`
+/// from time to time.
+///
+/// States with the least progress are expanded first. By the time a state's turn comes, most others
+/// with the same servers have been reached, and the one with the most messages in flight is left.
+/// After a violation, a second, breadth-first search finds one of the shortest counterexamples.
+pub fn explore(bounds: &Bounds, on_progress: impl FnMut(&Progress)) -> Report {
+    search(bounds, |_| true, on_progress)
+}
+
+/// Explores with servers that carry out only the effects that `effect_filter` accepts.
+pub(crate) fn search(
+    bounds: &Bounds,
+    effect_filter: fn(&Effect) -> bool,
+    mut on_progress: impl FnMut(&Progress),
+) -> Report {
+    let setup = Setup::new(bounds, effect_filter);
+    let report = Search::new(bounds, setup.clone(), Order::Progress).run(&mut on_progress);
+    if !matches!(report.verdict, Verdict::Violated { .. }) {
+        return report;
+    }
+    let shortest = Search::new(bounds, setup, Order::Depth).run(&mut on_progress);
+    if matches!(shortest.verdict, Verdict::Violated { .. }) { shortest } else { report }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Progress,
+    Depth,
+}
+
+struct Search {
+    bounds: Bounds,
+    order: Order,
+    world: World,
+    visited: VisitedStates,
+    /// The states that are yet to be expanded, by priority.
+    frontier: BTreeMap<u64, VecDeque<u32>>,
+    transitions: u64,
+    depth: usize,
+}
+
+impl Search {
+    fn new(bounds: &Bounds, setup: Setup, order: Order) -> Self {
+        let (world, visited) = (World::new(bounds, setup), VisitedStates::new());
+        let (bounds, frontier) = (bounds.clone(), BTreeMap::new());
+        Self { bounds, order, world, visited, frontier, transitions: 0, depth: 0 }
+    }
+
+    fn run(mut self, on_progress: &mut impl FnMut(&Progress)) -> Report {
+        let initial = self.world.initial();
+        self.add(&initial, None);
+        let mut expanded = 0;
+        while let Some(number) = self.next() {
+            if let Err(verdict) = self.expand(number) {
+                return self.report(verdict);
+            }
+            expanded += 1;
+            if expanded % PROGRESS_INTERVAL == 0 {
+                on_progress(&self.progress());
+            }
+        }
+        on_progress(&self.progress());
+        self.report(Verdict::Complete)
+    }
+
+    fn next(&mut self) -> Option<u32> {
+        let mut first = self.frontier.first_entry()?;
+        let number = first.get_mut().pop_front();
+        if first.get().is_empty() {
+            first.remove();
+        }
+        number
+    }
+
+    /// Makes every possible transition from a state.
+    fn expand(&mut self, number: u32) -> Result<(), Verdict> {
+        let Some(state) = self.visited.state(number) else { return Ok(()) };
+        for (place, action) in self.world.moves(&state) {
+            match self.world.apply(&state, place, action) {
+                Ok(None) => {}
+                Ok(Some(next)) => {
+                    self.transitions += 1;
+                    self.add(&next, Some(number));
+                }
+                Err(violation) => {
+                    let path = counterexample(&mut self.world, &self.visited, number);
+                    return Err(Verdict::Violated { violation, path });
+                }
+            }
+        }
+        if self.visited.len() > self.bounds.states {
+            Err(Verdict::StateLimitReached)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn add(&mut self, state: &State, parent: Option<u32>) {
+        let (row, network) = self.world.canonical(state);
+        let canonical = (row, network, state.spent.crashes);
+        let shortest = self.order == Order::Depth;
+        let Some(number) = self.visited.add(canonical, parent, shortest) else { return };
+        let depth = self.visited.depth(number);
+        self.depth = self.depth.max(depth);
+        let order = match self.order {
+            Order::Progress => self.world.progress(state),
+            Order::Depth => depth as u64,
+        };
+        self.frontier.entry(order).or_default().push_back(number);
+    }
+
+    fn progress(&self) -> Progress {
+        Progress { states: self.visited.len(), depth: self.depth, transitions: self.transitions }
+    }
+
+    fn report(self, verdict: Verdict) -> Report {
+        let cache = &self.world.cache;
+        Report {
+            states: self.visited.len(),
+            configurations: self.visited.configurations(),
+            depth: self.depth,
+            transitions: self.transitions,
+            servers: cache.servers.len(),
+            messages: cache.packets.len(),
+            monitors: cache.monitors.len(),
+            coverage: self.world.coverage(),
+            bounds: self.bounds,
+            verdict,
+        }
+    }
+}

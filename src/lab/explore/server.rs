@@ -1,0 +1,447 @@
+//! A single server for the explorer: the production core, its log, and a disk whose writes complete
+//! later, or are lost in a crash.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_invariants::{
+    DiskState, EntryDigest, Fact, Monitor, Violation, panic_message, vote_in,
+};
+use jangada_raft::{
+    AppendOutcome, Change, ChangeRequest, Configuration, Effect, Entry, Index, Input, Limits,
+    Message, Node, Options, Payload, PersistentState, Position, RoleChangeReason, RoleKind,
+    ServerId, Term, Time, Timing,
+};
+
+use super::interner::Interner;
+use super::packet::Packet;
+use super::report::Bounds;
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Server {
+    pub(crate) id: ServerId,
+    pub(crate) node: Node,
+    /// The log, whether on disk or not.
+    pub(crate) log: Vec<Entry>,
+    disk: Disk,
+}
+
+/// What survives a crash, and the pending writes, oldest first.
+#[derive(Clone, PartialEq, Eq, Hash, Default)]
+struct Disk {
+    term: Term,
+    voted_for: Option<ServerId>,
+    log: Vec<Entry>,
+    staged: VecDeque<Write>,
+    /// The founding configuration; empty for a server that joins.
+    founding: Arc<Configuration>,
+    recovering: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Write {
+    /// Pending writes are numbered in order; the numbers start at 1 whenever none is pending.
+    number: u64,
+    /// The server's term when it requested the write.
+    asked_in: Term,
+    first: Index,
+    entries: Vec<Entry>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Action {
+    /// The message with this number arrives.
+    Deliver(u32),
+    /// The server's timer fires. As time stands still, every deadline has always been reached.
+    Timer,
+    /// A client proposes the command with this number.
+    Propose(u8),
+    /// An operator requests a membership change.
+    Change,
+    /// The disk completes and reports its oldest pending write.
+    Sync,
+    /// The server crashes, loses its pending writes and restarts.
+    Restart,
+}
+
+impl Action {
+    pub(crate) fn packet(self) -> Option<u32> {
+        match self {
+            Self::Deliver(packet) => Some(packet),
+            Self::Timer | Self::Propose(_) | Self::Change | Self::Sync | Self::Restart => None,
+        }
+    }
+}
+
+pub(crate) struct Step {
+    pub(crate) server: Server,
+    pub(crate) sent: Vec<Packet>,
+    /// What the monitor has to observe, in order.
+    pub(crate) facts: Vec<ServerFact>,
+}
+
+/// A [`Fact`] without the server that it is about.
+#[derive(Clone, Debug)]
+pub(crate) enum ServerFact {
+    /// It started from this state of its disk.
+    Started {
+        term: Term,
+        voted_for: Option<ServerId>,
+        founding: Arc<Configuration>,
+        log: Vec<EntryDigest>,
+        recovering: bool,
+    },
+    /// It wrote its term and its vote.
+    WroteVote { write: u64, term: Term, voted_for: Option<ServerId> },
+    /// It replaced its log from `first` on.
+    WroteEntries { write: u64, first: Index, entries: Vec<Entry> },
+    /// It wrote that it has recovered.
+    WroteRecovered { write: u64 },
+    /// The writes up to this one are durable.
+    Durable { write: u64 },
+    /// It sent a vote or an acknowledgement. Other messages commit it to nothing.
+    Sent { to: ServerId, message: Message },
+    /// It changed its role or its term.
+    Became { role: RoleKind, term: Term, why: RoleChangeReason },
+    /// It knows that the entries up to this one are committed.
+    Committed { index: Index },
+    /// It applied an entry. If `answered`, the client has received a response.
+    Applied { index: Index, entry: EntryDigest, answered: bool },
+}
+
+impl ServerFact {
+    pub(crate) fn report(&self, server: ServerId, monitor: &mut Monitor) -> Result<(), Violation> {
+        let mut observe = |fact: Fact<'_>| monitor.observe(&fact);
+        match *self {
+            Self::Started { term, voted_for, ref founding, ref log, recovering } => {
+                observe(Fact::Ended { server })?;
+                let disk = DiskState {
+                    term,
+                    voted_for,
+                    snapshot: Index(0),
+                    configuration: (Index(0), founding),
+                    base: Position::default(),
+                    log,
+                    recovering,
+                };
+                observe(Fact::Started { server, disk })
+            }
+            Self::WroteVote { write, term, voted_for } => {
+                observe(Fact::WroteVote { server, write, term, voted_for })
+            }
+            Self::WroteEntries { write, first, ref entries } => {
+                let entry_digests: Vec<_> = entries.iter().map(EntryDigest::of).collect();
+                observe(Fact::WroteEntries { server, write, first, entries: &entry_digests })?;
+                entries.iter().zip(first.0..).try_for_each(|(entry, at)| {
+                    let Payload::Configuration(configuration) = &entry.payload else {
+                        return Ok(());
+                    };
+                    observe(Fact::AppendedConfiguration { server, at: Index(at), configuration })
+                })
+            }
+            Self::WroteRecovered { write } => observe(Fact::WroteRecovered { server, write }),
+            Self::Durable { write } => observe(Fact::Durable { server, write }),
+            Self::Sent { to, message } => observe(Fact::Sent { server, to, message }),
+            Self::Became { role, term, .. } => observe(Fact::Became { server, role, term }),
+            Self::Committed { index } => observe(Fact::Committed { server, index }),
+            Self::Applied { index, entry, answered } => {
+                observe(Fact::Applied { server, index, entry, answer: &[], request: None })?;
+                if answered { observe(Fact::Answered { server, index }) } else { Ok(()) }
+            }
+        }
+    }
+}
+
+/// The settings that all servers of an exploration share.
+#[derive(Clone)]
+pub(crate) struct Setup {
+    pub(crate) servers: u64,
+    pub(crate) founding: Arc<Configuration>,
+    pub(crate) pre_vote: bool,
+    /// The operator's request.
+    request: ChangeRequest,
+    /// Whether an effect is carried out: always true, except in the explorer's own tests.
+    effect_filter: fn(&Effect) -> bool,
+}
+
+impl Setup {
+    pub(crate) fn new(bounds: &Bounds, effect_filter: fn(&Effect) -> bool) -> Self {
+        let founding = Configuration::new((1..=bounds.servers).map(ServerId));
+        Self {
+            servers: bounds.all_servers(),
+            founding: Arc::new(founding),
+            pre_vote: bounds.pre_vote,
+            request: ChangeRequest {
+                change: Change::Voters(bounds.members.clone()),
+                expected: None,
+            },
+            effect_filter,
+        }
+    }
+
+    /// A kind for each server: only servers of the same kind are interchangeable.
+    pub(crate) fn kinds(&self) -> Vec<u8> {
+        let Change::Voters(wanted) = &self.request.change else { return Vec::new() };
+        let founds = |id: &ServerId| self.founding.is_voter(*id);
+        let leaves = |id: &ServerId| founds(id) && !wanted.contains(id);
+        let may_leave =
+            !wanted.is_empty() && (1..=self.servers).map(ServerId).any(|id| leaves(&id));
+        let kind = |id: u64| match may_leave {
+            true => id as u8,
+            false => u8::from(founds(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id))),
+        };
+        (1..=self.servers).map(kind).collect()
+    }
+
+    /// Starts a server from the state of its disk.
+    fn start(&self, id: ServerId, disk: Disk) -> Server {
+        let persistent = PersistentState {
+            current_term: disk.term,
+            voted_for: disk.voted_for,
+            log: disk.log.iter().map(Entry::meta).collect(),
+            recovering: disk.recovering,
+            ..PersistentState::founding(Configuration::clone(&disk.founding))
+        };
+        let node = Node::new(id, options(self.pre_vote), persistent, now(), &mut constant);
+        Server { id, node, log: disk.log.clone(), disk }
+    }
+
+    /// A server in its initial state, as a founding member or as one that joins.
+    pub(crate) fn server(&self, id: ServerId) -> Server {
+        let disk = match self.founding.is_voter(id) {
+            true => Disk { founding: self.founding.clone(), ..Disk::default() },
+            false => Disk { recovering: true, ..Disk::default() },
+        };
+        self.start(id, disk)
+    }
+}
+
+impl Server {
+    pub(crate) fn is_leader(&self) -> bool {
+        self.node.role() == RoleKind::Leader
+    }
+
+    /// A measure of how far the server has advanced. Few transitions decrease it, so a search in
+    /// ascending order reaches most states after all of their predecessors.
+    pub(crate) fn progress(&self) -> u64 {
+        let status = self.node.status(now());
+        let sums = status.peers.iter().map(|peer| peer.match_index.0 + peer.next_index.0);
+        let role = match status.role {
+            RoleKind::Follower => u64::from(status.leader.is_some()),
+            RoleKind::PreCandidate | RoleKind::Candidate => 0,
+            RoleKind::Leader => 2,
+        };
+        let log = status.last_log.term.0 * 8 + status.last_log.index.0 * 2 + status.durable_index.0;
+        let known = status.commit_index.0 + sums.sum::<u64>();
+        status.term.0 * 64 + u64::from(status.voted_for.is_some()) + role + log + known
+    }
+
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.disk.recovering
+    }
+
+    pub(crate) fn started(&self) -> ServerFact {
+        let Disk { term, voted_for, recovering, .. } = self.disk;
+        let (founding, log) = (self.disk.founding.clone(), &self.disk.log);
+        let log = log.iter().map(EntryDigest::of).collect();
+        ServerFact::Started { term, voted_for, founding, log, recovering }
+    }
+
+    /// Whether the disk has pending writes.
+    pub(crate) fn may_sync(&self) -> bool {
+        !self.disk.staged.is_empty()
+    }
+
+    /// Returns the result of an event, or the message if an assertion of the core fails.
+    pub(crate) fn step(
+        &self,
+        action: Action,
+        packets: &Interner<Packet>,
+        setup: &Setup,
+    ) -> Result<Step, String> {
+        let mut step = Step { server: self.clone(), sent: Vec::new(), facts: Vec::new() };
+        let handle = AssertUnwindSafe(|| step.handle(action, packets, setup));
+        catch_unwind(handle).map_err(|panic| {
+            panic_message(&*panic).unwrap_or("a panic without a text").to_owned()
+        })?;
+        step.server.node.normalize_for_exploration();
+        Ok(step)
+    }
+}
+
+impl Step {
+    fn handle(&mut self, action: Action, packets: &Interner<Packet>, setup: &Setup) {
+        match action {
+            Action::Deliver(number) => {
+                let packet = &packets[number];
+                let metas: Vec<_> = packet.entries.iter().map(Entry::meta).collect();
+                let (from, message) = (packet.from, packet.message);
+                let input = Input::Message { from, message, entries: &metas };
+                self.input(input, &packet.entries, setup);
+            }
+            Action::Timer => self.input(Input::Deadline, &[], setup),
+            Action::Propose(command) => {
+                let payload = Payload::Command(Bytes::copy_from_slice(&[command]));
+                let entry = Entry { term: self.server.node.term(), payload };
+                let sizes = &[entry.meta().bytes];
+                self.input(Input::Propose { sizes }, &[entry], setup);
+            }
+            Action::Change => self.input(Input::Change(&setup.request), &[], setup),
+            Action::Sync => {
+                let write = self.server.disk.staged.front().map_or(0, |write| write.number);
+                self.facts.push(ServerFact::Durable { write });
+                if let Some(input) = self.server.disk.sync(write) {
+                    self.input(input, &[], setup);
+                }
+            }
+            Action::Restart => {
+                let disk = Disk { staged: VecDeque::new(), ..self.server.disk.clone() };
+                self.server = setup.start(self.server.id, disk);
+                self.facts.push(self.server.started());
+                self.commit(Index(0), self.server.node.commit_index());
+            }
+        }
+    }
+
+    /// Steps the core and carries out its effects. Term and vote are written and synced
+    /// immediately, together with all earlier writes: nothing is sent before that, so no other
+    /// server could notice the difference.
+    fn input(&mut self, input: Input<'_>, entries: &[Entry], setup: &Setup) {
+        let mut applied = self.server.node.commit_index();
+        let mut effects = Vec::new();
+        self.server.node.step(now(), input, &mut constant, &mut effects);
+        let mut synced = None;
+        for effect in effects.into_iter().filter(setup.effect_filter) {
+            match effect {
+                Effect::SaveVote { term, voted_for } => {
+                    let write = self.server.disk.next_number();
+                    self.facts.push(ServerFact::WroteVote { write, term, voted_for });
+                    synced = self.server.disk.sync(write).or(synced);
+                    (self.server.disk.term, self.server.disk.voted_for) = (term, voted_for);
+                    self.facts.push(ServerFact::Durable { write });
+                }
+                Effect::Append { first, entries: range } => {
+                    self.write(first, entries[range].to_vec());
+                }
+                Effect::AppendNoOp { position } => {
+                    let entry = Entry { term: position.term, payload: Payload::NoOp };
+                    self.write(position.index, vec![entry]);
+                }
+                Effect::AppendConfiguration { position, configuration } => {
+                    let payload = Payload::Configuration(configuration);
+                    self.write(position.index, vec![Entry { term: position.term, payload }]);
+                }
+                Effect::SaveRecovered => {
+                    let write = self.server.disk.next_number();
+                    self.facts.push(ServerFact::WroteRecovered { write });
+                    synced = self.server.disk.sync(write).or(synced);
+                    self.server.disk.recovering = false;
+                    self.facts.push(ServerFact::Durable { write });
+                }
+                Effect::Send { to, message } => self.send(to, message),
+                Effect::Became { role, term, why, .. } => {
+                    self.facts.push(ServerFact::Became { role, term, why });
+                }
+                Effect::Commit(index) => {
+                    self.commit(applied, index);
+                    applied = index;
+                }
+                // Responses to clients and operators, and snapshots, which do not occur here.
+                _ => {}
+            }
+        }
+        if let Some(input) = synced {
+            self.input(input, &[], setup);
+        }
+    }
+
+    fn write(&mut self, first: Index, entries: Vec<Entry>) {
+        let server = &mut self.server;
+        let (number, asked_in) = (server.disk.next_number(), server.node.term());
+        let write = Write { number, asked_in, first, entries };
+        write.put(&mut server.log);
+        let entries = write.entries.clone();
+        self.facts.push(ServerFact::WroteEntries { write: number, first, entries });
+        server.disk.staged.push_back(write);
+    }
+
+    fn send(&mut self, to: ServerId, message: Message) {
+        let id = self.server.id;
+        let entries = match &message {
+            Message::AppendEntries(append) => {
+                let (prev, last) = (append.prev_log.index.0, append.last.0);
+                self.server.log[prev as usize..last as usize].to_vec()
+            }
+            _ => Vec::new(),
+        };
+        let acknowledges = matches!(&message, Message::AppendEntriesReply(reply)
+            if matches!(reply.outcome, AppendOutcome::Matched(_)));
+        if acknowledges || vote_in(&message, id, to).is_some() {
+            self.facts.push(ServerFact::Sent { to, message });
+        }
+        self.sent.push(Packet::new(id, to, message, entries));
+    }
+
+    /// Applies committed entries. A leader also answers the clients that proposed them.
+    fn commit(&mut self, after: Index, last: Index) {
+        if last == after {
+            return;
+        }
+        self.facts.push(ServerFact::Committed { index: last });
+        let is_leader = self.server.is_leader();
+        for index in (after.0 + 1..=last.0).map(Index) {
+            let entry = &self.server.log[index.0 as usize - 1];
+            let answered = is_leader && matches!(entry.payload, Payload::Command(_));
+            self.facts.push(ServerFact::Applied { index, entry: EntryDigest::of(entry), answered });
+        }
+    }
+}
+
+impl Disk {
+    fn next_number(&self) -> u64 {
+        self.staged.back().map_or(1, |write| write.number + 1)
+    }
+
+    /// Completes all writes up to this one. Returns the report to the core, if any.
+    fn sync(&mut self, number: u64) -> Option<Input<'static>> {
+        let mut report = None;
+        let waiting = self.staged.partition_point(|write| write.number <= number);
+        for write in self.staged.drain(..waiting) {
+            write.put(&mut self.log);
+            let last = Index(self.log.len() as u64);
+            report = Some(Input::Persisted { term: write.asked_in, last });
+        }
+        report
+    }
+}
+
+impl Write {
+    fn put(&self, log: &mut Vec<Entry>) {
+        log.truncate(self.first.previous().0 as usize);
+        log.extend_from_slice(&self.entries);
+    }
+}
+
+/// Time stands still.
+fn now() -> Time {
+    Time::default()
+}
+
+fn constant() -> u64 {
+    0
+}
+
+/// Timeouts of zero, so that any timer may fire at any time; one entry per message, so that all
+/// parts of a log are sent separately.
+fn options(pre_vote: bool) -> Options {
+    let timing = Timing {
+        election_timeout_min: Duration::ZERO,
+        election_timeout_max: Duration::ZERO,
+        heartbeat: Duration::ZERO,
+    };
+    let limits = Limits { message_entries: 1, window_messages: 1, ..Limits::default() };
+    Options { timing, pre_vote, check_quorum: false, leases: false, limits }
+}

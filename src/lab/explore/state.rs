@@ -1,0 +1,305 @@
+//! The states of a cluster, and the transitions between them.
+
+use std::collections::BTreeMap;
+
+use jangada_invariants::{Property, Violation};
+use jangada_raft::ServerId;
+use smallvec::SmallVec;
+
+use super::bit_set::BitSet;
+use super::cache::{ServerSummary, TransitionCache};
+use super::packet::Packet;
+use super::report::Bounds;
+use super::server::{Action, Setup};
+
+/// The state of the whole cluster, as numbers of the [`TransitionCache`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct State {
+    /// In order of their IDs, from S1.
+    pub(crate) servers: Vec<u32>,
+    pub(crate) monitor: u32,
+    pub(crate) spent: Spent,
+    /// Every message ever sent that may still matter. Each can arrive at any time, repeatedly, or
+    /// never.
+    pub(crate) network: BitSet,
+}
+
+/// A state without its network and its crashes: the servers, at most
+/// [`MOST_SERVERS`](Bounds::MOST_SERVERS), the monitor, and the [`rest`](Spent::rest).
+pub(crate) type Row = SmallVec<[u32; 8]>;
+
+/// How much of the bounds has been used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Spent {
+    pub(crate) crashes: u8,
+    pub(crate) entries: u8,
+    /// Whether a membership change has been requested.
+    pub(crate) changed: bool,
+}
+
+impl Spent {
+    /// Combines the crashes with the result of [`rest`](Self::rest).
+    pub(crate) fn of(crashes: u8, rest: u32) -> Self {
+        Self { crashes, entries: rest as u8, changed: rest >> 8 > 0 }
+    }
+
+    /// The bounds used after this action.
+    fn after(self, action: Action) -> Self {
+        match action {
+            Action::Propose(entries) => Self { entries, ..self },
+            Action::Change => Self { changed: true, ..self },
+            Action::Restart => Self { crashes: self.crashes + 1, ..self },
+            Action::Deliver(_) | Action::Timer | Action::Sync => self,
+        }
+    }
+
+    /// Everything except the crashes.
+    fn rest(self) -> u32 {
+        u32::from(self.entries) | u32::from(self.changed) << 8
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) cache: TransitionCache,
+    bounds: Bounds,
+    /// The number of transitions that changed something, by label.
+    coverage: Vec<u64>,
+    /// Events that may cause messages without changing any server.
+    pending: Vec<(usize, Action)>,
+    /// The messages that the last transition caused to be sent without changing any server, each
+    /// with its sender and the cause.
+    pub(crate) implied_sends: Vec<(u32, u32, Action)>,
+}
+
+impl World {
+    pub(crate) fn new(bounds: &Bounds, setup: Setup) -> Self {
+        Self {
+            cache: TransitionCache::new(setup),
+            bounds: bounds.clone(),
+            coverage: Vec::new(),
+            pending: Vec::new(),
+            implied_sends: Vec::new(),
+        }
+    }
+
+    pub(crate) fn initial(&self) -> State {
+        let (servers, monitor) = self.cache.initial_servers();
+        State { servers, monitor, spent: Spent::default(), network: BitSet::default() }
+    }
+
+    /// Whether a server's timer may fire: an election must not exceed the last term.
+    fn may_fire(&self, server: u32) -> bool {
+        let summary = &self.cache.summaries[server as usize];
+        summary.is_leader || summary.term.0 < self.bounds.terms
+    }
+
+    /// A measure of how far the cluster has advanced.
+    pub(crate) fn progress(&self, state: &State) -> u64 {
+        let servers = state.servers.iter();
+        let sum: u64 = servers.map(|it| self.cache.summaries[*it as usize].progress).sum();
+        sum + 1024 * u64::from(state.spent.crashes) + u64::from(state.spent.rest())
+    }
+
+    pub(crate) fn moves(&self, state: &State) -> Vec<(usize, Action)> {
+        let mut moves = Vec::new();
+        for (place, server) in state.servers.iter().enumerate() {
+            let summary = &self.cache.summaries[*server as usize];
+            let mut add = |action| moves.push((place, action));
+            if self.may_fire(*server) {
+                add(Action::Timer);
+            }
+            if summary.may_sync {
+                add(Action::Sync);
+            }
+            if summary.is_leader && state.spent.entries < self.bounds.entries {
+                add(Action::Propose(state.spent.entries + 1));
+            }
+            if summary.is_leader && !state.spent.changed && !self.bounds.members.is_empty() {
+                add(Action::Change);
+            }
+            if state.spent.crashes < self.bounds.crashes {
+                add(Action::Restart);
+            }
+            let addressed = &self.cache.addressed[place];
+            state.network.intersection_without(addressed, &summary.ignored).for_each(|packet| {
+                add(Action::Deliver(packet));
+            });
+        }
+        moves
+    }
+
+    /// Returns the next state after a transition; `None` if nothing changes.
+    pub(crate) fn apply(
+        &mut self,
+        state: &State,
+        place: usize,
+        action: Action,
+    ) -> Result<Option<State>, Violation> {
+        self.implied_sends.clear();
+        let server = state.servers[place];
+        let number = self.cache.outcome(server, action);
+        let outcome = &self.cache.outcomes[number as usize];
+        if let Some(text) = &outcome.failed {
+            return Err(Violation { property: Property::Assertion, text: text.clone() });
+        }
+        let (next, label) = (outcome.next, outcome.label as usize);
+        let monitor = self.cache.observe(state.monitor, number)?;
+        let outcome = &self.cache.outcomes[number as usize];
+        if next == server && monitor == state.monitor {
+            if outcome.sent.is_empty()
+                && outcome.facts.is_empty()
+                && let Action::Deliver(packet) = action
+            {
+                self.cache.summaries[server as usize].ignored.insert(packet);
+            }
+            // Its messages have been sent before.
+            return Ok(None);
+        }
+        if self.coverage.len() <= label {
+            self.coverage.resize(label + 1, 0);
+        }
+        self.coverage[label] += 1;
+        let mut after = state.clone();
+        after.servers[place] = next;
+        after.monitor = monitor;
+        after.spent = state.spent.after(action);
+        let term = |server: u32| self.cache.summaries[server as usize].term;
+        if term(next) > term(server) {
+            self.drop_dead_messages(&mut after, place);
+        }
+        let recovering = |server: u32| self.cache.summaries[server as usize].recovering;
+        if recovering(server) && !recovering(next) {
+            let id = self.cache.servers[next].id;
+            let said = |packet: &Packet| packet.from == id && packet.is_from_recovering_sender();
+            after.network.retain(|packet| !said(&self.cache.packets[packet]));
+        }
+        if self.may_fire(next) {
+            self.pending.push((place, Action::Timer));
+        }
+        let ServerSummary { ignored, state_changing, .. } = &self.cache.summaries[next as usize];
+        let old = after.network.intersection_without(&self.cache.addressed[place], ignored);
+        let old = old.filter(|packet| !state_changing.contains(*packet));
+        self.pending.extend(old.map(|packet| (place, Action::Deliver(packet))));
+        self.send(&mut after, number, None);
+        self.saturate(&mut after);
+        Ok(Some(after))
+    }
+
+    /// The number of transitions so far, by role and event.
+    pub(crate) fn coverage(&self) -> BTreeMap<String, u64> {
+        let label =
+            |(label, count): (usize, &u64)| (self.cache.labels[label as u32].clone(), *count);
+        self.coverage.iter().enumerate().map(label).filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// The messages that a server sends in response to an event.
+    pub(crate) fn sent(&mut self, server: u32, action: Action) -> &[u32] {
+        let number = self.cache.outcome(server, action);
+        &self.cache.outcomes[number as usize].sent
+    }
+
+    /// Adds the messages of an outcome to the network.
+    fn send(&mut self, state: &mut State, outcome: u32, cause: Option<(u32, Action)>) {
+        for place in 0..self.cache.outcomes[outcome as usize].sent.len() {
+            let packet = self.cache.outcomes[outcome as usize].sent[place];
+            let sent = &self.cache.packets[packet];
+            let beyond = sent.begins_a_term() && sent.message.term().0 >= self.bounds.terms;
+            if beyond || state.network.contains(packet) || self.is_dead(state, packet) {
+                continue;
+            }
+            state.network.insert(packet);
+            let to = self.cache.packets[packet].to.0 as usize - 1;
+            self.pending.push((to, Action::Deliver(packet)));
+            self.implied_sends.extend(cause.map(|(server, action)| (packet, server, action)));
+        }
+    }
+
+    /// Immediately sends all messages, such as heartbeats, that can be sent without changing any
+    /// server: more messages never make less possible.
+    fn saturate(&mut self, state: &mut State) {
+        while let Some((place, action)) = self.pending.pop() {
+            let server = state.servers[place];
+            let number = self.cache.outcome(server, action);
+            let outcome = &self.cache.outcomes[number as usize];
+            if outcome.next != server
+                && let Action::Deliver(packet) = action
+            {
+                self.cache.summaries[server as usize].state_changing.insert(packet);
+            }
+            if outcome.next == server
+                && outcome.failed.is_none()
+                && !outcome.sent.is_empty()
+                && self.cache.observe(state.monitor, number) == Ok(state.monitor)
+            {
+                self.send(state, number, Some((server, action)));
+            }
+        }
+    }
+
+    /// Drops the messages to and from the server at `place` that no longer matter.
+    fn drop_dead_messages(&mut self, state: &mut State, place: usize) {
+        let packets: Vec<_> = state.network.iter().collect();
+        let id = self.cache.servers[state.servers[place]].id;
+        let concerns = |packet: &Packet| packet.to == id || packet.from == id;
+        let dead: BitSet = packets
+            .into_iter()
+            .filter(|number| concerns(&self.cache.packets[*number]) && self.is_dead(state, *number))
+            .collect();
+        state.network.retain(|packet| !dead.contains(packet));
+    }
+
+    /// Whether a message no longer matters: its receiver has left its term, and so has its sender
+    /// unless it is a reply; and the core shows that the receiver would ignore or at most refuse
+    /// it.
+    fn is_dead(&mut self, state: &State, number: u32) -> bool {
+        let packet = &self.cache.packets[number];
+        let at = |id: ServerId| state.servers[id.0 as usize - 1];
+        let past = |server: u32| packet.message.term() < self.cache.summaries[server as usize].term;
+        let receiver = at(packet.to);
+        let from = packet.from;
+        if !past(receiver) || !(packet.is_of_one_term() || past(at(from))) {
+            return false;
+        }
+        let outcome = self.cache.outcome(receiver, Action::Deliver(number));
+        let outcome = &self.cache.outcomes[outcome as usize];
+        outcome.failed.is_none()
+            && outcome.next == receiver
+            && outcome.facts.is_empty()
+            && outcome.sent.iter().all(|answer| self.cache.packets[*answer].is_refusal())
+    }
+
+    /// The canonical form of a state: equal for states that differ only in the names of equivalent
+    /// servers.
+    pub(crate) fn canonical(&self, state: &State) -> (Row, BitSet) {
+        let cache = &self.cache;
+        let class = |place: usize| cache.summaries[state.servers[place] as usize].class;
+        let mut least: Option<Row> = None;
+        let mut permutations = Vec::new();
+        for (permutation, origins) in cache.symmetry.origins.iter().enumerate() {
+            let neighbours = &cache.symmetry.neighbours;
+            let ascends =
+                |(one, next): &(usize, usize)| class(origins[*one]) <= class(origins[*next]);
+            if !neighbours.iter().all(ascends) {
+                continue;
+            }
+            let image = |place: &usize| cache.server_images.all(state.servers[*place])[permutation];
+            let mut row: Row = origins.iter().map(image).collect();
+            row.push(cache.monitor_images.all(state.monitor)[permutation]);
+            row.push(state.spent.rest());
+            if least.as_ref().is_none_or(|least| row < *least) {
+                permutations.clear();
+                permutations.push(permutation);
+                least = Some(row);
+            } else if least.as_ref() == Some(&row) {
+                permutations.push(permutation);
+            }
+        }
+        let network = |permutation: &usize| -> BitSet {
+            let image = |packet| cache.packet_images.all(packet)[*permutation];
+            state.network.iter().map(image).collect()
+        };
+        let network = permutations.iter().map(network).min();
+        let both = least.zip(network);
+        both.expect("invariant: some order of the servers is ascending")
+    }
+}

@@ -1,0 +1,132 @@
+//! Symmetry reduction: states that differ only in the names of equivalent servers are the same.
+
+use jangada_raft::ServerId;
+
+/// An unused entry.
+const NOTHING: u32 = u32::MAX;
+
+/// New names for the servers: element `n` is the new name of server `n + 1`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Permutation(Vec<ServerId>);
+
+impl Permutation {
+    /// All permutations that map each server to one of the same kind, beginning with the identity.
+    fn all(kinds: &[u8]) -> Vec<Self> {
+        let mut all = vec![Vec::new()];
+        for kind in kinds {
+            let extend = |names: Vec<ServerId>| {
+                let of_the_kind = kinds.iter().zip(1..).filter(|(other, _)| *other == kind);
+                let free = of_the_kind.map(|(_, id)| ServerId(id)).filter(|id| !names.contains(id));
+                free.map(|id| [&names[..], &[id]].concat()).collect::<Vec<_>>()
+            };
+            all = all.into_iter().flat_map(extend).collect();
+        }
+        all.into_iter().map(Self).collect()
+    }
+
+    pub(crate) fn apply(&self, server: ServerId) -> ServerId {
+        self.0[server.0 as usize - 1]
+    }
+
+    /// The composition: first this permutation, then `next`.
+    fn then(&self, next: &Self) -> Self {
+        Self(self.0.iter().map(|name| next.apply(*name)).collect())
+    }
+}
+
+/// All permutations of servers of the given kinds.
+pub(crate) struct SymmetryGroup {
+    pub(crate) all: Vec<Permutation>,
+    /// All pairs of positions that are consecutive among those of their kind.
+    pub(crate) neighbours: Vec<(usize, usize)>,
+    /// For each permutation and each position, the previous position of the server that moves
+    /// there.
+    pub(crate) origins: Vec<Vec<usize>>,
+    /// The composition of each two permutations.
+    products: Vec<Vec<usize>>,
+}
+
+impl SymmetryGroup {
+    pub(crate) fn new(kinds: &[u8]) -> Self {
+        let servers = kinds.len() as u64;
+        let all = Permutation::all(kinds);
+        let next = |place: usize| {
+            let behind = kinds.iter().skip(place + 1).position(|kind| *kind == kinds[place]);
+            behind.map(|distance| (place, place + 1 + distance))
+        };
+        let neighbours = (0..kinds.len()).filter_map(next).collect();
+        let origins = |permutation: &Permutation| {
+            let place = |id: u64| {
+                let old =
+                    (1..=servers).find(|old| permutation.apply(ServerId(*old)) == ServerId(id));
+                old.expect("invariant: a renaming gives every name") as usize - 1
+            };
+            (1..=servers).map(place).collect()
+        };
+        let index_of = |permutation: Permutation| {
+            let index = all.iter().position(|other| *other == permutation);
+            index.expect("invariant: renamings are a group")
+        };
+        let products =
+            all.iter().map(|one| all.iter().map(|two| index_of(one.then(two))).collect());
+        let (origins, products) = (all.iter().map(origins).collect(), products.collect());
+        Self { neighbours, origins, products, all }
+    }
+}
+
+/// For each value of a table, the numbers of its images under all permutations.
+pub(crate) struct Images {
+    permutations: usize,
+    numbers: Vec<u32>,
+}
+
+impl Images {
+    pub(crate) fn new(permutations: usize) -> Self {
+        Self { permutations, numbers: Vec::new() }
+    }
+
+    /// The images of a value, by permutation.
+    pub(crate) fn all(&self, number: u32) -> &[u32] {
+        &self.numbers[number as usize * self.permutations..][..self.permutations]
+    }
+
+    /// Records the images of a value, the first of which is the value itself, and the images of
+    /// those.
+    pub(crate) fn add(&mut self, images: &[u32], symmetry: &SymmetryGroup) {
+        let most = images.iter().max().copied().unwrap_or_default() as usize;
+        let length = self.numbers.len().max((most + 1) * self.permutations);
+        self.numbers.resize(length, NOTHING);
+        for (one, number) in images.iter().enumerate() {
+            let row =
+                &mut self.numbers[*number as usize * self.permutations..][..self.permutations];
+            for (two, place) in row.iter_mut().enumerate() {
+                let image = images[symmetry.products[one][two]];
+                debug_assert!(
+                    *place == NOTHING || *place == image,
+                    "invariant: names decide nothing"
+                );
+                *place = image;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renamings_are_a_group() {
+        for (kinds, count) in [(&[0, 0, 0][..], 6), (&[0, 1, 0], 2), (&[0, 1, 2], 1)] {
+            let all = Permutation::all(kinds);
+            assert_eq!(all.len(), count);
+            assert_eq!(all[0], Permutation([1, 2, 3].map(ServerId).to_vec()));
+            for one in &all {
+                let products = all.iter().map(|other| one.then(other));
+                assert!(products.clone().all(|product| all.contains(&product)));
+                assert_eq!(products.filter(|product| *product == all[0]).count(), 1);
+            }
+        }
+        assert_eq!(SymmetryGroup::new(&[0, 1, 0, 0, 1]).neighbours, [(0, 2), (1, 4), (2, 3)]);
+    }
+}

@@ -1,0 +1,13 @@
+//! The laboratory: everything that runs a cluster to learn something about it.
+//!
+//! Only [`run`] works in real time, too. The rest relies on virtual time, where the same seed gives
+//! the same run.
+
+#![forbid(unsafe_code)]
+
+pub mod diagram;
+pub mod explore;
+pub mod replay;
+pub mod run;
+pub mod sim;
+pub mod why;

@@ -1,0 +1,335 @@
+//! Moves backwards and forwards in a run, and forks off from what is recorded.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_actors::Event;
+use jangada_raft::Time;
+use jangada_script::{Expectation, Statement, Variables};
+
+use super::replayer::{Replayer, StopReason, Until};
+use super::timeline::{LONGEST, Timeline};
+use super::trace_sink::ReplayOutput;
+use crate::run::{Failure, Flow, Screen};
+
+/// Called with every event of a run, and whether it is shown or only replayed.
+#[doc(hidden)]
+pub type Watcher = Box<dyn FnMut(&Event, bool)>;
+
+/// A replayer on its timeline, with the screen and the watcher of its output.
+#[doc(hidden)]
+pub struct Debugger {
+    timeline: Timeline,
+    pub(super) replayer: Replayer,
+    screen: Rc<dyn Screen>,
+    watcher: Box<dyn Fn() -> Watcher>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Submitted {
+    /// The statement was read-only, and is done.
+    Inspected,
+    /// It is now the last step of the timeline. The steps that lay ahead are discarded.
+    Scheduled { forgotten: usize },
+}
+
+impl Debugger {
+    /// Starts a run. `watcher` creates a watcher for every replay.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn new(
+        timeline: Timeline,
+        screen: Rc<dyn Screen>,
+        watcher: impl Fn() -> Watcher + 'static,
+    ) -> io::Result<Self> {
+        let replayer = Self::replayer(&timeline, &screen, watcher())?;
+        replayer.show(true);
+        Ok(Self { timeline, replayer, screen, watcher: Box::new(watcher) })
+    }
+
+    fn replayer(
+        timeline: &Timeline,
+        screen: &Rc<dyn Screen>,
+        watch: Watcher,
+    ) -> io::Result<Replayer> {
+        Replayer::new(timeline, Some(timeline.checkpoints.clone()), None, screen.clone(), watch)
+    }
+
+    pub fn now(&self) -> Time {
+        self.replayer.now()
+    }
+
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    pub fn variables(&self) -> &Variables {
+        self.replayer.observer.variables()
+    }
+
+    /// Returns the names and uuids of the files seen so far.
+    pub fn known_files(&self) -> Vec<String> {
+        self.replayer.observer.known_files()
+    }
+
+    /// Returns how many steps have begun, and whether the last of them is still running.
+    pub fn progress(&self) -> (usize, bool) {
+        (self.replayer.next(), self.replayer.under_way().is_some())
+    }
+
+    /// Whether anything recorded lies ahead: a step, or time that has passed before.
+    pub fn has_future(&self) -> bool {
+        self.has_steps() || self.now() < self.timeline.end
+    }
+
+    /// Whether a step lies ahead or is running.
+    pub fn has_steps(&self) -> bool {
+        self.replayer.next() < self.timeline.steps.len() || self.replayer.under_way().is_some()
+    }
+
+    /// Lets time pass.
+    pub fn go(&mut self, until: Until<'_>) -> StopReason {
+        if self.now() >= Time::default() + LONGEST {
+            let hours = LONGEST.as_secs() / 3600;
+            let message = format!("a run can last at most {hours} h; `rewind` goes back");
+            let failure = Failure::Other(message);
+            return StopReason::Failed { step: usize::MAX, failure };
+        }
+        let reason = self.replayer.follow(&self.timeline.steps, &BTreeSet::new(), until);
+        // After any other stop, lines of the same moment may follow.
+        self.arrive(matches!(reason, StopReason::Reached | StopReason::Finished));
+        reason
+    }
+
+    /// Goes to this moment, by replaying the run from its start if it lies in the past. Nothing of
+    /// that is shown, but the first failure of a step that lay ahead is returned.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn goto(&mut self, time: Time) -> io::Result<Option<Failure>> {
+        let (begun, under_way) = self.progress();
+        let ahead = begun - usize::from(under_way);
+        let mut failed = None;
+        if time < self.replayer.now() {
+            self.replayer = Self::replayer(&self.timeline, &self.screen, (self.watcher)())?;
+        }
+        // The output of the moment that is left is dropped.
+        self.replayer.trace_sink.replace_queue(None);
+        self.replayer.show(false);
+        // At time zero nothing has begun: a scenario does not begin before time passes.
+        while time > Time::default() || !self.replayer.is_untouched(&self.timeline.steps) {
+            let until = Until::time(time);
+            let reason = self.replayer.follow(&self.timeline.steps, &BTreeSet::new(), until);
+            match reason {
+                StopReason::Reached => {
+                    self.arrive(true);
+                    break;
+                }
+                StopReason::Failed { step, failure } if step >= ahead && failed.is_none() => {
+                    failed = Some(self.placed(step, failure));
+                }
+                _ => {}
+            }
+        }
+        self.replayer.show(true);
+        Ok(failed)
+    }
+
+    /// Returns a function that says whether an invariant was violated in this run.
+    pub fn violated(&self) -> impl Fn() -> bool + use<> {
+        let events = self.replayer.sandbox().events().clone();
+        move || events.violation().is_some()
+    }
+
+    /// Ends stepping through the output: results of steps are shown, other lines are dropped.
+    pub fn skip_output(&self) {
+        for output in self.replayer.trace_sink.replace_queue(None).into_iter().flatten() {
+            if let ReplayOutput::Screen(show) = output {
+                show(&*self.screen);
+            }
+        }
+    }
+
+    pub fn next_output(&self) -> Option<ReplayOutput> {
+        self.replayer.trace_sink.take()
+    }
+
+    pub fn count_output(&self, kind: fn(&ReplayOutput) -> bool) -> usize {
+        self.replayer.trace_sink.waiting(kind)
+    }
+
+    /// Lets time pass until this many outputs of this kind are queued. If that takes longer than
+    /// `patience`, returns to the end of the current moment.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn step(
+        &mut self,
+        kind: fn(&ReplayOutput) -> bool,
+        count: usize,
+        patience: Duration,
+    ) -> io::Result<StopReason> {
+        let (before, end) = (self.now(), self.timeline.end);
+        let trace_sink = self.replayer.trace_sink.clone();
+        let queue = trace_sink.replace_queue(None).unwrap_or_default();
+        trace_sink.replace_queue(Some(queue));
+        let seen = || trace_sink.waiting(kind) >= count;
+        if seen() {
+            return Ok(StopReason::Seen);
+        }
+        // Returning here leads to the end of this moment, so the rest of its output is kept. But at
+        // time zero nothing has begun.
+        let here = Some(before).filter(|now| *now > Time::default());
+        let mut waiting = 0;
+        for time in here.into_iter().chain([before + patience]) {
+            waiting = trace_sink.waiting(|_| true);
+            let reason = self.go(Until { time, finished: false, seen: Some(&seen) });
+            if !matches!(reason, StopReason::Reached) {
+                return Ok(reason);
+            }
+        }
+        let mut queue = trace_sink.replace_queue(None).unwrap_or_default();
+        queue.truncate(waiting);
+        self.goto(before)?;
+        self.timeline.end = end;
+        self.replayer.trace_sink.replace_queue(Some(queue));
+        Ok(StopReason::Reached)
+    }
+
+    /// Discards what is recorded after this moment, and interrupts the step that is running.
+    /// Returns how many steps that were.
+    pub fn fork(&mut self) -> usize {
+        let now = self.now();
+        let kept = self.replayer.next();
+        let mut forgotten = self.timeline.steps.len().saturating_sub(kept);
+        self.timeline.truncate(kept);
+        if let Some(step) = self.replayer.under_way() {
+            self.interrupt(step);
+            forgotten += 1;
+        }
+        self.timeline.checkpoints.borrow_mut().fork(now, self.replayer.fingerprint());
+        self.timeline.end = now;
+        forgotten
+    }
+
+    /// Interrupts the step that is running, if there is one.
+    pub fn cancel_step(&mut self) {
+        if let Some(step) = self.replayer.under_way() {
+            self.interrupt(step);
+            self.go(Until::time(self.now()));
+        }
+    }
+
+    fn interrupt(&mut self, step: usize) {
+        let now = self.replayer.now();
+        if let Some(step) = self.timeline.steps.get_mut(step) {
+            step.until = Some(now);
+        }
+        self.timeline.checkpoints.borrow_mut().fork(now, self.replayer.fingerprint());
+    }
+
+    /// Takes a statement, as a person typed it. A read-only one is executed at once. Any other
+    /// becomes the last step of the timeline, which discards what was recorded after this moment;
+    /// [`go`](Self::go) executes it.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created. The inner error is that of a query, or a full timeline.
+    pub fn submit(
+        &mut self,
+        text: &str,
+        statement: &Statement,
+    ) -> io::Result<Result<Submitted, Failure>> {
+        if looks(statement) || reads(statement) && self.has_future() {
+            // The query must not change what lies ahead.
+            let leaves_a_mark =
+                reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
+            let looked = match leaves_a_mark {
+                true => self.scratch_copy()?.look(statement),
+                false => self.replayer.look(statement),
+            };
+            return Ok(looked.map(|_: Flow| Submitted::Inspected));
+        }
+        let forgotten = self.fork();
+        if !self.timeline.push(self.now(), text) {
+            let limit = Timeline::MAX_BYTES >> 20;
+            let message = format!(
+                "the timeline is full ({limit} MiB); `save FILE` saves it, `rewind` and `fork` \
+                 free space"
+            );
+            return Ok(Err(Failure::Other(message)));
+        }
+        Ok(Ok(Submitted::Scheduled { forgotten }))
+    }
+
+    /// Adds the place in the scenario to the failure of a step, if it has one.
+    pub fn placed(&self, step: usize, failure: Failure) -> Failure {
+        let Some(step) = self.timeline.steps.get(step) else { return failure };
+        let Some(line) = step.line else { return failure };
+        let (file, text) = (step.file.to_path_buf(), step.text.clone());
+        Failure::AtLine { file, line, text, cause: Box::new(failure) }
+    }
+
+    /// Returns the line of the trace before which a replay differed from the run before, only once.
+    pub fn take_difference(&self) -> Option<u64> {
+        self.timeline.checkpoints.borrow_mut().take_difference()
+    }
+
+    /// Creates another replayer that has come as far, for a query that must leave no trace. A step
+    /// of this moment that has not begun does not begin there, either.
+    fn scratch_copy(&self) -> io::Result<Replayer> {
+        let mut copy = Replayer::new(&self.timeline, None, None, self.screen.clone(), |_, _| {})?;
+        let (begun, until) =
+            (&self.timeline.steps[..self.replayer.next()], Until::time(self.now()));
+        // Earlier failures were reported when they happened.
+        copy.follow_past_failures(begun, &BTreeSet::new(), until);
+        copy.show(true);
+        Ok(copy)
+    }
+
+    /// Records how far the run has come. Only if its moment is complete (`whole`) does a run that
+    /// stops there again have the same trace.
+    fn arrive(&mut self, whole: bool) {
+        let now = self.replayer.now();
+        self.timeline.end = self.timeline.end.max(now);
+        for (step, began) in self.timeline.steps.iter_mut().zip(self.replayer.began()) {
+            step.began = Some(*began);
+        }
+        if whole {
+            self.timeline.checkpoints.borrow_mut().stop(now, self.replayer.fingerprint());
+        }
+    }
+}
+
+/// Whether a statement needs nothing but the supervisor.
+fn looks(statement: &Statement) -> bool {
+    matches!(
+        statement,
+        Statement::Status
+            | Statement::Members
+            | Statement::Log(_)
+            | Statement::Events(_)
+            | Statement::Watch
+            | Statement::Help(_)
+            | Statement::Save(_)
+            | Statement::History(_)
+    )
+}
+
+/// Whether a statement queries the cluster, without a change that matters to others.
+fn reads(statement: &Statement) -> bool {
+    match statement {
+        Statement::File { call, background: false } => !call.command.is_write(),
+        Statement::Expect(expectation) => matches!(
+            expectation,
+            Expectation::State { within: Duration::ZERO, .. }
+                | Expectation::Linearizable
+                | Expectation::Content { .. }
+                | Expectation::NoFile(_)
+        ),
+        _ => false,
+    }
+}

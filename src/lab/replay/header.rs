@@ -1,0 +1,60 @@
+//! The header of a trace, from which its run can be replayed.
+
+use std::path::{Path, PathBuf};
+
+use jangada_script::{Scenario, Setting, Statement, Variables};
+
+use super::timeline::Timeline;
+
+/// Returns the lines at the top of the trace of a scenario that was read from `path`, each with its
+/// newline. The scenario must contain all settings that it was run with.
+pub fn header(scenario: &Scenario, path: &Path) -> String {
+    let line = |what: std::fmt::Arguments<'_>| format!("{BEGINNING}{what}\n");
+    let mut text = line(format_args!("file {}", path.display()));
+    for setting in scenario.settings() {
+        text.push_str(&line(format_args!("0 {setting}")));
+    }
+    for step in &scenario.steps {
+        text.push_str(&line(format_args!("{} {}", step.number, step.text.trim_start())));
+    }
+    text
+}
+
+/// The beginning of each of these lines.
+const BEGINNING: &str = "0.000000 scenario ";
+
+/// The header of a trace, as far as it was read.
+#[derive(Default)]
+pub(crate) struct Header {
+    path: PathBuf,
+    settings: Vec<Setting>,
+    steps: Vec<jangada_script::Step>,
+}
+
+impl Header {
+    /// Adds a line, if it belongs to a header. Returns whether it does.
+    pub(crate) fn take(&mut self, line: &str) -> bool {
+        let Some((number, text)) =
+            line.strip_prefix(BEGINNING).and_then(|line| line.split_once(' '))
+        else {
+            return false;
+        };
+        match (number.parse(), jangada_script::parse(text, &Variables::new())) {
+            (Ok(0_usize), Ok(Some(Statement::Setting(setting)))) => self.settings.push(setting),
+            (Ok(number), _) => {
+                let (text, comment) = (text.to_owned(), String::new());
+                self.steps.push(jangada_script::Step { number, text, comment });
+            }
+            (Err(_), _) => self.path = text.into(),
+        }
+        true
+    }
+
+    /// Returns the timeline, if the header is complete.
+    pub(crate) fn timeline(self) -> Option<Timeline> {
+        let mut scenario = Scenario::new(&self.settings, &[]);
+        scenario.steps = self.steps;
+        let complete = scenario.servers.is_some() && scenario.seed.is_some();
+        complete.then(|| Timeline::new(&scenario, &self.path))
+    }
+}

@@ -1,0 +1,377 @@
+//! A live sandbox that follows a timeline.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::io;
+use std::path::Path;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use jangada_actors::{Clock, ClockKind, ClusterStatus, Event, Sandbox, VirtualTime};
+use jangada_raft::Time;
+use jangada_script::Statement;
+use tokio::sync::oneshot;
+
+use super::fingerprint::{Fingerprint, TraceCheckpoints};
+use super::replay_screen::ReplayScreen;
+use super::timeline::{Step, Timeline};
+use super::trace_sink::{TraceListener, TraceSink};
+use crate::run::{Failure, Flow, Runner, Screen};
+
+/// A sandbox in virtual time, and how far it has followed its timeline.
+pub struct Replayer {
+    /// Executes the steps; the one under way has it.
+    runner: Option<Runner>,
+    under_way: Option<UnderWay>,
+    /// Runs queries, also during a step.
+    pub(super) observer: Runner,
+    clock: Clock,
+    pub(super) trace_sink: TraceSink,
+    replay_screen: Rc<ReplayScreen>,
+    /// When each step so far began.
+    began: Vec<Time>,
+    /// Whether nothing has happened yet, not even the start of the servers.
+    fresh: bool,
+    /// The last field, because everything that runs in it must be dropped first.
+    time: Rc<VirtualTime>,
+}
+
+struct UnderWay {
+    work: Pin<Box<dyn Future<Output = Done>>>,
+    interrupt: Option<oneshot::Sender<()>>,
+}
+
+/// The runner that has executed a step, and the result.
+type Done = (Runner, Result<Flow, Failure>);
+
+/// How far a replayer is to go.
+#[derive(Clone, Copy)]
+pub struct Until<'a> {
+    /// Not beyond this moment.
+    pub time: Time,
+    /// Not beyond the end of the last step.
+    pub finished: bool,
+    /// Not beyond the moment at which this is true.
+    pub seen: Option<&'a dyn Fn() -> bool>,
+}
+
+/// Why a replayer has stopped.
+#[derive(Debug)]
+pub enum StopReason {
+    /// The moment was reached.
+    Reached,
+    /// The condition to look for is true.
+    Seen,
+    /// There are no more steps.
+    Finished,
+    /// A step failed. The next ones can still be executed.
+    Failed {
+        /// Its index in the timeline.
+        step: usize,
+        /// The failure.
+        failure: Failure,
+    },
+}
+
+/// What ended a wait of the replayer.
+enum WakeReason {
+    Done(Box<Done>),
+    At(Time),
+    Seen,
+}
+
+impl Until<'_> {
+    /// Goes up to this moment.
+    pub fn time(time: Time) -> Self {
+        Self { time, finished: false, seen: None }
+    }
+}
+
+impl Replayer {
+    /// Creates a sandbox at time zero. Its trace is compared with the checkpoints, and adds to
+    /// them. `watch` is called with every event, and whether it is shown.
+    ///
+    /// # Errors
+    /// If a runtime or the sandbox cannot be created.
+    pub(super) fn new(
+        timeline: &Timeline,
+        checkpoints: Option<Rc<RefCell<TraceCheckpoints>>>,
+        listener: Option<TraceListener>,
+        screen: Rc<dyn Screen>,
+        mut watch: impl FnMut(&Event, bool) + 'static,
+    ) -> io::Result<Self> {
+        let time = VirtualTime::start()?;
+        let mut options = timeline.options();
+        // Runs with a listener are only compared with each other, and need no monitor.
+        options.monitor = listener.is_none();
+        let trace_sink = TraceSink::new(checkpoints, listener);
+        let replay_screen = Rc::new(ReplayScreen::new(screen, trace_sink.clone()));
+        options.trace = Some(Box::new(trace_sink.clone()));
+        let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;
+        let clock = sandbox.clock();
+        let watched = replay_screen.clone();
+        sandbox.events().watch(move |event| watch(event, watched.shows_events()));
+        let runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
+        runner.set_host_writes(false);
+        Ok(Self {
+            observer: runner.new_observer(),
+            runner: Some(runner),
+            under_way: None,
+            clock,
+            trace_sink,
+            replay_screen,
+            began: Vec::new(),
+            fresh: true,
+            time: Rc::new(time),
+        })
+    }
+
+    /// Returns the current time.
+    pub fn now(&self) -> Time {
+        // Outside of its runtime, the clock would show real time.
+        self.time.block_on(async { self.clock.now() })
+    }
+
+    /// Returns the fingerprint of the trace so far.
+    pub fn fingerprint(&self) -> Fingerprint {
+        self.trace_sink.fingerprint()
+    }
+
+    /// Returns the sandbox.
+    pub fn sandbox(&self) -> &Sandbox {
+        self.observer.cluster()
+    }
+
+    /// Returns the status of every server, without an effect on the run.
+    pub fn status(&self) -> Option<ClusterStatus> {
+        // A sandbox that has ended has no status.
+        self.time.block_on(async { self.sandbox().status().await.ok() })
+    }
+
+    /// Returns when each step so far began.
+    pub(crate) fn began(&self) -> &[Time] {
+        &self.began
+    }
+
+    /// Returns the index of the step that is running.
+    pub(super) fn under_way(&self) -> Option<usize> {
+        self.under_way.is_some().then(|| self.next() - 1)
+    }
+
+    pub(super) fn next(&self) -> usize {
+        self.began.len()
+    }
+
+    /// Sets whether output is shown, and whether files on the host are written.
+    pub(super) fn show(&self, visible: bool) {
+        self.replay_screen.set_visible(visible);
+        self.observer.set_host_writes(visible);
+    }
+
+    /// Whether a query would change the run now, because a scenario begins before anything else
+    /// does.
+    pub(super) fn is_untouched(&self, steps: &[Step]) -> bool {
+        self.fresh && steps.first().is_some_and(|step| step.at.is_none())
+    }
+
+    /// Executes a read-only statement. Events that happen before its answer are not shown.
+    pub(super) fn look(&mut self, statement: &Statement) -> Result<Flow, Failure> {
+        self.fresh = false;
+        let time = self.time.clone();
+        self.replay_screen.show_events(false);
+        // The answer is shown at once, and not queued.
+        let queue = self.trace_sink.replace_queue(None);
+        let done = time.block_on(async {
+            time.until_idle().await;
+            self.observer.execute(statement).await
+        });
+        self.trace_sink.replace_queue(queue);
+        self.replay_screen.show_events(true);
+        done
+    }
+
+    /// Executes the steps, except those in `without`, until there is a reason to stop. Stops only
+    /// when nothing is left to do at that moment.
+    pub fn follow(
+        &mut self,
+        steps: &[Step],
+        without: &BTreeSet<usize>,
+        until: Until<'_>,
+    ) -> StopReason {
+        let time = self.time.clone();
+        self.fresh = false;
+        time.block_on(async {
+            loop {
+                let reason = self.next_stop(steps, without, until).await;
+                time.until_idle().await;
+                match reason {
+                    Some(reason) => return reason,
+                    None if until.finished && self.is_done(steps) => return StopReason::Finished,
+                    None => {}
+                }
+            }
+        })
+    }
+
+    /// As [`follow`](Self::follow), but does not stop at a step that fails.
+    pub(crate) fn follow_past_failures(
+        &mut self,
+        steps: &[Step],
+        without: &BTreeSet<usize>,
+        until: Until<'_>,
+    ) {
+        while let StopReason::Failed { .. } = self.follow(steps, without, until) {}
+    }
+
+    fn is_done(&self, steps: &[Step]) -> bool {
+        self.next() >= steps.len() && self.under_way().is_none()
+    }
+
+    /// Continues up to the next stop; `None` where nothing may be left to do.
+    async fn next_stop(
+        &mut self,
+        steps: &[Step],
+        without: &BTreeSet<usize>,
+        until: Until<'_>,
+    ) -> Option<StopReason> {
+        loop {
+            if self.under_way().is_none() {
+                if without.contains(&self.next()) {
+                    self.advance();
+                    continue;
+                }
+                match steps.get(self.next()).map(|step| (step, step.at)) {
+                    Some((step, None)) => self.begin(step),
+                    Some((step, Some(at))) if step.at_once && at <= self.clock.now() => {
+                        self.begin(step);
+                    }
+                    Some((step, Some(at))) if at <= until.time => {
+                        let woken = self.wait(at, until.seen).await;
+                        if matches!(woken, WakeReason::Seen) {
+                            return Some(StopReason::Seen);
+                        }
+                        self.begin(step);
+                    }
+                    None if until.finished => return None,
+                    _ => {
+                        return Some(match self.wait(until.time, until.seen).await {
+                            WakeReason::Seen => StopReason::Seen,
+                            _ => StopReason::Reached,
+                        });
+                    }
+                }
+            }
+            let cut = steps.get(self.next() - 1).and_then(|step| step.until);
+            let limit = cut.map_or(until.time, |cut| cut.min(until.time));
+            match self.wait(limit, until.seen).await {
+                WakeReason::Seen => return Some(StopReason::Seen),
+                WakeReason::At(now) if cut.is_some_and(|cut| cut <= now) => self.interrupt(),
+                WakeReason::At(_) => return Some(StopReason::Reached),
+                WakeReason::Done(done) => {
+                    let failed = self.end(steps, *done);
+                    if failed.is_some() || (until.finished && self.is_done(steps)) {
+                        return failed;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Ends the step that was running. Returns a reason to stop if it failed.
+    fn end(&mut self, steps: &[Step], (runner, flow): Done) -> Option<StopReason> {
+        let step = self.next() - 1;
+        self.observer.sync_from(&runner);
+        (self.runner, self.under_way) = (Some(runner), None);
+        match flow {
+            Ok(Flow::Next) => {}
+            // The scenario is done, but not what a person has added to it.
+            Ok(Flow::Quit) => {
+                while steps.get(self.next()).is_some_and(|step| step.at.is_none()) {
+                    self.advance();
+                }
+            }
+            Err(failure) => return Some(StopReason::Failed { step, failure }),
+        }
+        None
+    }
+
+    /// Moves on to the next step, which counts as begun now even if it is left out.
+    fn advance(&mut self) {
+        self.began.push(self.clock.now());
+    }
+
+    fn begin(&mut self, step: &Step) {
+        let runner = self.runner.take();
+        let mut runner = runner.expect("invariant: a step begins when the one before has ended");
+        self.trace_sink.begin(self.next());
+        self.advance();
+        runner.set_working_dir(step.file.parent().unwrap_or(Path::new("")));
+        if let Some(number) = step.line {
+            let (text, comment) = (step.text.clone(), step.comment.clone());
+            self.replay_screen.step(&jangada_script::Step { number, text, comment });
+        }
+        let (interrupt, mut interrupted) = oneshot::channel();
+        let text = step.text.clone();
+        let place = step.line.map(|number| format!("{}:{number}: ", step.file.display()));
+        let work = Box::pin(async move {
+            let carry_out = async {
+                match place {
+                    Some(place) => runner.run_scenario_line(&text, place).await,
+                    None => runner.run_line(&text).await,
+                }
+            };
+            let flow = tokio::select! {
+                biased;
+                _ = &mut interrupted => Ok(Flow::Next),
+                flow = carry_out => flow,
+            };
+            (runner, flow)
+        });
+        self.under_way = Some(UnderWay { work, interrupt: Some(interrupt) });
+    }
+
+    fn interrupt(&mut self) {
+        if let Some(UnderWay { interrupt, .. }) = &mut self.under_way
+            && let Some(interrupt) = interrupt.take()
+        {
+            // The receiver lives as long as the step.
+            let _ = interrupt.send(());
+        }
+    }
+
+    /// Waits for the end of the running step, for this moment, or for a condition.
+    async fn wait(&mut self, at: Time, seen: Option<&dyn Fn() -> bool>) -> WakeReason {
+        let (clock, time) = (self.clock, self.time.clone());
+        let done = async {
+            match &mut self.under_way {
+                Some(step) => (&mut step.work).await,
+                None => std::future::pending().await,
+            }
+        };
+        let reached = async {
+            clock.sleep_until(at).await;
+            time.until_idle().await;
+        };
+        let look = async {
+            let Some(seen) = seen else { return std::future::pending().await };
+            while !seen() {
+                let before = clock.now();
+                // This is polled before anything else happens at a new moment.
+                poll_fn(|_| match clock.now() > before {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                })
+                .await;
+                time.until_idle().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = done => WakeReason::Done(Box::new(done)),
+            () = reached => WakeReason::At(clock.now()),
+            () = look => WakeReason::Seen,
+        }
+    }
+}

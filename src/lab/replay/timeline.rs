@@ -1,0 +1,228 @@
+//! What is executed in a run, and when.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_actors::SandboxOptions;
+use jangada_raft::Time;
+use jangada_script::Scenario;
+use jangada_storage::DiskKind;
+
+use super::fingerprint::TraceCheckpoints;
+use super::replayer::{Replayer, StopReason, Until};
+use super::trace_sink::TraceListener;
+use crate::run::NoScreen;
+
+/// The settings of a run, and the lines that are executed in it: at most
+/// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
+#[derive(Clone)]
+pub struct Timeline {
+    /// The settings of the sandbox. The steps of this scenario are unused.
+    settings: Scenario,
+    pub(super) steps: Vec<Step>,
+    /// What is known about its trace, as far as it has run.
+    pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
+    /// How far it has run.
+    pub(super) end: Time,
+    bytes: usize,
+}
+
+/// A line, and when it is executed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Step {
+    /// The text.
+    pub text: String,
+    /// The comment lines above it, if it is part of a scenario.
+    pub(super) comment: String,
+    /// Its line number, if it is part of a scenario.
+    pub line: Option<usize>,
+    /// The scenario file, next to which relative paths start; empty for a line that a person gave.
+    pub(super) file: Rc<Path>,
+    /// The earliest time at which it begins. By default, it begins as soon as the step before has
+    /// ended.
+    pub(super) at: Option<Time>,
+    /// If its time has come already, it begins before anything else happens.
+    pub(super) at_once: bool,
+    /// When it was interrupted, if it was.
+    pub(super) until: Option<Time>,
+    /// When it began, as far as it has run.
+    pub began: Option<Time>,
+}
+
+pub(super) const LONGEST: Duration = Duration::from_secs(48 * 60 * 60);
+
+impl Timeline {
+    /// The most bytes of lines in a timeline.
+    pub const MAX_BYTES: usize = 4 << 20;
+
+    /// Creates the run of a scenario that was read from `path`.
+    pub fn new(scenario: &Scenario, path: &Path) -> Self {
+        let file: Rc<Path> = path.into();
+        let step = |step: &jangada_script::Step| Step {
+            text: step.text.trim_start().to_owned(),
+            comment: step.comment.clone(),
+            line: Some(step.number),
+            ..Step::new(file.clone())
+        };
+        let mut steps: Vec<Step> = scenario.steps.iter().map(step).collect();
+        // A scenario ends when everything that it started in the background has ended, unless it
+        // quits.
+        let begins = |step: &Step| {
+            let word = step.text.split_whitespace().next().unwrap_or_default();
+            // `&` may come after `at 2`. A needless wait takes no time.
+            step.text.contains('&')
+                || ["clients", "submit"].iter().any(|it| word.eq_ignore_ascii_case(it))
+        };
+        if steps.iter().any(begins) {
+            steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
+        }
+        let bytes = steps.iter().map(|step| step.text.len()).sum();
+        let settings = Scenario { steps: Vec::new(), ..scenario.clone() };
+        Self { settings, steps, checkpoints: Rc::default(), end: Time::default(), bytes }
+    }
+
+    /// Creates a run in which nothing has been done yet.
+    #[doc(hidden)]
+    pub fn interactive(servers: u64, seed: u64, disks: DiskKind) -> Self {
+        let scenario = Scenario {
+            servers: Some(servers),
+            seed: Some(seed),
+            disks: Some(disks),
+            ..Scenario::default()
+        };
+        Self::new(&scenario, Path::new(""))
+    }
+
+    /// Creates a run of these lines, each of which begins at its time at the earliest. `None` if
+    /// they are too long.
+    pub(crate) fn recorded(
+        (servers, seed, disks): (u64, u64, DiskKind),
+        lines: &[(Time, String)],
+    ) -> Option<Self> {
+        let mut timeline = Self::interactive(servers, seed, disks);
+        lines.iter().all(|(at, line)| timeline.push(*at, line)).then_some(timeline)
+    }
+
+    #[doc(hidden)]
+    pub fn servers(&self) -> u64 {
+        self.settings.servers.unwrap_or(Scenario::SERVERS)
+    }
+
+    #[doc(hidden)]
+    pub fn seed(&self) -> u64 {
+        self.settings.seed.unwrap_or(Scenario::SEED)
+    }
+
+    /// Returns the steps.
+    pub fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    #[doc(hidden)]
+    pub fn end(&self) -> Time {
+        self.end
+    }
+
+    pub(super) fn options(&self) -> SandboxOptions {
+        self.settings.sandbox()
+    }
+
+    /// Runs the steps in a new sandbox, except those in `without`. Returns the sandbox, and why it
+    /// has stopped. Nothing is shown, and no file on the host is written. After a step that failed,
+    /// [`Replayer::follow`] continues.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn run(
+        &self,
+        without: &BTreeSet<usize>,
+        until: Until<'_>,
+    ) -> io::Result<(Replayer, StopReason)> {
+        let mut replayer = self.replayer(None)?;
+        let reason = replayer.follow(&self.steps, without, until);
+        Ok((replayer, reason))
+    }
+
+    /// Returns when it ends if nothing interrupts it: with its last step, or with the first that
+    /// fails, as `jangada run` does.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn finish(&self) -> io::Result<Time> {
+        let time = Time::default() + LONGEST;
+        let (replayer, _) =
+            self.run(&BTreeSet::new(), Until { time, finished: true, seen: None })?;
+        Ok(replayer.now())
+    }
+
+    /// Creates a new sandbox for this run, which shows nothing.
+    pub(crate) fn replayer(&self, listener: Option<TraceListener>) -> io::Result<Replayer> {
+        Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
+    }
+
+    /// Returns the same run with every step pinned to the time at which it began, whatever happens
+    /// to the others, and interrupted when the next one begins. `texts` replaces the texts of some
+    /// steps.
+    pub(crate) fn pinned(&self, began: &[Time], texts: &BTreeMap<usize, String>) -> Self {
+        let mut pinned = self.clone();
+        pinned.checkpoints = Rc::default();
+        pinned.truncate(began.len());
+        for (place, step) in pinned.steps.iter_mut().enumerate() {
+            // A step that followed the one before it at once still does.
+            step.at_once = step.at.is_none();
+            step.at = began.get(place).copied();
+            step.until = began.get(place + 1).copied().or(step.until);
+            if let Some(text) = texts.get(&place) {
+                step.text.clone_from(text);
+            }
+        }
+        pinned
+    }
+
+    /// Adds a line that a person gives at this moment. Returns whether there was room for it.
+    pub(super) fn push(&mut self, at: Time, text: &str) -> bool {
+        if self.bytes + text.len() > Self::MAX_BYTES {
+            return false;
+        }
+        self.bytes += text.len();
+        let nothing = Path::new("").into();
+        self.steps.push(Step { text: text.to_owned(), at: Some(at), ..Step::new(nothing) });
+        true
+    }
+
+    pub(super) fn truncate(&mut self, kept: usize) {
+        self.steps.truncate(kept);
+        self.bytes = self.steps.iter().map(|step| step.text.len()).sum();
+    }
+}
+
+impl Step {
+    fn new(file: Rc<Path>) -> Self {
+        Self {
+            text: String::new(),
+            comment: String::new(),
+            line: None,
+            file,
+            at: None,
+            at_once: false,
+            until: None,
+            began: None,
+        }
+    }
+
+    /// Whether a person gave it, and it is not part of a scenario.
+    #[doc(hidden)]
+    pub fn was_typed(&self) -> bool {
+        self.file.as_os_str().is_empty()
+    }
+
+    /// Returns when it is executed, if that is known.
+    #[doc(hidden)]
+    pub fn moment(&self) -> Option<Time> {
+        self.at.or(self.began)
+    }
+}

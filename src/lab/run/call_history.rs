@@ -1,0 +1,506 @@
+//! Every file command and its answer, as a history that can be checked for linearizability.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use jangada_actors::ClientError;
+use jangada_files::Refusal;
+use jangada_invariants::{
+    Answer, Call, Content, History, LinearizabilityError, Operation, Outcome, Summary,
+    check_linearizable,
+};
+use jangada_raft::Time;
+use jangada_script::pluralize;
+use uuid::Uuid;
+
+/// The longest content that is kept, in bytes. A file that had a longer one is not checked.
+pub(super) const MAX_CONTENT: usize = 1 << 20;
+/// The most bytes of content that are kept.
+const MAX_BYTES: usize = 64 << 20;
+/// The most calls that are kept. Of a longer history, only the beginning is checked.
+const MAX_CALLS: usize = 20_000;
+
+/// The calls of the clients and their answers. Bounded by [`MAX_CALLS`] and [`MAX_BYTES`].
+#[derive(Default)]
+pub(super) struct CallHistory {
+    /// Each names the file as the client did.
+    calls: Vec<Call>,
+    bytes: usize,
+    /// The latest timestamp. No two calls or answers have the same one.
+    latest: u64,
+    /// Whether calls were left out because there were too many.
+    full: bool,
+    /// Every name that a uuid was seen with, the latest last.
+    names: BTreeMap<Uuid, Vec<String>>,
+    /// Files that had a content too long to keep.
+    unchecked: BTreeSet<String>,
+    /// The files of each change that the check does not model, as the client named them. Those that
+    /// end with `/` are folders.
+    unmodelled: Vec<Vec<String>>,
+    /// The first read whose result proved false.
+    false_read: Option<String>,
+}
+
+/// A call that waits for its answer. `None` if it is not recorded.
+pub(super) struct PendingCall(Option<usize>);
+
+impl PendingCall {
+    /// Returns the handle of a call that is not part of the history.
+    pub(super) fn unrecorded() -> Self {
+        Self(None)
+    }
+}
+
+/// What a check covered.
+pub(super) struct CheckReport {
+    summary: Summary,
+    pub(super) gaps: Gaps,
+}
+
+/// What is missing from a history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Gaps {
+    /// How many files were left out.
+    files: usize,
+    /// Whether later calls were left out.
+    later: bool,
+}
+
+/// Counts of calls by their outcome.
+pub(crate) struct CallTally {
+    /// Writes that were carried out.
+    pub(crate) writes: u64,
+    /// Reads that returned a content.
+    pub(crate) reads: u64,
+    /// Calls whose outcome their client does not know.
+    pub(crate) unknown: u64,
+    /// Whether some cannot be checked: too many calls, or contents too long to keep.
+    pub(crate) unchecked: bool,
+}
+
+impl CallHistory {
+    /// Records the start of a call. `content` is what it writes, or `None` if that is too long to
+    /// keep.
+    pub(super) fn begin(
+        &mut self,
+        client: u64,
+        now: Time,
+        content: Option<&[u8]>,
+        operation: impl FnOnce(Content) -> Operation,
+    ) -> PendingCall {
+        self.full |= self.calls.len() == MAX_CALLS || self.bytes >= MAX_BYTES;
+        if self.full {
+            return PendingCall(None);
+        }
+        let kept = Content(Bytes::copy_from_slice(content.unwrap_or_default()));
+        self.bytes += kept.0.len();
+        let operation = operation(kept);
+        if let Operation::Rename { from, to } = &operation {
+            self.add_possible_name(from, to);
+        }
+        if content.is_none() {
+            self.unchecked.extend(self.possible_names(operation.name()));
+        }
+        let invoked = self.next_timestamp(now);
+        self.calls.push(Call { client, operation, invoked, answer: None });
+        PendingCall(Some(self.calls.len() - 1))
+    }
+
+    /// Records the answer: the outcome, and the name of the file if the answer contains it.
+    pub(super) fn end(
+        &mut self,
+        pending: &PendingCall,
+        now: Time,
+        name: Option<&str>,
+        outcome: Outcome,
+    ) {
+        let Some(place) = pending.0 else { return };
+        // The answer may depend on calls that are not recorded.
+        if self.full {
+            return;
+        }
+        if let Outcome::Observed(content) = &outcome {
+            self.bytes += content.0.len();
+        }
+        let at = self.next_timestamp(now);
+        let recorded = &mut self.calls[place];
+        if let Some(name) = name {
+            recorded.operation = with_name(&recorded.operation, name);
+        } else if is_uuid(recorded.operation.name()) && outcome != Outcome::Unknown {
+            // A refusal for a uuid says nothing about the file's name.
+            recorded.answer = Some(Answer { at, outcome: Outcome::NotDone });
+            return;
+        }
+        recorded.answer = Some(Answer { at, outcome });
+    }
+
+    pub(super) fn exclude_file(&mut self, name: &str) {
+        self.unchecked.insert(name.to_owned());
+    }
+
+    /// Excludes these files and folders from the check, because of a change that it does not model.
+    /// Returns the number of the change.
+    pub(super) fn exclude_change(&mut self, files: Vec<String>) -> usize {
+        self.unmodelled.push(files);
+        self.unmodelled.len() - 1
+    }
+
+    /// Takes back the exclusion for a change that was not made.
+    pub(super) fn readmit_change(&mut self, number: usize) {
+        self.unmodelled[number].clear();
+    }
+
+    pub(super) fn record_false_read(&mut self, what: String) {
+        self.false_read.get_or_insert(what);
+    }
+
+    pub(super) fn false_read(&self) -> Option<&str> {
+        self.false_read.as_deref()
+    }
+
+    /// Records the names of files in the answer to a change.
+    pub(super) fn record_names(&mut self, answer: &jangada_files::Answer) {
+        match answer {
+            jangada_files::Answer::Created { file, .. } => {
+                self.record_name(file.uuid, file.name.as_str())
+            }
+            jangada_files::Answer::Appended { uuid, name, .. }
+            | jangada_files::Answer::Renamed { uuid, name, .. } => {
+                self.record_name(*uuid, name.as_str())
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn record_name(&mut self, uuid: Uuid, name: &str) {
+        if self.names.len() == MAX_CALLS {
+            return;
+        }
+        let names = self.names.entry(uuid).or_default();
+        names.retain(|known| known != name);
+        names.push(name.to_owned());
+    }
+
+    /// Records the names of the files in a folder that was renamed. Both names end with `/`.
+    pub(super) fn record_folder(&mut self, from: &str, to: &str) {
+        for names in self.names.values_mut() {
+            let inside = names.last().and_then(|name| name.strip_prefix(from));
+            let renamed = inside.map(|rest| format!("{to}{rest}"));
+            names.extend(renamed);
+        }
+    }
+
+    /// Returns the latest name of the file that is meant, if it is known. Unlike a uuid, it means
+    /// the same in another run.
+    pub(super) fn name_of(&self, reference: &str) -> String {
+        let named = self.names.values().any(|names| names.last().is_some_and(|it| it == reference));
+        if named {
+            return reference.to_owned();
+        }
+        self.possible_names(reference).pop().unwrap_or_else(|| reference.to_owned())
+    }
+
+    /// Returns the latest name of every file, and every uuid.
+    pub(super) fn known_files(&self) -> Vec<String> {
+        let names = self.names.values().filter_map(|names| names.last().cloned());
+        names.chain(self.names.keys().map(Uuid::to_string)).collect()
+    }
+
+    /// Records a name that the file may get from a rename.
+    fn add_possible_name(&mut self, reference: &str, name: &str) {
+        let possible_names = self.possible_names(reference);
+        for names in self.names.values_mut() {
+            if names.iter().any(|known| possible_names.contains(known)) {
+                names.insert(0, name.to_owned());
+            }
+        }
+    }
+
+    fn possible_names(&self, reference: &str) -> Vec<String> {
+        let mut names = vec![reference.to_owned()];
+        if is_uuid(reference) {
+            let digits = digits(reference);
+            for (uuid, known) in &self.names {
+                if uuid.simple().to_string().starts_with(&digits) {
+                    names.extend(known.iter().cloned());
+                }
+            }
+        }
+        names
+    }
+
+    /// Checks whether the answers so far are linearizable.
+    pub(super) fn check(&self) -> Result<CheckReport, LinearizabilityError> {
+        let (history, gaps) = self.history();
+        let summary = check_linearizable(&history)?;
+        Ok(CheckReport { summary, gaps })
+    }
+
+    /// Returns the calls that can be checked, and what is missing.
+    pub(super) fn history(&self) -> (History, Gaps) {
+        let mut calls: Vec<Call> =
+            self.calls.iter().flat_map(|call| self.possible_calls(call)).collect();
+        let unchecked = self.unchecked_files(&calls);
+        calls.retain(|call| affected_names(&call.operation).all(|name| !unchecked.contains(name)));
+        let history = History::from_calls(calls)
+            .expect("invariant: every moment is later than the one before");
+        (history, Gaps { files: unchecked.len(), later: self.full })
+    }
+
+    /// Returns the call under the name of its file. If the outcome is unknown, returns it under
+    /// each name that the file may have had.
+    fn possible_calls(&self, recorded: &Call) -> Vec<Call> {
+        if *recorded.outcome() != Outcome::Unknown {
+            return vec![recorded.clone()];
+        }
+        let operation = &recorded.operation;
+        let names = self.possible_names(operation.name());
+        let operations = names.iter().map(|name| with_name(operation, name));
+        operations.map(|operation| Call { operation, ..recorded.clone() }).collect()
+    }
+
+    /// Returns the files that cannot be checked, including those connected to them by a call on
+    /// both.
+    fn unchecked_files(&self, calls: &[Call]) -> BTreeSet<String> {
+        let mut unchecked = self.unchecked.clone();
+        let (folders, files): (Vec<&String>, Vec<&String>) =
+            self.unmodelled.iter().flatten().partition(|name| name.ends_with('/'));
+        unchecked.extend(files.into_iter().flat_map(|file| self.possible_names(file)));
+        let names = calls.iter().flat_map(|call| affected_names(&call.operation));
+        let is_inside = |name: &&str| folders.iter().any(|folder| name.starts_with(*folder));
+        unchecked.extend(names.filter(is_inside).map(str::to_owned));
+        loop {
+            let before = unchecked.len();
+            for call in calls {
+                if affected_names(&call.operation).any(|name| unchecked.contains(name)) {
+                    unchecked.extend(affected_names(&call.operation).map(str::to_owned));
+                }
+            }
+            if unchecked.len() == before {
+                return unchecked;
+            }
+        }
+    }
+
+    pub(super) fn tally(&self) -> CallTally {
+        let count = |wanted: fn(&Outcome) -> bool| {
+            self.calls.iter().filter(|call| wanted(call.outcome())).count() as u64
+        };
+        CallTally {
+            writes: count(|outcome| *outcome == Outcome::Done),
+            reads: count(|outcome| matches!(outcome, Outcome::Observed(_))),
+            unknown: count(|outcome| *outcome == Outcome::Unknown),
+            unchecked: self.full
+                || !self.unchecked.is_empty()
+                || self.unmodelled.iter().any(|files| !files.is_empty()),
+        }
+    }
+
+    fn next_timestamp(&mut self, now: Time) -> u64 {
+        self.latest = now.as_nanos().max(self.latest + 1);
+        self.latest
+    }
+}
+
+/// Returns what an error says about the effect of the call.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(super) fn outcome_of(error: &ClientError) -> Outcome {
+    match error {
+        ClientError::Refused(refusal) => match refusal {
+            Refusal::NoSuchFile { .. } => Outcome::NoSuchFile,
+            Refusal::NameExists { .. } => Outcome::NameExists,
+            // An earlier attempt may have been carried out.
+            Refusal::SessionExpired { .. }
+            | Refusal::AlreadyAcknowledged { .. }
+            | Refusal::UnknownAnswer { .. } => Outcome::Unknown,
+            _ => Outcome::NotDone,
+        },
+        ClientError::NotDone(_)
+        | ClientError::Source(_)
+        | ClientError::Sink(_)
+        | ClientError::SizeChanged { .. } => Outcome::NotDone,
+        ClientError::Unknown | ClientError::Damaged { .. } => Outcome::Unknown,
+        _ => unreachable!("invariant: the lint finds a variant that is not listed"),
+    }
+}
+
+/// Returns the same operation on the file of this name.
+fn with_name(operation: &Operation, name: &str) -> Operation {
+    let mut operation = operation.clone();
+    match &mut operation {
+        Operation::Create { name: file, .. }
+        | Operation::Append { name: file, .. }
+        | Operation::AppendIf { name: file, .. }
+        | Operation::AppendBoth { names: [file, _], .. }
+        | Operation::Read { name: file }
+        | Operation::Delete { name: file }
+        | Operation::Rename { from: file, .. } => name.clone_into(file),
+    }
+    operation
+}
+
+/// Returns the names that an operation affects.
+fn affected_names(operation: &Operation) -> impl Iterator<Item = &str> {
+    let to = match operation {
+        Operation::Rename { to, .. } => Some(to.as_str()),
+        Operation::AppendBoth { names: [_, other], .. } => Some(other.as_str()),
+        _ => None,
+    };
+    std::iter::once(operation.name()).chain(to)
+}
+
+/// Whether a reference may be a uuid or the beginning of one, rather than a name.
+fn is_uuid(reference: &str) -> bool {
+    let digits = digits(reference);
+    (4..=32).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn digits(reference: &str) -> String {
+    reference.replace('-', "").to_ascii_lowercase()
+}
+
+impl std::fmt::Display for CheckReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}{}", self.summary, self.gaps)
+    }
+}
+
+impl Gaps {
+    pub(super) fn is_empty(self) -> bool {
+        self == Self { files: 0, later: false }
+    }
+}
+
+/// Writes each gap after a semicolon, and nothing if there is none.
+impl std::fmt::Display for Gaps {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.files > 0 {
+            let files = pluralize(self.files, "file");
+            write!(f, "; {files} not checked: larger than 1 MiB, or changed with others at once")?;
+        }
+        if self.later {
+            write!(f, "; calls after the first {MAX_CALLS} not checked")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn create(calls: &mut CallHistory, name: &str, content: Option<&[u8]>) {
+        let uuid = Uuid::from_u128(0xabcd_ef00 << 96 | name.len() as u128);
+        let name = name.to_owned();
+        let pending = calls.begin(0, Time::default(), content, |content| Operation::Create {
+            name: name.clone(),
+            content,
+            replace: false,
+        });
+        calls.record_name(uuid, &name);
+        calls.end(&pending, Time::default(), Some(&name), Outcome::Done);
+    }
+
+    fn append(calls: &mut CallHistory, file: &str, name: Option<&str>, outcome: Outcome) {
+        let pending = calls.begin(0, Time::default(), Some(b"x"), |content| Operation::Append {
+            name: file.to_owned(),
+            content,
+        });
+        calls.end(&pending, Time::default(), name, outcome);
+    }
+
+    fn rename(calls: &mut CallHistory, from: &str, to: &str, outcome: Outcome) {
+        let pending = calls.begin(0, Time::default(), Some(&[]), |_| Operation::Rename {
+            from: from.to_owned(),
+            to: to.to_owned(),
+        });
+        calls.end(&pending, Time::default(), None, outcome);
+    }
+
+    fn read(calls: &mut CallHistory, name: &str, content: &str) {
+        let pending = calls
+            .begin(0, Time::default(), Some(&[]), |_| Operation::Read { name: name.to_owned() });
+        let outcome = Outcome::Observed(content.into());
+        calls.end(&pending, Time::default(), Some(name), outcome);
+    }
+
+    #[test]
+    fn detects_append_applied_twice() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "a", Some(b"a"));
+        append(&mut calls, "a", Some("a"), Outcome::Done);
+        read(&mut calls, "a", "ax");
+        assert!(calls.check().is_ok());
+        read(&mut calls, "a", "axx");
+        assert!(calls.check().is_err());
+    }
+
+    #[test]
+    fn unknown_append_by_uuid_covers_all_names() {
+        for (content, holds) in [("ax", true), ("a", true), ("ay", false)] {
+            let mut calls = CallHistory::default();
+            create(&mut calls, "a", Some(b"a"));
+            rename(&mut calls, "a", "b", Outcome::Unknown);
+            append(&mut calls, "abcdef", None, Outcome::Unknown);
+            read(&mut calls, "b", content);
+            assert_eq!(calls.check().is_ok(), holds, "{content}");
+        }
+    }
+
+    #[test]
+    fn unknown_uuid_implies_nothing_about_names() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "a", Some(b"a"));
+        append(&mut calls, "abcdef", None, Outcome::NoSuchFile);
+        assert!(calls.check().is_ok());
+        append(&mut calls, "a", None, Outcome::NoSuchFile);
+        assert!(calls.check().is_err());
+    }
+
+    #[test]
+    fn excludes_large_files_and_renamed_ones() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "long", None);
+        rename(&mut calls, "long", "other", Outcome::Done);
+        read(&mut calls, "other", "nonsense");
+        let checked = calls.check().unwrap_or_else(|violation| panic!("{violation}"));
+        assert!(checked.to_string().contains("; 2 files not checked: larger than 1 MiB, "));
+        read(&mut calls, "third", "nonsense");
+        assert!(calls.check().is_err());
+    }
+
+    #[test]
+    fn checks_only_the_first_calls() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "a", Some(b"a"));
+        (0..MAX_CALLS).for_each(|_| read(&mut calls, "a", "a"));
+        assert_eq!(calls.calls.len(), MAX_CALLS);
+        assert!(calls.check().is_ok_and(|checked| checked.to_string().ends_with("not checked")));
+    }
+
+    #[test]
+    fn unrecorded_calls_may_explain_later_answers() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "a", Some(b"a"));
+        let waits = calls.begin(2, Time::default(), Some(b"b"), |content| Operation::Append {
+            name: "a".to_owned(),
+            content,
+        });
+        (0..MAX_CALLS).for_each(|_| read(&mut calls, "a", "a"));
+        calls.end(&waits, Time::default(), None, Outcome::NoSuchFile);
+        assert!(calls.check().is_ok());
+    }
+
+    #[test]
+    fn resolves_reference_to_latest_name() {
+        let mut calls = CallHistory::default();
+        create(&mut calls, "a", Some(b"a"));
+        calls.record_name(Uuid::from_u128(0xabcd_ef00 << 96 | 1), "diary");
+        for (reference, name) in
+            [("abcdef00", "diary"), ("ABCD", "diary"), ("diary", "diary"), ("other", "other")]
+        {
+            assert_eq!(calls.name_of(reference), name);
+        }
+    }
+}

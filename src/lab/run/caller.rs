@@ -1,0 +1,660 @@
+//! Runs file commands with a client, records them in the history, and describes their results.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_actors::{Client, ClientError, ClientResponse, Clock, ClockKind, Consistency};
+use jangada_files::{Answer, ByteSize, Command, FileInfo, MAX_DATA, Query, Refusal, VersionInfo};
+use jangada_invariants::{Operation, Outcome};
+use jangada_raft::Index;
+use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
+
+use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
+use super::failure::Failure;
+use super::host::{AtomicFile, Chunks, HostError, Input};
+use super::screen::{Progress, Screen, Table};
+
+/// Runs file commands, in the foreground or in the background.
+#[derive(Clone)]
+pub(super) struct Caller {
+    /// Clones share its session.
+    pub(super) client: Client,
+    pub(super) clock: Clock,
+    pub(super) clock_kind: ClockKind,
+    pub(super) screen: Rc<dyn Screen>,
+    pub(super) calls: Rc<RefCell<CallHistory>>,
+    /// Which client this is in the history: 0 is the foreground.
+    pub(super) number: u64,
+    /// The directory that relative host paths start from.
+    pub(super) base_dir: PathBuf,
+    /// Whether this is the directory of a scenario, which writes only there.
+    pub(super) in_scenario: bool,
+    pub(super) host_writes: bool,
+}
+
+/// Bytes to be sent to the cluster.
+pub(super) struct Payload {
+    size: u64,
+    /// All of them, unless they are more than [`MAX_CONTENT`].
+    whole: Option<Bytes>,
+    chunks: Chunks,
+}
+
+impl From<Bytes> for Payload {
+    fn from(bytes: Bytes) -> Self {
+        let whole = Some(bytes.clone()).filter(|bytes| bytes.len() <= MAX_CONTENT);
+        Self { size: bytes.len() as u64, whole, chunks: Chunks::Whole(bytes) }
+    }
+}
+
+pub(super) struct ReadResult {
+    pub(super) file: FileInfo,
+    /// The whole content, unless it is too long to keep.
+    pub(super) content: Option<Bytes>,
+    /// The index that the answer includes; for a stale read, exactly the one it reflects.
+    pub(super) index: Index,
+}
+
+impl Caller {
+    /// Runs a command and shows what it asked for. Returns a description of the outcome.
+    pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
+        match command {
+            FileCommand::Load(load) => self.load(load).await.map(|file| describe_loaded(&file)),
+            FileCommand::List(consistency) => {
+                let (index, files) = self.client.with(*consistency).list_with_index().await?;
+                let count = pluralize(files.len(), "file");
+                self.screen.table(&Table::Files(files));
+                Ok(count + &as_of(*consistency, index))
+            }
+            FileCommand::Get { file, path, view, consistency } => {
+                self.get(file, path, view, *consistency).await
+            }
+            FileCommand::Cat { file, view, consistency } => {
+                let screen = self.screen.clone();
+                let show = |bytes: &[u8]| {
+                    screen.content(bytes);
+                    Ok(())
+                };
+                Ok(format!("that was {}", self.view(file, view, *consistency, show).await?))
+            }
+            FileCommand::Append { file, content, revision } => {
+                self.append(file, content, *revision).await
+            }
+            FileCommand::Delete { file, revision } => {
+                let done = self.conditional(file, *revision).delete(file).await?;
+                describe_change(&done.answer)
+            }
+            FileCommand::Rename { file, name, revision } if file.ends_with('/') => {
+                self.conditional(file, *revision).rename_folder(file, name).await
+            }
+            FileCommand::Rename { file, name, revision } => {
+                let done = self.conditional(file, *revision).rename(file, name).await?;
+                describe_change(&done.answer)
+            }
+            FileCommand::Stat { file, at: None, consistency } => {
+                let (file, index) = self.stat(file, *consistency).await?;
+                self.screen.print(&format!(
+                    "name      {}\nuuid      {}\nsize      {}\nblake3    {}\nrevision  {}",
+                    file.name,
+                    file.uuid,
+                    pluralize(file.size as usize, "byte"),
+                    file.hash,
+                    file.revision
+                ));
+                Ok(format!("that was `{}`{}", file.name, as_of(*consistency, index)))
+            }
+            FileCommand::Stat { file, at: Some(at), consistency } => {
+                let version = self.version(file, *at, *consistency).await?;
+                self.screen.print(&format!(
+                    "name      {}\nuuid      {}\nsize      {}\nrevision  {}, since entry {}",
+                    version.name,
+                    version.uuid,
+                    pluralize(version.size as usize, "byte"),
+                    version.revision,
+                    version.index
+                ));
+                Ok(format!("that was `{}` at entry {at}", version.name))
+            }
+            FileCommand::Batch(parts) => self.batch(parts).await,
+        }
+    }
+
+    /// Returns a caller whose changes apply only if the file has this revision.
+    fn conditional(&self, file: &str, revision: Option<u64>) -> Self {
+        match revision {
+            Some(revision) => {
+                Self { client: self.client.if_revision(file, revision), ..self.clone() }
+            }
+            None => self.clone(),
+        }
+    }
+
+    pub(super) async fn load(&self, load: &Load) -> Result<FileInfo, Failure> {
+        let path = self.base_dir.join(&load.path);
+        let data = self.host_data(&path)?;
+        let name = name_of(load, &path)?;
+        let caller = self.conditional(&name, load.revision);
+        let done = caller.create(&name, data, load.replace).await;
+        let Answer::Created { file, .. } =
+            done.map_err(|error| source_failure(error, &path))?.answer
+        else {
+            return Err(unknown_answer().into());
+        };
+        Ok(file)
+    }
+
+    pub(super) async fn create(
+        &self,
+        name: &str,
+        data: Payload,
+        replace: bool,
+    ) -> Result<ClientResponse, ClientError> {
+        let pending = self.begin(data.whole.as_deref(), |content| Operation::Create {
+            name: name.to_owned(),
+            content,
+            replace,
+        });
+        let transfer = self.transfer(format!("load {name}"), data.size);
+        let progress = |done| transfer.show(done);
+        let done = self.client.load(name, data.size, data.chunks, replace, progress).await;
+        self.end(&pending, Some(name), done)
+    }
+
+    async fn append(
+        &self,
+        file: &str,
+        content: &Content,
+        revision: Option<u64>,
+    ) -> Result<String, Failure> {
+        let (data, path) = self.data(content)?;
+        let done = self.conditional(file, revision).append_data(file, data).await;
+        describe_change(&done.map_err(|error| source_failure(error, &path))?.answer)
+    }
+
+    /// Returns the bytes, and the host path that they come from; for a text, the path is empty.
+    fn data(&self, content: &Content) -> Result<(Payload, PathBuf), HostError> {
+        match content {
+            Content::Text(text) => Ok((Bytes::copy_from_slice(text).into(), PathBuf::new())),
+            Content::Path(path) => {
+                let path = self.base_dir.join(path);
+                Ok((self.host_data(&path)?, path))
+            }
+        }
+    }
+
+    async fn batch(&self, parts: &[FileCommand]) -> Result<String, Failure> {
+        let changes = parts.iter().map(|part| self.part(part)).collect::<Result<Vec<_>, _>>()?;
+        let commands = changes.iter().map(|(command, data, _)| (command.clone(), &data[..]));
+        let (command, data) = Command::batch(commands);
+        let new_names = parts.iter().filter_map(|part| match part {
+            FileCommand::Rename { name, .. } => Some(name.clone()),
+            _ => None,
+        });
+        let files = changes.iter().map(|(.., file)| file.clone()).chain(new_names).collect();
+        let done = self.unmodelled_change(command, &data, files).await?;
+        let Answer::Batch(answers) = done.answer else { return Err(unknown_answer().into()) };
+        let calls = &mut *self.calls.borrow_mut();
+        let changes = answers.iter().map(|answer| {
+            calls.record_names(answer);
+            describe_change(answer)
+        });
+        Ok(changes.collect::<Result<Vec<_>, _>>()?.join("; "))
+    }
+
+    /// Renames a folder: all files whose names begin with its name and `/`.
+    async fn rename_folder(&self, folder: &str, name: &str) -> Result<String, Failure> {
+        let [folder, name] = [folder, name].map(|it| it.trim_end_matches('/').to_owned());
+        let (from, to) = (format!("{folder}/"), format!("{name}/"));
+        let command = Command::RenameFolder { folder, name };
+        self.unmodelled_change(command, &[], vec![from.clone(), to.clone()]).await?;
+        self.calls.borrow_mut().record_folder(&from, &to);
+        Ok(format!("`{from}` is `{to}` now"))
+    }
+
+    /// Makes a change that the check for linearizability does not model. It does not cover these
+    /// files and folders from now on, because others may see the change before it is answered.
+    async fn unmodelled_change(
+        &self,
+        command: Command,
+        data: &[u8],
+        files: Vec<String>,
+    ) -> Result<ClientResponse, ClientError> {
+        let number = self.calls.borrow_mut().exclude_change(files);
+        let done = self.client.change(command, data).await;
+        if done.as_ref().is_err_and(|error| outcome_of(error) != Outcome::Unknown) {
+            self.calls.borrow_mut().readmit_change(number);
+        }
+        done
+    }
+
+    /// Returns the command for one change of a batch, its data, and the file that it changes.
+    fn part(&self, part: &FileCommand) -> Result<(Command, Bytes, String), Failure> {
+        let whole = |data: Payload| {
+            data.whole.filter(|bytes| bytes.len() <= MAX_DATA).ok_or_else(|| {
+                Failure::Other(format!(
+                    "a batch can have at most {} in total; load larger files separately",
+                    ByteSize(MAX_DATA as u64)
+                ))
+            })
+        };
+        let (command, data, file, revision) = match part {
+            FileCommand::Load(load) => {
+                let path = self.base_dir.join(&load.path);
+                let (data, name) = (whole(self.host_data(&path)?)?, name_of(load, &path)?);
+                let (uuid, size) = (self.client.new_uuid(), data.len() as u64);
+                let (replace, file) = (load.replace, name.clone());
+                let command = Command::Create { uuid, name, size, upload: None, replace };
+                (command, data, file, load.revision)
+            }
+            FileCommand::Append { file, content, revision } => {
+                let data = whole(self.data(content)?.0)?;
+                (Command::Append { file: file.clone() }, data, file.clone(), *revision)
+            }
+            FileCommand::Delete { file, revision } => {
+                (Command::Delete { file: file.clone() }, Bytes::new(), file.clone(), *revision)
+            }
+            FileCommand::Rename { file, name, revision } if !file.ends_with('/') => {
+                let command = Command::Rename { file: file.clone(), name: name.clone() };
+                (command, Bytes::new(), file.clone(), *revision)
+            }
+            _ => return Err(Failure::Other(format!("`{part}` cannot be part of a batch"))),
+        };
+        let command = match revision {
+            Some(revision) => command.if_revision(&*file, revision),
+            None => command,
+        };
+        Ok((command, data, file))
+    }
+
+    /// Appends a line to both files, or to neither.
+    pub(super) async fn append_both(
+        &self,
+        names: [&str; 2],
+        line: &Bytes,
+    ) -> Result<ClientResponse, ClientError> {
+        let pending = self.begin(Some(line), |content| Operation::AppendBoth {
+            names: names.map(str::to_owned),
+            content,
+        });
+        let parts = names.map(|name| (Command::Append { file: name.to_owned() }, &line[..]));
+        let (command, data) = Command::batch(parts);
+        let done = self.client.change(command, &data).await;
+        self.end(&pending, None, done)
+    }
+
+    /// Appends a line to a file if it has not changed since it was read.
+    pub(super) async fn append_if(
+        &self,
+        seen: &ReadResult,
+        line: Bytes,
+    ) -> Result<ClientResponse, ClientError> {
+        let Some(holds) = seen.content.clone() else {
+            return self.append_data(seen.file.name.as_str(), line.into()).await;
+        };
+        let (file, name) = (&seen.file, seen.file.name.as_str());
+        let pending = self.begin(Some(&line), |content| Operation::AppendIf {
+            name: name.to_owned(),
+            holds: jangada_invariants::Content(holds),
+            content,
+        });
+        // The file is named by its uuid, because another file may have taken its name.
+        let uuid = file.uuid.to_string();
+        let client = self.client.if_revision(&uuid, file.revision);
+        let done = client.append_bytes(&uuid, line).await;
+        let calls = &mut *self.calls.borrow_mut();
+        let outcome = match &done {
+            Ok(_) => Outcome::Done,
+            Err(error) => match outcome_of(error) {
+                Outcome::Unknown => Outcome::Unknown,
+                _ => Outcome::NotDone,
+            },
+        };
+        calls.end(&pending, self.clock.now(), None, outcome);
+        done
+    }
+
+    pub(super) async fn append_data(
+        &self,
+        file: &str,
+        data: Payload,
+    ) -> Result<ClientResponse, ClientError> {
+        let pending = self.begin(data.whole.as_deref(), |content| Operation::Append {
+            name: file.to_owned(),
+            content,
+        });
+        let transfer = self.transfer(format!("append to {file}"), data.size);
+        let progress = |done| transfer.show(done);
+        let done = self.client.append(file, data.size, data.chunks, progress).await;
+        self.end(&pending, None, done)
+    }
+
+    async fn get(
+        &self,
+        file: &str,
+        path: &str,
+        view: &FileView,
+        consistency: Consistency,
+    ) -> Result<String, Failure> {
+        let path = self.base_dir.join(path);
+        let folder = self.in_scenario.then_some(&*self.base_dir);
+        let output = self.host_writes.then(|| AtomicFile::create(&path, folder));
+        let mut output = output.transpose()?;
+        let size = match view {
+            FileView::Whole => self.stat(file, consistency).await?.0.size,
+            FileView::At(index) => self.version(file, *index, consistency).await?.size,
+            FileView::Bytes { range, .. } => range.end.saturating_sub(range.start),
+        };
+        let transfer = self.transfer(format!("get {file}"), size);
+        let mut done = 0;
+        let write = |bytes: &[u8]| {
+            done += bytes.len() as u64;
+            transfer.show(done);
+            output.as_mut().map_or(Ok(()), |output| output.write(bytes))
+        };
+        let read = self.view(file, view, consistency, write).await;
+        let written = read.map_err(|error| match error {
+            ClientError::Sink(error) => HostError::io("write", &path, &error).into(),
+            error => Failure::File(error),
+        })?;
+        if let Some(output) = output {
+            output.persist_large(self.clock_kind).await?;
+        }
+        Ok(format!("wrote {written} to {}", path.display()))
+    }
+
+    /// Returns the metadata of a file, and the index that the answer includes.
+    pub(super) async fn stat(
+        &self,
+        file: &str,
+        consistency: Consistency,
+    ) -> Result<(FileInfo, Index), Failure> {
+        let done =
+            self.client.with(consistency).query(Query::Stat { file: file.to_owned() }).await?;
+        let Answer::Stat(info) = done.answer else { return Err(unknown_answer().into()) };
+        if consistency != Consistency::Stale {
+            self.calls.borrow_mut().record_name(info.uuid, info.name.as_str());
+        }
+        Ok((info, done.index))
+    }
+
+    /// Returns the metadata that a file had at this index.
+    async fn version(
+        &self,
+        file: &str,
+        at: Index,
+        consistency: Consistency,
+    ) -> Result<VersionInfo, Failure> {
+        let query = Query::StatAt { file: file.to_owned(), index: at.0 };
+        match self.client.with(consistency).query(query).await?.answer {
+            Answer::Version(version) => Ok(version),
+            _ => Err(unknown_answer().into()),
+        }
+    }
+
+    /// Reads a file: its current version, an earlier one, or a range of bytes. Returns a
+    /// description of what was read.
+    async fn view(
+        &self,
+        file: &str,
+        view: &FileView,
+        consistency: Consistency,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<String, ClientError> {
+        let mut bytes = 0;
+        let count = |chunk: &[u8]| {
+            bytes += chunk.len() as u64;
+            sink(chunk)
+        };
+        let client = self.client.with(consistency);
+        let (what, index) = match view {
+            FileView::Whole => {
+                let ReadResult { file, index, .. } = self.read(file, consistency, count).await?;
+                (format!("`{}`", file.name), index)
+            }
+            FileView::At(at) => {
+                let done = client.read_at(file, *at, count).await?;
+                let Answer::Version(version) = done.answer else { return Err(unknown_answer()) };
+                let (name, revision) = (version.name, version.revision);
+                (format!("`{name}` at entry {at}, revision {revision}"), done.index)
+            }
+            FileView::Bytes { range, revision } => {
+                let done = client.read_range(file, range.clone(), *revision, count).await?;
+                let Answer::Stat(info) = done.answer else { return Err(unknown_answer()) };
+                let (from, to) = (range.start, range.start + bytes);
+                let what =
+                    format!("bytes {from}..{to} of `{}`, revision {}", info.name, info.revision);
+                (what, done.index)
+            }
+        };
+        Ok(format!("{what}: {}{}", ByteSize(bytes), as_of(consistency, index)))
+    }
+
+    /// Reads the current version of a file. A stale read is not recorded.
+    pub(super) async fn read(
+        &self,
+        file: &str,
+        consistency: Consistency,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<ReadResult, ClientError> {
+        let pending = match consistency {
+            Consistency::Stale => PendingCall::unrecorded(),
+            _ => self.begin(Some(&[]), |_| Operation::Read { name: file.to_owned() }),
+        };
+        let mut kept = Some(Vec::new());
+        let keep = |bytes: &[u8]| {
+            if let Some(content) = &mut kept {
+                content.extend_from_slice(bytes);
+            }
+            kept.take_if(|content| content.len() > MAX_CONTENT);
+            sink(bytes)
+        };
+        let read = self.client.with(consistency).read(file, keep).await;
+        let calls = &mut *self.calls.borrow_mut();
+        let now = self.clock.now();
+        let (file, index) = match read.map(|done| (done.answer, done.index)) {
+            Ok((Answer::Stat(file), index)) => (file, index),
+            other => {
+                let error = other.err().unwrap_or_else(unknown_answer);
+                if let (ClientError::Damaged { .. }, true) =
+                    (&error, consistency != Consistency::Stale)
+                {
+                    calls.record_false_read(format!(
+                        "a read of `{file}` was neither of one version nor of another"
+                    ));
+                }
+                calls.end(&pending, now, None, outcome_of(&error));
+                return Err(error);
+            }
+        };
+        let content = kept.map(Bytes::from);
+        if consistency == Consistency::Stale {
+            return Ok(ReadResult { file, content, index });
+        }
+        let name = file.name.as_str();
+        calls.record_name(file.uuid, name);
+        let outcome = match &content {
+            Some(content) => Outcome::Observed(jangada_invariants::Content(content.clone())),
+            None => {
+                calls.exclude_file(name);
+                Outcome::NotDone
+            }
+        };
+        calls.end(&pending, now, Some(name), outcome);
+        Ok(ReadResult { file, content, index })
+    }
+
+    /// Checks a stale read: the file must have had this content at the index that the answer named,
+    /// and that index must have been applied. A read that cannot be checked is taken to be correct.
+    pub(super) async fn check_stale(&self, seen: &ReadResult) {
+        let mut then = Vec::new();
+        let keep = |bytes: &[u8]| {
+            then.extend_from_slice(bytes);
+            Ok(())
+        };
+        let (name, index) = (seen.file.name.as_str(), seen.index);
+        let uuid = seen.file.uuid.to_string();
+        let found = match self.client.read_at(&uuid, index, keep).await {
+            Ok(_) if seen.content.as_ref().is_none_or(|content| *content == then) => return,
+            Ok(_) => format!("`{name}` had another content then"),
+            Err(ClientError::Refused(
+                refusal @ (Refusal::NotYet { .. } | Refusal::NoSuchFile { .. }),
+            )) => refusal.to_string(),
+            Err(_) => return,
+        };
+        self.calls.borrow_mut().record_false_read(format!(
+            "a stale read of `{name}` reported the state after entry {index}, but returned another \
+             one: {found}"
+        ));
+    }
+
+    pub(super) async fn delete(&self, file: &str) -> Result<ClientResponse, ClientError> {
+        let command = Command::Delete { file: file.to_owned() };
+        self.change(command, |_| Operation::Delete { name: file.to_owned() }).await
+    }
+
+    pub(super) async fn rename(
+        &self,
+        file: &str,
+        name: &str,
+    ) -> Result<ClientResponse, ClientError> {
+        let command = Command::Rename { file: file.to_owned(), name: name.to_owned() };
+        let operation = |_| Operation::Rename { from: file.to_owned(), to: name.to_owned() };
+        self.change(command, operation).await
+    }
+
+    /// Makes a change that carries no data.
+    async fn change(
+        &self,
+        command: Command,
+        operation: impl FnOnce(jangada_invariants::Content) -> Operation,
+    ) -> Result<ClientResponse, ClientError> {
+        let pending = self.begin(Some(&[]), operation);
+        let done = self.client.change(command, &[]).await;
+        self.end(&pending, None, done)
+    }
+
+    /// Opens a file on the host, and reads it if it is short enough to keep.
+    fn host_data(&self, path: &Path) -> Result<Payload, HostError> {
+        let mut input = Input::open(path)?;
+        let size = input.size;
+        let whole =
+            input.read_all(MAX_CONTENT).map_err(|error| HostError::io("read", path, &error))?;
+        let chunks = match &whole {
+            Some(bytes) => Chunks::Whole(bytes.clone()),
+            None => input.chunks(self.clock_kind),
+        };
+        Ok(Payload { size, whole, chunks })
+    }
+
+    fn begin(
+        &self,
+        content: Option<&[u8]>,
+        operation: impl FnOnce(jangada_invariants::Content) -> Operation,
+    ) -> PendingCall {
+        self.calls.borrow_mut().begin(self.number, self.clock.now(), content, operation)
+    }
+
+    /// Records the answer to a change. `name` is the name of the file, if it is known regardless of
+    /// the answer.
+    fn end(
+        &self,
+        pending: &PendingCall,
+        name: Option<&str>,
+        done: Result<ClientResponse, ClientError>,
+    ) -> Result<ClientResponse, ClientError> {
+        let calls = &mut *self.calls.borrow_mut();
+        let now = self.clock.now();
+        let done = match done {
+            Ok(done) => done,
+            Err(error) => {
+                calls.end(pending, now, name, outcome_of(&error));
+                return Err(error);
+            }
+        };
+        calls.record_names(&done.answer);
+        let name = match &done.answer {
+            Answer::Created { file, .. } => Some(file.name.as_str()),
+            Answer::Renamed { from, .. } => Some(from.as_str()),
+            Answer::Appended { name, .. } | Answer::Deleted { name, .. } => Some(name.as_str()),
+            _ => name,
+        };
+        calls.end(pending, now, name, Outcome::Done);
+        Ok(done)
+    }
+
+    /// Returns the progress display of a transfer. Only large transfers in the foreground are
+    /// shown.
+    fn transfer(&self, what: String, total: u64) -> Transfer<'_> {
+        let larger = self.number == 0 && total > MAX_CONTENT as u64;
+        Transfer { screen: larger.then_some(&*self.screen), what, total }
+    }
+}
+
+/// The progress display of a transfer, which is removed when this is dropped.
+struct Transfer<'a> {
+    screen: Option<&'a dyn Screen>,
+    what: String,
+    total: u64,
+}
+
+impl Transfer<'_> {
+    fn show(&self, done: u64) {
+        if let Some(screen) = self.screen {
+            screen.progress(Some(&Progress { what: self.what.clone(), done, total: self.total }));
+        }
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        if let Some(screen) = self.screen {
+            screen.progress(None);
+        }
+    }
+}
+
+pub(super) fn describe_loaded(file: &FileInfo) -> String {
+    format!("loaded `{}`: {}, uuid {}", file.name, ByteSize(file.size), file.uuid)
+}
+
+/// Converts an error of a command that reads a file on the host.
+fn source_failure(error: ClientError, path: &Path) -> Failure {
+    match error {
+        ClientError::Source(error) => HostError::io("read", path, &error).into(),
+        error => error.into(),
+    }
+}
+
+fn describe_change(answer: &Answer) -> Result<String, Failure> {
+    Ok(match answer {
+        Answer::Created { file, .. } => describe_loaded(file),
+        Answer::Appended { name, size, added, .. } => {
+            format!("appended {} to `{name}`: {} now", ByteSize(*added), ByteSize(*size))
+        }
+        Answer::Deleted { uuid, name, .. } => format!("deleted `{name}`, uuid {uuid}"),
+        Answer::Renamed { from, name, .. } => format!("`{from}` is `{name}` now"),
+        _ => return Err(unknown_answer().into()),
+    })
+}
+
+/// Says which index a stale answer reflects; empty for other answers.
+fn as_of(consistency: Consistency, index: Index) -> String {
+    if consistency == Consistency::Stale { format!(", as of entry {index}") } else { String::new() }
+}
+
+/// Returns the name for a loaded file: by default, the last component of its path.
+fn name_of(load: &Load, path: &Path) -> Result<String, HostError> {
+    match (&load.name, path.file_name()) {
+        (Some(name), _) => Ok(name.clone()),
+        (None, Some(name)) => Ok(name.to_string_lossy().into_owned()),
+        (None, None) => Err(HostError::directory(path)),
+    }
+}
+
+/// The error for an answer of the wrong kind.
+fn unknown_answer() -> ClientError {
+    Refusal::UnknownAnswer { bytes: 0 }.into()
+}

@@ -1,0 +1,152 @@
+//! What a scenario needs from a cluster: the orders it gives and the questions it asks.
+//!
+//! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
+//! processes. The same scenario has the same verdict on each.
+
+use jangada_actors::{
+    Client, Clock, ClusterStatus, LogLine, Meant, Order, OrderError, Recorder, Sandbox, Servers,
+};
+use jangada_raft::{Index, ServerId};
+use jangada_script::Snapshots;
+use jangada_storage::DiskKind;
+
+/// A cluster that scenarios run on.
+pub trait Cluster: 'static {
+    /// Returns its clock.
+    fn clock(&self) -> Clock {
+        self.events().clock()
+    }
+
+    /// Refreshes what [`leader`](Self::leader) and [`resolve`](Self::resolve) rely on, if the
+    /// cluster does not keep it up to date by itself.
+    fn refresh(&self) -> impl Future<Output = ()>;
+
+    /// Returns the leader of the highest term, as far as the servers know.
+    fn leader(&self) -> Option<ServerId> {
+        self.resolve(&Servers::Leader).ok()?.first().copied()
+    }
+
+    /// Returns the servers that are meant at present, whether they run or not.
+    ///
+    /// # Errors
+    /// If there is no such server, or no leader and one is meant.
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError>;
+
+    /// Carries out an order. Returns the servers that it meant.
+    ///
+    /// # Errors
+    /// If it cannot be carried out.
+    fn order(&self, order: Order) -> impl Future<Output = Result<Meant, OrderError>>;
+
+    /// Returns the status of every server.
+    ///
+    /// # Errors
+    /// If the cluster has ended.
+    fn status(&self) -> impl Future<Output = Result<ClusterStatus, OrderError>>;
+
+    /// Returns the entries of a server's log after `after`, up to and including `last`, or only the
+    /// first of them.
+    ///
+    /// # Errors
+    /// If there is no such server, or its log cannot be read.
+    fn log(
+        &self,
+        server: ServerId,
+        after: Index,
+        last: Index,
+    ) -> impl Future<Output = Result<Vec<LogLine>, OrderError>>;
+
+    /// Returns the applied index of every running server, and a digest of its files.
+    ///
+    /// # Errors
+    /// If the cluster has ended, or a server does not answer.
+    fn states(&self) -> impl Future<Output = Result<Vec<(ServerId, Index, [u8; 32])>, OrderError>>;
+
+    /// Creates a client of the file store, with a session of its own.
+    fn client(&self) -> Client;
+
+    /// Returns the recorder of events, and of an invariant violation.
+    fn events(&self) -> &Recorder;
+
+    /// Returns the seed of random draws, as far as they are seeded.
+    fn seed(&self) -> u64;
+
+    /// Returns which disks the servers have.
+    fn disks(&self) -> DiskKind {
+        DiskKind::default()
+    }
+
+    /// Returns when servers take snapshots on their own.
+    fn snapshots(&self) -> Snapshots;
+
+    /// Whether servers are notified when another server's process ends.
+    fn announces_exits(&self) -> bool {
+        true
+    }
+
+    /// Whether its files may be older than this run, and others may change them.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    /// Shuts it down cleanly.
+    fn end(&self) -> impl Future<Output = ()>;
+}
+
+impl Cluster for Sandbox {
+    async fn refresh(&self) {}
+
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        Sandbox::resolve(self, servers)
+    }
+
+    async fn order(&self, order: Order) -> Result<Meant, OrderError> {
+        self.carry_out(order).await
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, OrderError> {
+        Sandbox::status(self).await
+    }
+
+    async fn log(
+        &self,
+        server: ServerId,
+        after: Index,
+        last: Index,
+    ) -> Result<Vec<LogLine>, OrderError> {
+        Sandbox::log(self, server, after, last).await
+    }
+
+    async fn states(&self) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
+        Sandbox::states(self).await
+    }
+
+    fn client(&self) -> Client {
+        Sandbox::client(self)
+    }
+
+    fn events(&self) -> &Recorder {
+        Sandbox::events(self)
+    }
+
+    fn seed(&self) -> u64 {
+        Sandbox::seed(self)
+    }
+
+    fn disks(&self) -> DiskKind {
+        Sandbox::disks(self)
+    }
+
+    fn snapshots(&self) -> Snapshots {
+        let (every, keep) = Sandbox::snapshots(self);
+        Snapshots { every, keep }
+    }
+
+    fn announces_exits(&self) -> bool {
+        Sandbox::announces_exits(self)
+    }
+
+    async fn end(&self) {
+        Sandbox::end(self).await;
+    }
+}

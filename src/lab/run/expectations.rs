@@ -1,0 +1,411 @@
+//! Checks expectations, and says what was found instead.
+
+use std::time::Duration;
+
+use jangada_actors::{
+    ClientError, ClusterStatus, Consistency, LogLine, Membership, ServerStatus, Servers, Source,
+};
+use jangada_files::{ByteSize, Query, Refusal};
+use jangada_invariants::LinearizabilityError;
+use jangada_raft::{Configuration, Index, RoleKind, ServerId};
+use jangada_script::{ClusterState, Content, Expectation, FileCall, Role};
+
+use super::caller::ReadResult;
+use super::failure::{Failure, UnmetExpectation};
+use super::host::{HostError, Input};
+use super::{Cluster, Runner};
+
+const POLL: Duration = Duration::from_millis(5);
+/// The number of events that a failure shows.
+const SHOWN_EVENTS: usize = 12;
+
+/// A note on violations found in files that others may change.
+const SHARED: &str = "This console knows only its own calls: a file that existed before, or that \
+                      others change, looks the same.";
+
+/// Expectations need reads that miss nothing.
+const LINEARIZABLE: Consistency = Consistency::Linearizable;
+
+/// The inner error says what was found instead of what was expected.
+type CheckResult = Result<Result<(), String>, Failure>;
+
+impl<C: Cluster> Runner<C> {
+    /// Fails unless the expectation holds, or becomes true in time.
+    pub(super) async fn expect(&self, expectation: &Expectation) -> Result<(), Failure> {
+        let unmet = |found| {
+            let events = self.cluster.events().latest(SHOWN_EVENTS);
+            Failure::UnmetExpectation(UnmetExpectation {
+                expected: expectation.to_string(),
+                found,
+                events,
+            })
+        };
+        self.check(expectation).await?.map_err(unmet)
+    }
+
+    async fn check(&self, expectation: &Expectation) -> CheckResult {
+        match expectation {
+            Expectation::State { state, within } => {
+                self.poll_until(*within, async || self.check_state(state).await).await
+            }
+            Expectation::NoLeaderFor(time) => self.no_leader_for(*time).await,
+            Expectation::Linearizable => self.linearizable(),
+            Expectation::Progress { within } => {
+                Ok(self.progress(*within).await.map_err(|error| error.to_string()))
+            }
+            Expectation::Refused { because, call } => {
+                self.refused(because.as_deref().unwrap_or_default(), call).await
+            }
+            Expectation::Unknown(call) => self.unknown(call).await,
+            Expectation::Content { file, content } => self.content(file, content).await,
+            Expectation::NoFile(file) => self.no_file(file).await,
+        }
+    }
+
+    /// Makes a write and a read, both of which must be answered in time.
+    async fn progress(&self, within: Duration) -> Result<(), ClientError> {
+        let (client, clock) = (self.cluster.client(), self.cluster.clock());
+        let deadline = clock.now() + within;
+        client.set_timeout(within);
+        client.check_writable().await?;
+        client.set_timeout(deadline.since(clock.now()));
+        client.query(Query::List { after: None, limit: 1 }).await.map(drop)
+    }
+
+    async fn check_state(&self, state: &ClusterState) -> CheckResult {
+        let status = &self.cluster.status().await?;
+        Ok(match state {
+            ClusterState::Leader(None) => check_leader(status, |leader| leader.is_some()),
+            ClusterState::Leader(server) => check_leader(status, |leader| leader == *server),
+            ClusterState::NoLeader => check_leader(status, |leader| leader.is_none()),
+            ClusterState::Members(voters) => check_members(status, |known| {
+                !known.is_changing() && known.voters() == sorted(voters)
+            }),
+            ClusterState::Learners(learners) => {
+                check_members(status, |known| known.learners() == sorted(learners))
+            }
+            ClusterState::Snapshot { servers, index } => self.resolve(servers).and_then(|meant| {
+                let snapshot =
+                    |it: &ServerStatus| it.raft.as_ref().map_or(Index(0), |raft| raft.snapshot);
+                let index = index.unwrap_or(Index(1));
+                check_indexes(status, &meant, snapshot, index, "has a snapshot up to")
+            }),
+            ClusterState::FilesEqual => self.files_equal(status).await?,
+            ClusterState::LogsEqual => self.logs_equal(status).await?,
+            ClusterState::Role { servers, role } => {
+                self.resolve(servers).and_then(|meant| check_roles(status, &meant, *role))
+            }
+            ClusterState::Commit { servers, index } => self.resolve(servers).and_then(|meant| {
+                check_indexes(status, &meant, |it| it.commit_index, *index, "knows of")
+            }),
+            ClusterState::CaughtUp(servers) => self.caught_up(status, servers),
+        })
+    }
+
+    /// Checks that these servers have applied all that the leader has committed.
+    fn caught_up(&self, status: &ClusterStatus, servers: &Servers) -> Result<(), String> {
+        let leader = followed_leader(status).and_then(|id| status.server(id));
+        let Some(leader) = leader else { return Err(describe_roles(status)) };
+        let mut meant = self.resolve(servers)?;
+        if !matches!(servers, Servers::Only(_)) {
+            // Servers that are not members receive no entries.
+            meant.retain(|id| status.membership(*id) != Membership::NonMember);
+        }
+        check_indexes(status, &meant, |it| it.applied_index, leader.commit_index, "has applied")
+    }
+
+    fn linearizable(&self) -> CheckResult {
+        let calls = self.calls.borrow();
+        if let Some(false_read) = calls.false_read() {
+            return Ok(Err(false_read.to_owned()));
+        }
+        match calls.check() {
+            Ok(checked) => {
+                // Say what the check does not cover, so that its result is not trusted too far.
+                match checked.gaps.is_empty() {
+                    true => self.screen.info(&checked.to_string()),
+                    false => self.screen.print(&checked.to_string()),
+                }
+                Ok(Ok(()))
+            }
+            Err(LinearizabilityError::Undecided(undecided)) => Err(Failure::Undecided(undecided)),
+            Err(violation) if self.cluster.is_shared() => Ok(Err(format!("{violation}\n{SHARED}"))),
+            Err(violation) => Ok(Err(violation.to_string())),
+        }
+    }
+
+    /// Expects the call to be refused, for a reason that contains `because`.
+    async fn refused(&self, because: &str, call: &FileCall) -> CheckResult {
+        match self.caller(call.at)?.call(&call.command).await {
+            Ok(result) => Ok(Err(format!("it was carried out: {result}"))),
+            Err(Failure::File(ClientError::Unknown)) => {
+                Ok(Err("its outcome is unknown".to_owned()))
+            }
+            Err(failure) if failure.is_refusal() => {
+                let reason = failure.to_string();
+                if !reason.contains(because) {
+                    return Ok(Err(format!("it is refused because of: {reason}")));
+                }
+                self.screen.info(&format!("refused, as expected: {reason}"));
+                Ok(Ok(()))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Expects the client not to learn whether the call was carried out.
+    async fn unknown(&self, call: &FileCall) -> CheckResult {
+        match self.caller(call.at)?.call(&call.command).await {
+            Ok(result) => Ok(Err(format!("it was carried out: {result}"))),
+            Err(Failure::File(ClientError::Unknown)) => Ok(Ok(())),
+            Err(failure) => Ok(Err(format!("it is refused: {failure}"))),
+        }
+    }
+
+    /// Returns the servers that are meant. If all followers are down, that is an error: whatever is
+    /// expected of them would hold. Only a single server has none.
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, String> {
+        let resolve = |servers| self.cluster.resolve(servers).map_err(|error| error.to_string());
+        let meant = resolve(servers)?;
+        match meant.is_empty() && resolve(&Servers::All)?.len() > 1 {
+            true => Err("no follower is up".to_owned()),
+            false => Ok(meant),
+        }
+    }
+
+    /// Repeats a check until it succeeds or the time is up.
+    async fn poll_until(
+        &self,
+        within: Duration,
+        mut check: impl AsyncFnMut() -> CheckResult,
+    ) -> CheckResult {
+        let clock = self.cluster.clock();
+        let deadline = clock.now() + within;
+        loop {
+            let found = check().await?;
+            let left = deadline.since(clock.now());
+            if found.is_ok() || left.is_zero() {
+                return Ok(found);
+            }
+            clock.sleep(POLL.min(left)).await;
+        }
+    }
+
+    async fn no_leader_for(&self, time: Duration) -> CheckResult {
+        let clock = self.cluster.clock();
+        let began = clock.now();
+        loop {
+            let status = self.cluster.status().await?;
+            let passed = status.at.since(began);
+            if let Err(found) = check_leader(&status, |leader| leader.is_none()) {
+                let seconds = passed.as_secs_f64();
+                return Ok(Err(format!("after {seconds:.3} s: {found}")));
+            }
+            if passed >= time {
+                return Ok(Ok(()));
+            }
+            clock.sleep(POLL.min(time - passed)).await;
+        }
+    }
+
+    async fn files_equal(&self, status: &ClusterStatus) -> CheckResult {
+        let mut states = self.cluster.states().await?;
+        states.retain(|(id, ..)| status.server(*id).is_some_and(ServerStatus::is_up));
+        states.retain(|(id, ..)| status.membership(*id) != Membership::NonMember);
+        if states.iter().all(|state| state.2 == states[0].2) {
+            return Ok(Ok(()));
+        }
+        let found = states.iter().map(|(id, applied, digest)| {
+            let digest = blake3::Hash::from(*digest).to_hex();
+            format!("{id} has applied {applied}, digest {}…", &digest[..8])
+        });
+        Ok(Err(found.collect::<Vec<_>>().join("; ")))
+    }
+
+    async fn logs_equal(&self, status: &ClusterStatus) -> CheckResult {
+        let up = status.servers.iter().filter(|server| server.is_up());
+        let members = up.filter(|server| status.membership(server.id) != Membership::NonMember);
+        let up: Vec<_> = members.collect();
+        let Some((first, others)) = up.split_first() else { return Ok(Ok(())) };
+        if others.iter().any(|server| server.last_log != first.last_log) {
+            let ends = up.iter().map(|it| {
+                format!(
+                    "the log of {} ends at {}, term {}",
+                    it.id, it.last_log.index, it.last_log.term
+                )
+            });
+            return Ok(Err(ends.collect::<Vec<_>>().join("; ")));
+        }
+        let last = first.last_log.index;
+        // Compacted entries cannot be compared.
+        let base = up.iter().filter_map(|server| server.raft.as_ref()).map(|raft| raft.log_base);
+        let mut after = base.max().unwrap_or_default();
+        while after < last {
+            let page = self.cluster.log(first.id, after, last).await?;
+            let Some(end) = page.last().map(|line| line.index) else { break };
+            for server in others {
+                let other = self.cluster.log(server.id, after, end).await?;
+                if let Some(place) = (0..page.len()).find(|&it| page.get(it) != other.get(it)) {
+                    let (one, other) =
+                        (describe_entry(page.get(place)), describe_entry(other.get(place)));
+                    let found = format!("{} has {one}, {} has {other}", first.id, server.id);
+                    return Ok(Err(found));
+                }
+            }
+            after = end;
+        }
+        Ok(Ok(()))
+    }
+
+    async fn no_file(&self, file: &str) -> CheckResult {
+        match self.caller(None)?.stat(file, LINEARIZABLE).await {
+            Ok((file, _)) => {
+                Ok(Err(format!("`{}`: {}, uuid {}", file.name, ByteSize(file.size), file.uuid)))
+            }
+            Err(Failure::File(ClientError::Refused(Refusal::NoSuchFile { .. }))) => Ok(Ok(())),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn content(&self, file: &str, content: &Content) -> CheckResult {
+        let expected = match content {
+            Content::Text(text) => blake3::hash(text),
+            Content::Path(path) => {
+                let path = self.base_dir().join(path);
+                let mut chunks = Input::open(&path)?.chunks(self.clock_kind);
+                let mut hasher = blake3::Hasher::new();
+                let io = |error: std::io::Error| HostError::io("read", &path, &error);
+                while let Some(chunk) = chunks.next().await.map_err(io)? {
+                    hasher.update(&chunk);
+                }
+                hasher.finalize()
+            }
+        };
+        match self.caller(None)?.read(file, LINEARIZABLE, |_| Ok(())).await {
+            Ok(ReadResult { file, .. }) if file.hash.0 == *expected.as_bytes() => Ok(Ok(())),
+            Ok(ReadResult { file, content: None, .. }) => {
+                Ok(Err(format!("`{}` has {}, hash {}", file.name, ByteSize(file.size), file.hash)))
+            }
+            Ok(ReadResult { content: Some(found), .. }) => {
+                Ok(Err(jangada_invariants::Content(found).to_string()))
+            }
+            Err(error @ (ClientError::Refused(_) | ClientError::NotDone(_))) => {
+                Ok(Err(error.to_string()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Returns the leader that a quorum of the voters follows, itself included.
+pub(super) fn followed_leader(status: &ClusterStatus) -> Option<ServerId> {
+    let leader = status.leader().filter(|leader| leader.is_up())?;
+    let follows = |it: &ServerStatus| {
+        it.is_up() && it.term == leader.term && (it.id == leader.id || it.leader == Some(leader.id))
+    };
+    let follows = |id: ServerId| status.server(id).is_some_and(follows);
+    let configuration = &leader.raft.as_ref()?.configuration;
+    configuration.reached_by_quorum(follows).then_some(leader.id)
+}
+
+fn describe_members(status: &ClusterStatus) -> String {
+    let known = status.leader().and_then(|leader| leader.raft.as_ref());
+    match known {
+        None => format!("there is no leader: {}", describe_roles(status)),
+        Some(raft) => {
+            let open = if raft.configured_at <= raft.commit_index { "" } else { ", not committed" };
+            format!("{} knows{open}: {}", raft.id, raft.configuration)
+        }
+    }
+}
+
+/// Checks which leader a quorum follows.
+fn check_leader(
+    status: &ClusterStatus,
+    expected: impl Fn(Option<ServerId>) -> bool,
+) -> Result<(), String> {
+    if expected(followed_leader(status)) { Ok(()) } else { Err(describe_roles(status)) }
+}
+
+fn role_of(server: &ServerStatus) -> Role {
+    match server.role {
+        _ if server.is_down() => Role::Dead,
+        Some(RoleKind::Leader) if server.stale => Role::Stale,
+        Some(RoleKind::Leader) => Role::Leader,
+        Some(RoleKind::PreCandidate) => Role::PreCandidate,
+        Some(RoleKind::Candidate) => Role::Candidate,
+        Some(RoleKind::Follower) | None => Role::Follower,
+    }
+}
+
+/// Whether a server has the expected role. A pre-candidate counts as a candidate, because an
+/// isolated server never gets any further.
+fn has_role(server: &ServerStatus, expected: Role) -> bool {
+    match role_of(server) {
+        Role::PreCandidate => matches!(expected, Role::PreCandidate | Role::Candidate),
+        role => role == expected,
+    }
+}
+
+fn check_roles(status: &ClusterStatus, meant: &[ServerId], role: Role) -> Result<(), String> {
+    let right = |id: &ServerId| status.server(*id).is_some_and(|server| has_role(server, role));
+    if meant.iter().all(right) { Ok(()) } else { Err(describe_roles(status)) }
+}
+
+/// Sorts servers as a configuration does.
+fn sorted(servers: &[ServerId]) -> Vec<ServerId> {
+    let mut servers = servers.to_vec();
+    servers.sort_unstable();
+    servers
+}
+
+/// Checks the configuration of a leader that a quorum follows, which must be committed.
+fn check_members(
+    status: &ClusterStatus,
+    expected: impl Fn(&Configuration) -> bool,
+) -> Result<(), String> {
+    let raft = followed_leader(status).and_then(|id| status.server(id)?.raft.as_ref());
+    match raft {
+        Some(raft) if raft.configured_at <= raft.commit_index && expected(&raft.configuration) => {
+            Ok(())
+        }
+        _ => Err(describe_members(status)),
+    }
+}
+
+/// Checks that these servers have all reached an index.
+fn check_indexes(
+    status: &ClusterStatus,
+    meant: &[ServerId],
+    reached: impl Fn(&ServerStatus) -> Index,
+    index: Index,
+    verb: &str,
+) -> Result<(), String> {
+    let servers: Vec<_> = meant.iter().filter_map(|id| status.server(*id)).collect();
+    if servers.iter().all(|server| server.is_up() && reached(server) >= index) {
+        return Ok(());
+    }
+    let found = servers.iter().map(|server| match role_of(server) {
+        Role::Dead => format!("{} is down", server.id),
+        _ => format!("{} {verb} {}", server.id, reached(server)),
+    });
+    Err(format!("{}, of {index}", found.collect::<Vec<_>>().join("; ")))
+}
+
+fn describe_roles(status: &ClusterStatus) -> String {
+    let servers = status.servers.iter().map(|server| match (role_of(server), server.leader) {
+        (Role::Dead, _) => format!("{} is down", server.id),
+        (Role::Follower, Some(leader)) => {
+            format!("{} follows {leader} in term {}", server.id, server.term)
+        }
+        (role, _) => format!("{} is {role} in term {}", server.id, server.term),
+    });
+    servers.collect::<Vec<_>>().join("; ")
+}
+
+fn describe_entry(line: Option<&LogLine>) -> String {
+    line.map_or_else(
+        || "nothing there".to_owned(),
+        |line| format!("entry {} of term {} ({})", line.index, line.term, line.command),
+    )
+}

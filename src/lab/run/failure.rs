@@ -1,0 +1,167 @@
+//! Failures of statements, whose messages say what to do next.
+
+use std::fmt::{self, Display, Formatter};
+use std::path::PathBuf;
+
+use jangada_actors::{ClientError, Event, OrderError};
+use jangada_invariants::{Undecided, Violation};
+use jangada_script::{LineError, ScenarioError};
+
+use super::host::HostError;
+
+/// Why a statement failed: it was not carried out, or what it expects does not hold.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The line does not parse.
+    Parse(LineError),
+    /// A scenario file that does not parse.
+    Scenario {
+        /// The file.
+        file: PathBuf,
+        /// Its mistakes.
+        error: ScenarioError,
+    },
+    /// An order was not carried out.
+    Order(OrderError),
+    /// A file command was refused, or its outcome is unknown.
+    File(ClientError),
+    /// A file on the host cannot be read or written.
+    Host(String),
+    /// An expectation does not hold.
+    UnmetExpectation(UnmetExpectation),
+    /// It could not be decided whether the clients' history is linearizable.
+    Undecided(Undecided),
+    /// An invariant was violated, during this statement or before it.
+    Violated {
+        /// The violation.
+        violation: Violation,
+        /// The events before it, newest last.
+        events: Vec<Event>,
+    },
+    /// Anything else: the message says what, and what to do.
+    Other(String),
+    /// A line of a scenario failed.
+    AtLine {
+        /// The scenario.
+        file: PathBuf,
+        /// The line's number, from 1.
+        line: usize,
+        /// The line.
+        text: String,
+        /// Why.
+        cause: Box<Failure>,
+    },
+}
+
+/// An expectation that does not hold.
+#[derive(Clone, PartialEq, Debug)]
+pub struct UnmetExpectation {
+    /// The expectation, in the syntax of the language.
+    pub expected: String,
+    /// What was found instead.
+    pub found: String,
+    /// The events before it, newest last.
+    pub events: Vec<Event>,
+}
+
+impl Failure {
+    /// Whether the text does not parse, as opposed to failing when it runs.
+    pub fn is_parse_error(&self) -> bool {
+        match self {
+            Self::Parse(_) | Self::Scenario { .. } => true,
+            Self::AtLine { cause, .. } => cause.is_parse_error(),
+            _ => false,
+        }
+    }
+
+    /// Whether the only problem is that linearizability could not be decided.
+    pub(crate) fn is_undecided(&self) -> bool {
+        match self {
+            Self::Undecided(_) => true,
+            Self::AtLine { cause, .. } => cause.is_undecided(),
+            _ => false,
+        }
+    }
+
+    /// Whether a command was not carried out, and will not be.
+    pub(super) fn is_refusal(&self) -> bool {
+        match self {
+            Self::File(error) => {
+                !matches!(error, ClientError::Unknown | ClientError::Damaged { .. })
+            }
+            Self::Host(_) | Self::Order(_) => true,
+            _ => false,
+        }
+    }
+}
+
+impl Display for Failure {
+    /// Writes the whole report, which may have several lines, without a trailing newline.
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Parse(LineError { text, error, .. }) => {
+                write!(f, "{error}\n{}", error.excerpt(text).trim_end_matches('\n'))
+            }
+            Self::Scenario { file, error } => {
+                f.write_str(error.report(&file.to_string_lossy()).trim_end_matches('\n'))
+            }
+            Self::Order(error) => error.fmt(f),
+            Self::File(error) => error.fmt(f),
+            Self::UnmetExpectation(unmet) => unmet.fmt(f),
+            Self::Undecided(undecided) => undecided.fmt(f),
+            Self::Violated { violation, events } => {
+                write!(
+                    f,
+                    "{violation}\n    this is a bug in jangada: its servers violated a guarantee"
+                )?;
+                write_events(f, events)
+            }
+            Self::Host(message) | Self::Other(message) => f.write_str(message),
+            Self::AtLine { file, line, text, cause } => {
+                write!(f, "{}:{line}: {cause}", file.display())?;
+                match **cause {
+                    Self::Parse(_)
+                    | Self::AtLine { .. }
+                    | Self::UnmetExpectation(_)
+                    | Self::Violated { .. } => Ok(()),
+                    _ => write!(f, "\n    {text}"),
+                }
+            }
+        }
+    }
+}
+
+impl Display for UnmetExpectation {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} does not hold\n    found: {}", self.expected, self.found)?;
+        write_events(f, &self.events)
+    }
+}
+
+fn write_events(f: &mut Formatter<'_>, events: &[Event]) -> fmt::Result {
+    if !events.is_empty() {
+        f.write_str("\n    what happened before:")?;
+    }
+    events.iter().try_for_each(|event| write!(f, "\n    {event}"))
+}
+
+impl std::error::Error for Failure {}
+
+impl From<OrderError> for Failure {
+    fn from(error: OrderError) -> Self {
+        Self::Order(error)
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        Self::File(error)
+    }
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Self {
+        Self::Host(error.0)
+    }
+}

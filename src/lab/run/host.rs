@@ -1,0 +1,217 @@
+//! Files on the host: read in chunks, and written atomically.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use jangada_actors::{ClockKind, Source};
+use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
+use tempfile::NamedTempFile;
+use tokio::sync::mpsc;
+
+/// Why a file on the host cannot be used.
+pub(super) struct HostError(pub(super) String);
+
+impl HostError {
+    pub(super) fn io(what: &str, path: &Path, error: &io::Error) -> Self {
+        let path = path.display();
+        Self(match error.kind() {
+            io::ErrorKind::NotFound => format!("no such file on this host: {path}"),
+            _ => format!("cannot {what} {path}: {error}"),
+        })
+    }
+
+    pub(super) fn directory(path: &Path) -> Self {
+        Self(format!("{} is a directory: name a file", path.display()))
+    }
+
+    pub(super) fn too_large(path: &Path, size: u64, limit: u64) -> Self {
+        let (path, readable) = (path.display(), ByteSize(limit));
+        Self(format!("{path} has {size} bytes; the limit of a file is {limit} ({readable})"))
+    }
+}
+
+/// A file on the host, opened for reading.
+pub(super) struct Input {
+    file: File,
+    pub(super) size: u64,
+}
+
+impl Input {
+    /// Opens a regular file that is not larger than the file store allows.
+    pub(super) fn open(path: &Path) -> Result<Self, HostError> {
+        let limit = Limits::default().file_bytes;
+        // Checked before opening, because opening a pipe would block until it has a writer.
+        let metadata = fs::metadata(path).map_err(|error| HostError::io("read", path, &error))?;
+        if metadata.is_dir() {
+            return Err(HostError::directory(path));
+        }
+        if !metadata.is_file() {
+            // It has no size.
+            return Err(HostError(format!(
+                "{} is not a regular file: copy its content into one first",
+                path.display()
+            )));
+        }
+        let size = metadata.len();
+        if size > limit {
+            return Err(HostError::too_large(path, size, limit));
+        }
+        let file = File::open(path).map_err(|error| HostError::io("read", path, &error))?;
+        Ok(Self { file, size })
+    }
+
+    /// Reads the whole file, unless it is larger than `limit`.
+    pub(super) fn read_all(&mut self, limit: usize) -> io::Result<Option<Bytes>> {
+        if self.size > limit as u64 {
+            return Ok(None);
+        }
+        // One byte more than expected shows that the file has grown.
+        let mut bytes = Vec::with_capacity(self.size as usize);
+        (&self.file).take(self.size + 1).read_to_end(&mut bytes)?;
+        Ok(Some(bytes.into()))
+    }
+
+    /// Returns the content in chunks. In real time another thread reads them, so that a slow disk
+    /// does not delay heartbeats; in virtual time there is nothing to delay.
+    pub(super) fn chunks(self, clock: ClockKind) -> Chunks {
+        match clock {
+            ClockKind::Virtual => Chunks::Direct(self.file),
+            ClockKind::Real => Chunks::Ahead(read_ahead(self.file)),
+        }
+    }
+}
+
+/// Bytes for the cluster, in chunks.
+pub(super) enum Chunks {
+    /// All of them, in memory.
+    Whole(Bytes),
+    /// Read on demand.
+    Direct(File),
+    /// Read ahead by another thread.
+    Ahead(mpsc::Receiver<io::Result<Bytes>>),
+}
+
+impl Source for Chunks {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        match self {
+            Self::Whole(bytes) => bytes.next().await,
+            Self::Direct(file) => next_chunk(file),
+            Self::Ahead(chunks) => chunks.recv().await.transpose(),
+        }
+    }
+}
+
+/// Reads a file on a thread of its own, a few chunks ahead. The thread ends at the end of the file,
+/// or when the receiver is dropped.
+#[expect(clippy::disallowed_methods, reason = "only in real time, where no seed governs")]
+fn read_ahead(mut file: File) -> mpsc::Receiver<io::Result<Bytes>> {
+    /// The most chunks that wait to be received.
+    const AHEAD: usize = 4;
+    let (sender, receiver) = mpsc::channel(AHEAD);
+    std::thread::spawn(move || {
+        while let Some(chunk) = next_chunk(&mut file).transpose() {
+            let failed = chunk.is_err();
+            if sender.blocking_send(chunk).is_err() || failed {
+                break;
+            }
+        }
+    });
+    receiver
+}
+
+fn next_chunk(file: &mut File) -> io::Result<Option<Bytes>> {
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+    file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+    Ok((!chunk.is_empty()).then(|| chunk.into()))
+}
+
+/// A host file that is written to a temporary file first. Unless it is persisted, dropping it
+/// leaves nothing behind.
+pub(super) struct AtomicFile {
+    temporary: NamedTempFile,
+    target: PathBuf,
+}
+
+impl AtomicFile {
+    /// Creates a temporary file that will replace `target`. If a scenario writes it, this must be
+    /// in the `folder` of the scenario.
+    pub(super) fn create(target: &Path, folder: Option<&Path>) -> Result<Self, HostError> {
+        if target.file_name().is_none() || target.is_dir() {
+            return Err(HostError::directory(target));
+        }
+        let directory = target.parent().filter(|parent| *parent != Path::new(""));
+        let directory = directory.unwrap_or(Path::new("."));
+        if folder.is_some_and(|folder| is_outside(directory, folder)) {
+            return Err(HostError(format!(
+                "{} is outside of the folder of the scenario, which writes only there, because it \
+                 may come from others",
+                target.display()
+            )));
+        }
+        let temporary = tempfile::Builder::new()
+            .prefix(".jangada-")
+            // Subject to the umask, as for any new file.
+            .permissions(Permissions::from_mode(0o666))
+            .tempfile_in(directory);
+        let temporary = temporary.map_err(|error| {
+            let error = match error.kind() {
+                io::ErrorKind::NotFound => io::Error::other("its directory does not exist"),
+                _ => error,
+            };
+            HostError::io("write", target, &error)
+        })?;
+        Ok(Self { temporary, target: target.to_owned() })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.temporary.as_file_mut().write_all(bytes)
+    }
+
+    /// Writes through a buffer.
+    pub(super) fn write_with(
+        &mut self,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut buffered = BufWriter::new(self.temporary.as_file());
+        write(&mut buffered)?;
+        buffered.flush()
+    }
+
+    /// Syncs the temporary file and renames it to its target, which is therefore complete even
+    /// after a power failure.
+    pub(super) fn persist(self) -> Result<(), HostError> {
+        let Self { temporary, target } = self;
+        let io = |error: io::Error| HostError::io("write", &target, &error);
+        temporary.as_file().sync_all().map_err(io)?;
+        temporary.persist(&target).map_err(|error| io(error.error))?;
+        Ok(())
+    }
+
+    /// Persists a file that may be large. In real time another thread does it, so that a slow disk
+    /// does not delay heartbeats.
+    #[expect(clippy::disallowed_methods, reason = "only in real time, where no seed governs")]
+    pub(super) async fn persist_large(self, clock: ClockKind) -> Result<(), HostError> {
+        match clock {
+            ClockKind::Virtual => self.persist(),
+            ClockKind::Real => {
+                let target = self.target.clone();
+                let persisted = tokio::task::spawn_blocking(move || self.persist()).await;
+                persisted.unwrap_or_else(|error| {
+                    Err(HostError::io("write", &target, &io::Error::from(error)))
+                })
+            }
+        }
+    }
+}
+
+/// Whether a directory is neither this folder nor below it, wherever links lead.
+fn is_outside(directory: &Path, folder: &Path) -> bool {
+    // An empty path stands for the current directory.
+    let real = |path: &Path| path.join(".").canonicalize();
+    // Nothing can be written to a directory that does not exist.
+    real(directory)
+        .is_ok_and(|directory| !real(folder).is_ok_and(|folder| directory.starts_with(folder)))
+}

@@ -1,0 +1,125 @@
+//! File commands that run in the background.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use jangada_raft::Time;
+use jangada_script::FileCall;
+
+use super::caller::Caller;
+use super::failure::Failure;
+use super::record::CommandOutcome;
+
+/// The most commands and clients that run in the background at a time.
+const MAX_RUNNING: usize = 64;
+/// The most failures that are kept until someone waits for the jobs; further ones are only counted.
+const MAX_FAILURES: usize = 10;
+
+/// The commands and clients in the background.
+#[derive(Default)]
+pub(super) struct Jobs {
+    state: Rc<RefCell<JobState>>,
+    started: u64,
+    /// When the last client stops.
+    clients_end: Time,
+}
+
+#[derive(Default)]
+struct JobState {
+    running: usize,
+    failed: usize,
+    failures: Vec<String>,
+}
+
+impl Jobs {
+    /// Starts a command. Sets `outcome` when it has ended; any outcome but `expected` is a failure,
+    /// whose message starts with `place`.
+    pub(super) fn start(
+        &mut self,
+        caller: Caller,
+        call: FileCall,
+        expected: CommandOutcome,
+        outcome: Rc<Cell<CommandOutcome>>,
+        place: &str,
+    ) -> Result<(), Failure> {
+        let number = self.register()?;
+        let state = self.state.clone();
+        let place = place.to_owned();
+        actix_rt::spawn(async move {
+            let caller = Caller { number, ..caller };
+            let done = caller.call(&call.command).await;
+            outcome.set(CommandOutcome::of(&done));
+            let text = match &done {
+                Ok(result) if expected == CommandOutcome::Done => result.clone(),
+                Ok(result) => format!("`{call}` was carried out: {result}"),
+                Err(failure) => format!("`{call}`: {failure}"),
+            };
+            caller.screen.info(&format!("[{number}] {text}"));
+            let state = &mut *state.borrow_mut();
+            state.running -= 1;
+            if outcome.get() != expected {
+                state.failed += 1;
+                if state.failures.len() < MAX_FAILURES {
+                    let advice = match outcome.get() {
+                        CommandOutcome::Unknown => "; `& expect unknown` before it demands that",
+                        _ => "",
+                    };
+                    state.failures.push(format!("{place}in the background, {text}{advice}"));
+                }
+            }
+        });
+        Ok(())
+    }
+
+    /// Runs a registered job that has no result to report.
+    pub(super) fn spawn(&self, job: impl Future<Output = ()> + 'static) {
+        let state = self.state.clone();
+        actix_rt::spawn(async move {
+            job.await;
+            state.borrow_mut().running -= 1;
+        });
+    }
+
+    /// Reserves the number of the next job, which must then be started.
+    pub(super) fn register(&mut self) -> Result<u64, Failure> {
+        if self.state.borrow().running == MAX_RUNNING {
+            let message = format!(
+                "{MAX_RUNNING} commands and clients run in the background already, which is the \
+                 limit; `wait jobs` waits for them"
+            );
+            return Err(Failure::Other(message));
+        }
+        self.started += 1;
+        self.state.borrow_mut().running += 1;
+        Ok(self.started)
+    }
+
+    /// Records that some clients run until this time.
+    pub(super) fn extend_clients_end(&mut self, clients_end: Time) {
+        self.clients_end = self.clients_end.max(clients_end);
+    }
+
+    /// Returns when the last client stops.
+    pub(super) fn clients_end(&self) -> Time {
+        self.clients_end
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.state.borrow().running
+    }
+
+    /// Fails if any job that ended since the last check has failed.
+    pub(super) fn check_failures(&self) -> Result<(), Failure> {
+        let state = &mut *self.state.borrow_mut();
+        let failed = std::mem::take(&mut state.failed);
+        let failures = std::mem::take(&mut state.failures);
+        if failed == 0 {
+            return Ok(());
+        }
+        let mut message = failures.join("\n");
+        if failed > failures.len() {
+            message.push_str(&format!("\nand {} more", failed - failures.len()));
+        }
+        Err(Failure::Other(message))
+    }
+}

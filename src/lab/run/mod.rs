@@ -1,0 +1,724 @@
+//! Executes statements on a cluster.
+//!
+//! Host paths in a scenario are relative to the directory that contains it; at the prompt, to the
+//! current directory. A refused command fails its statement, unless `expect refused` asked for it.
+//! Commands in the background report their outcome when they end; `wait jobs` and the end of a
+//! scenario wait for them, and fail if one of them failed.
+
+mod call_history;
+mod caller;
+mod cluster;
+mod expectations;
+mod failure;
+mod host;
+mod jobs;
+mod record;
+mod references;
+mod screen;
+#[cfg(test)]
+mod tests;
+mod watch_files;
+mod workload;
+
+use std::cell::{Cell, RefCell};
+use std::mem::discriminant;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+pub use cluster::Cluster;
+pub use failure::{Failure, UnmetExpectation};
+pub(crate) use screen::NoScreen;
+pub use screen::{Progress, Screen, Table};
+
+use self::call_history::CallHistory;
+pub(crate) use self::call_history::CallTally;
+use self::caller::Caller;
+use self::expectations::followed_leader;
+use self::host::{AtomicFile, HostError, Input};
+use self::jobs::Jobs;
+use self::record::{CommandOutcome, Recording};
+use self::references::{Reference, for_each_reference};
+use jangada_actors::{
+    Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
+    ServerStatus, Servers,
+};
+use jangada_invariants::History;
+use jangada_raft::{Index, ServerId, Time, majority};
+use jangada_script::Time as Text;
+use jangada_script::{
+    Binding, ClusterState, FileCall, FileCommand, LineError, MAX_BYTES, OneServer, Scenario,
+    Setting, Snapshots, Statement, Value, Variables, Wait, help, help_for, parse, pluralize,
+};
+use jangada_storage::DiskKind;
+
+/// Executes statements on one cluster, one after the other.
+pub struct Runner<C = Sandbox> {
+    cluster: Rc<C>,
+    screen: Rc<dyn Screen>,
+    clock_kind: ClockKind,
+    /// The client whose session all file commands share.
+    client: Client,
+    variables: Variables,
+    jobs: Jobs,
+    calls: Rc<RefCell<CallHistory>>,
+    recording: Rc<RefCell<Recording>>,
+    /// The directory that relative host paths start from at the prompt.
+    working_dir: PathBuf,
+    /// The directories of the running scenarios, the innermost last. Their relative paths start
+    /// there.
+    scenario_dirs: Vec<PathBuf>,
+    /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
+    current_line: String,
+    /// How many servers the cluster started with.
+    founders: u64,
+    /// Whether a violation has failed a statement already.
+    violation_reported: bool,
+    /// Whether statements write files on the host.
+    host_writes: Rc<Cell<bool>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Flow {
+    Next,
+    Quit,
+}
+
+/// How long `wait leader` waits by default, and a scenario line that needs a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `wait members` waits by default.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `wait jobs` waits after the last client stops.
+const JOBS_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time between two checks of what is waited for.
+const POLL: Duration = Duration::from_millis(1);
+/// How deeply scenarios may submit one another.
+const MAX_DEPTH: usize = 8;
+/// How many events `events` shows by default, and how many entries `log` shows.
+const SHOWN_EVENTS: usize = 20;
+const SHOWN_ENTRIES: u64 = 50;
+
+impl<C: Cluster> Runner<C> {
+    /// Creates a runner on this cluster. `clock_kind` is what [`run`](jangada_actors::run) was
+    /// given.
+    pub fn new(cluster: C, screen: Rc<dyn Screen>, clock_kind: ClockKind) -> Self {
+        let servers = cluster.resolve(&Servers::All).map_or(0, |servers| servers.len());
+        Self {
+            client: cluster.client(),
+            founders: servers as u64,
+            cluster: Rc::new(cluster),
+            screen,
+            clock_kind,
+            variables: Variables::new(),
+            jobs: Jobs::default(),
+            calls: Rc::default(),
+            recording: Rc::default(),
+            working_dir: PathBuf::new(),
+            scenario_dirs: Vec::new(),
+            current_line: String::new(),
+            violation_reported: false,
+            host_writes: Rc::new(Cell::new(true)),
+        }
+    }
+
+    /// Creates a runner on the same cluster that shares the session, the history and the recording,
+    /// so that it can run queries while this one executes a statement. It starts with a copy of the
+    /// variables.
+    pub(crate) fn new_observer(&self) -> Self {
+        Self {
+            cluster: self.cluster.clone(),
+            screen: self.screen.clone(),
+            clock_kind: self.clock_kind,
+            client: self.client.clone(),
+            variables: self.variables.clone(),
+            jobs: Jobs::default(),
+            calls: self.calls.clone(),
+            recording: self.recording.clone(),
+            working_dir: self.working_dir.clone(),
+            scenario_dirs: Vec::new(),
+            current_line: String::new(),
+            founders: self.founders,
+            violation_reported: self.violation_reported,
+            host_writes: self.host_writes.clone(),
+        }
+    }
+
+    /// Takes over the variables of an observer, and whether it has reported a violation.
+    pub(crate) fn sync_from(&mut self, observer: &Self) {
+        self.variables.clone_from(&observer.variables);
+        self.violation_reported |= observer.violation_reported;
+    }
+
+    pub(crate) fn set_working_dir(&mut self, working_dir: &Path) {
+        working_dir.clone_into(&mut self.working_dir);
+    }
+
+    /// Sets whether statements write files on the host, here and in observers. Statements that are
+    /// replayed must not write them again.
+    pub(crate) fn set_host_writes(&self, host_writes: bool) {
+        self.host_writes.set(host_writes);
+    }
+
+    /// Returns the statements so far and when they started, or `None` if there were too many to
+    /// keep.
+    #[doc(hidden)]
+    pub fn recorded_lines(&self) -> Option<Vec<(Time, String)>> {
+        self.recording.borrow().lines()
+    }
+
+    /// Returns the names and uuids of the files seen so far.
+    pub(crate) fn known_files(&self) -> Vec<String> {
+        self.calls.borrow().known_files()
+    }
+
+    /// Counts the clients' calls so far by their outcome.
+    pub(crate) fn tally_calls(&self) -> CallTally {
+        self.calls.borrow().tally()
+    }
+
+    #[doc(hidden)]
+    pub fn variables(&self) -> &Variables {
+        &self.variables
+    }
+
+    /// Returns the history that `expect linearizable` checks: the first 20,000 file commands and
+    /// their answers. Also describes what is missing from it, if anything.
+    pub fn history(&self) -> (History, Option<String>) {
+        let (history, gaps) = self.calls.borrow().history();
+        let gaps = (!gaps.is_empty()).then(|| format!("the history is incomplete{gaps}"));
+        (history, gaps)
+    }
+
+    /// Returns the cluster.
+    pub fn cluster(&self) -> &C {
+        &self.cluster
+    }
+
+    /// Shuts the cluster down cleanly.
+    pub async fn end(self) {
+        self.cluster.end().await;
+    }
+
+    /// Executes one line as it was typed; a blank one does nothing. Dropping the future interrupts
+    /// it; a file command may then have been carried out or not.
+    #[doc(hidden)]
+    pub async fn run_line(&mut self, text: &str) -> Result<Flow, Failure> {
+        // An interrupted line may have left the directories of its scenarios.
+        self.scenario_dirs.clear();
+        self.current_line.clear();
+        self.parse_and_execute(text).await
+    }
+
+    /// Executes one line as part of a scenario in the working directory, as
+    /// [`run_scenario`](Self::run_scenario) does. `place` is the line as `FILE:LINE: `.
+    pub(crate) async fn run_scenario_line(
+        &mut self,
+        text: &str,
+        place: String,
+    ) -> Result<Flow, Failure> {
+        self.scenario_dirs = vec![self.working_dir.clone()];
+        self.current_line = place;
+        self.parse_and_execute(text).await
+    }
+
+    async fn parse_and_execute(&mut self, text: &str) -> Result<Flow, Failure> {
+        match parse(text, &self.variables) {
+            Ok(None) => Ok(Flow::Next),
+            Ok(Some(statement)) => self.execute(&statement).await,
+            Err(error) => Err(Failure::Parse(LineError { number: 1, text: text.into(), error })),
+        }
+    }
+
+    /// Executes a scenario, up to its end or a `quit`. Its settings are ignored here, because they
+    /// concern the creation of the sandbox. `path` is the file it was read from.
+    ///
+    /// # Errors
+    /// [`Failure::AtLine`], with the line that failed; another failure if a command in the
+    /// background failed after the last line.
+    pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
+        self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
+        let done = self.run_steps(scenario, path).await;
+        self.scenario_dirs.pop();
+        done?;
+        if self.scenario_dirs.is_empty() {
+            self.wait_jobs().await?;
+        }
+        self.check_violation()
+    }
+
+    async fn run_steps(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
+        for step in &scenario.steps {
+            self.screen.step(step);
+            self.current_line = format!("{}:{}: ", path.display(), step.number);
+            let at = |cause| Failure::AtLine {
+                file: path.to_owned(),
+                line: step.number,
+                text: step.text.trim().to_owned(),
+                cause: Box::new(cause),
+            };
+            let statement = step.statement(&self.variables).map_err(Failure::Parse);
+            let statement = statement.map_err(at)?;
+            if self.execute(&statement).await.map_err(at)? == Flow::Quit {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes one statement. An invariant violation takes precedence over another failure, and is
+    /// reported once.
+    pub(crate) async fn execute(&mut self, statement: &Statement) -> Result<Flow, Failure> {
+        self.cluster.refresh().await;
+        let began = self.cluster.clock().now();
+        let leader = self.leader_to_record(statement).await;
+        // In another run a file has the same name, but another uuid.
+        let mut portable = statement.clone();
+        for_each_reference(&mut portable, &mut |reference| match reference {
+            Reference::File(file) => *file = self.calls.borrow().name_of(file),
+            Reference::Path(path) => {
+                *path = self.base_dir().join(&*path).to_string_lossy().into_owned();
+            }
+        });
+        let outcome = Rc::new(Cell::new(CommandOutcome::Pending));
+        let done = self.carry_out_with_leader(statement, &outcome).await;
+        if let Some(statement) = statement_to_record(portable, &done, &outcome) {
+            let recording = &mut *self.recording.borrow_mut();
+            recording.add(statement, leader, began, outcome, self.cluster.clock().now());
+        }
+        self.check_violation().and(done)
+    }
+
+    /// Returns the server that must lead when this statement is replayed, unless the recording
+    /// ensures it already.
+    async fn leader_to_record(&self, statement: &Statement) -> Option<ServerId> {
+        let leader = self.cluster.leader()?;
+        if !self.recording.borrow().needs_leader(leader, statement) {
+            return None;
+        }
+        // A request for the status would change the course of a scenario.
+        if !self.scenario_dirs.is_empty() {
+            return Some(leader);
+        }
+        // The saved scenario will wait until a majority follows this leader; at the prompt, nobody
+        // did.
+        let status = self.cluster.status().await.ok()?;
+        followed_leader(&status).filter(|followed| *followed == leader)
+    }
+
+    /// Fails if an invariant violation was detected and has not been reported yet.
+    fn check_violation(&mut self) -> Result<(), Failure> {
+        let violation = self.cluster.events().violation();
+        let Some(violation) = violation.filter(|_| !self.violation_reported) else {
+            return Ok(());
+        };
+        self.violation_reported = true;
+        let mut events = self.cluster.events().latest(usize::MAX);
+        let seen = |event: &Event| matches!(event.kind, EventKind::Violated(_));
+        events.truncate(events.iter().position(seen).unwrap_or(events.len()));
+        let skip = events.len().saturating_sub(SHOWN_EVENTS);
+        Err(Failure::Violated { violation, events: events.split_off(skip) })
+    }
+
+    /// Executes a statement. If it needs a leader and there is none, a scenario waits for the next
+    /// one, because on a busy machine there may be an election at any time. At the prompt, it fails
+    /// at once.
+    async fn carry_out_with_leader(
+        &mut self,
+        statement: &Statement,
+        outcome: &Rc<Cell<CommandOutcome>>,
+    ) -> Result<Flow, Failure> {
+        let clock = self.cluster.clock();
+        let deadline = clock.now() + LEADER_TIMEOUT;
+        loop {
+            let done = self.carry_out(statement, outcome).await;
+            let lacks_leader = matches!(done, Err(Failure::Order(OrderError::NoLeader)));
+            if !lacks_leader || self.scenario_dirs.is_empty() || clock.now() >= deadline {
+                return done;
+            }
+            loop {
+                clock.sleep(POLL).await;
+                self.cluster.refresh().await;
+                if self.cluster.leader().is_some() || clock.now() >= deadline {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn carry_out(
+        &mut self,
+        statement: &Statement,
+        outcome: &Rc<Cell<CommandOutcome>>,
+    ) -> Result<Flow, Failure> {
+        match statement {
+            Statement::Order(order) => self.order(order).await?,
+            Statement::BothWays { there, back } => {
+                self.order(there).await?;
+                self.cluster.order(back.clone()).await?;
+            }
+            Statement::Try(order) => match self.order(order).await {
+                Ok(()) | Err(OrderError::Ended) => {}
+                Err(refused) => self.screen.info(&format!("not done: {refused}")),
+            },
+            Statement::Clients(clients) => self.start_clients(clients)?,
+            Statement::File { call, background: true }
+            | Statement::ExpectUnknownInBackground(call) => {
+                let unanswered = matches!(statement, Statement::ExpectUnknownInBackground(_));
+                let expected =
+                    if unanswered { CommandOutcome::Unknown } else { CommandOutcome::Done };
+                let (caller, place) = (self.caller(call.at)?, &self.current_line);
+                self.jobs.start(caller, call.clone(), expected, outcome.clone(), place)?;
+            }
+            Statement::File { call, background: false } => self.call(call, outcome).await?,
+            Statement::Submit(path) => self.submit(path).await?,
+            Statement::Status => {
+                self.screen.table(&Table::Status(self.cluster.status().await?));
+            }
+            Statement::Members => {
+                self.screen.table(&Table::Members(self.cluster.status().await?));
+            }
+            Statement::Log(servers) => self.show_logs(servers).await?,
+            Statement::Events(count) => {
+                let count = count.unwrap_or(SHOWN_EVENTS);
+                self.screen.table(&Table::Events(self.cluster.events().latest(count)));
+            }
+            Statement::Watch => {
+                let now = if self.screen.watch() { "on" } else { "off" };
+                self.screen.info(&format!("live events are {now}"));
+            }
+            Statement::WatchFiles(watch_files) => self.watch_files(watch_files).await?,
+            Statement::Help(None) => self.screen.print(help().trim_end()),
+            Statement::Help(Some(topic)) => {
+                let text = help_for(topic).map_err(Failure::Other)?;
+                self.screen.print(text.trim_end());
+            }
+            Statement::Save(path) if self.host_writes.get() => self.save(path)?,
+            Statement::History(path) if self.host_writes.get() => self.write_history(path)?,
+            Statement::Save(_) | Statement::History(_) => {}
+            Statement::Quit => return Ok(Flow::Quit),
+            Statement::TimeTravel(travel) => {
+                return Err(Failure::Other(format!(
+                    "`{travel}` needs virtual time: `jangada --virtual` opens a console in it, \
+                     `jangada replay FILE` one on a scenario"
+                )));
+            }
+            Statement::Why(inquiry) => {
+                return Err(Failure::Other(format!(
+                    "`{inquiry}` works only at a prompt; for a scenario, use `jangada why`"
+                )));
+            }
+            Statement::Wait(Wait::Time(time)) => self.cluster.clock().sleep(*time).await,
+            Statement::Wait(Wait::Leader(within)) => self.wait_leader(*within).await?,
+            Statement::Wait(Wait::Members { voters, within }) => {
+                self.wait_members(voters, *within).await?;
+            }
+            Statement::Wait(Wait::Jobs) => self.wait_jobs().await?,
+            Statement::Let { name, binding } => {
+                let value = self.bind(binding, outcome).await?;
+                if let Value::Server(server) = value {
+                    self.screen.info(&format!("{binding}: {server}"));
+                }
+                self.variables.insert(name.clone(), value);
+            }
+            Statement::Expect(expectation) => self.expect(expectation).await?,
+            Statement::Setting(setting) => {
+                return Err(Failure::Other(format!(
+                    "`{setting}` must be at the top of a scenario file, because a running cluster \
+                     cannot change it. `jangada replay FILE` opens a prompt on such a file, even \
+                     if it has no other lines"
+                )));
+            }
+        }
+        Ok(Flow::Next)
+    }
+
+    /// Carries out an order, and shows which servers it meant by `leader` or `followers`.
+    async fn order(&self, order: &Order) -> Result<(), OrderError> {
+        let meant = self.cluster.order(order.clone()).await?.to_string();
+        if !meant.is_empty() {
+            self.screen.info(&meant);
+        }
+        Ok(())
+    }
+
+    /// Runs a file command and waits for its outcome.
+    async fn call(&self, call: &FileCall, outcome: &Cell<CommandOutcome>) -> Result<(), Failure> {
+        let done = self.caller(call.at)?.call(&call.command).await;
+        outcome.set(CommandOutcome::of(&done));
+        let result = done?;
+        // The result has been shown already, but not how stale it is.
+        let stale = call.command.read_consistency() == Some(Consistency::Stale);
+        if stale || !call.command.prints_result() {
+            self.screen.info(&result);
+        }
+        Ok(())
+    }
+
+    async fn bind(
+        &self,
+        binding: &Binding,
+        outcome: &Cell<CommandOutcome>,
+    ) -> Result<Value, Failure> {
+        match binding {
+            Binding::Load(load) => {
+                let done = self.caller(None)?.load(load).await;
+                outcome.set(CommandOutcome::of(&done));
+                let file = done?;
+                self.screen.info(&caller::describe_loaded(&file));
+                Ok(Value::File(file.uuid))
+            }
+            Binding::Leader => {
+                let leader = self.cluster.leader().ok_or(OrderError::NoLeader)?;
+                Ok(Value::Server(leader))
+            }
+            Binding::Follower => {
+                let status = self.cluster.status().await?;
+                let leader = self.cluster.leader();
+                let follows = |it: &&ServerStatus| {
+                    let member = status.membership(it.id) != Membership::NonMember;
+                    it.is_up() && member && !it.leads() && Some(it.id) != leader
+                };
+                let follower = status.servers.iter().find(follows);
+                let none = || Failure::Other("no follower is up; `recover` some server".to_owned());
+                Ok(Value::Server(follower.ok_or_else(none)?.id))
+            }
+        }
+    }
+
+    /// Returns a caller that asks any server, or only this one.
+    fn caller(&self, at: Option<OneServer>) -> Result<Caller, Failure> {
+        let server = self.resolve_one(at)?;
+        Ok(Caller {
+            client: server.map_or_else(|| self.client.clone(), |server| self.client.at(server)),
+            clock: self.cluster.clock(),
+            clock_kind: self.clock_kind,
+            screen: self.screen.clone(),
+            calls: self.calls.clone(),
+            number: 0,
+            base_dir: self.base_dir().to_owned(),
+            in_scenario: self.scenario_dir().is_some(),
+            host_writes: self.host_writes.get(),
+        })
+    }
+
+    /// Returns the server to ask, if it must be a particular one.
+    fn resolve_one(&self, at: Option<OneServer>) -> Result<Option<ServerId>, Failure> {
+        Ok(match at {
+            None => None,
+            Some(OneServer::Number(server)) => {
+                self.cluster.resolve(&Servers::Only(vec![server]))?;
+                Some(server)
+            }
+            Some(OneServer::Leader) => Some(self.cluster.leader().ok_or(OrderError::NoLeader)?),
+        })
+    }
+
+    /// Returns the directory that relative host paths currently start from.
+    fn base_dir(&self) -> &Path {
+        self.scenario_dir().unwrap_or(&self.working_dir)
+    }
+
+    fn scenario_dir(&self) -> Option<&Path> {
+        self.scenario_dirs.last().map(PathBuf::as_path)
+    }
+
+    #[doc(hidden)]
+    pub fn founders(&self) -> u64 {
+        self.founders
+    }
+
+    async fn wait_leader(&self, within: Option<Duration>) -> Result<(), Failure> {
+        let clock = self.cluster.clock();
+        let within = within.unwrap_or(LEADER_TIMEOUT);
+        let deadline = clock.now() + within;
+        loop {
+            let status = self.cluster.status().await?;
+            if let Some(leader) = followed_leader(&status) {
+                self.screen.info(&format!("{leader} leads"));
+                return Ok(());
+            }
+            if clock.now() >= deadline {
+                let (voters, up, _) = status.voters();
+                return Err(Failure::Other(format!(
+                    "no server leads after {}: {up} of {voters} servers are up, {} are needed; \
+                     `status` shows them and their links",
+                    Text(within),
+                    majority(voters)
+                )));
+            }
+            clock.sleep(POLL).await;
+        }
+    }
+
+    async fn wait_members(
+        &self,
+        voters: &[ServerId],
+        within: Option<Duration>,
+    ) -> Result<(), Failure> {
+        let within = within.unwrap_or(MEMBERS_TIMEOUT);
+        match self.expect(&ClusterState::Members(voters.to_vec()).within(within)).await {
+            Err(Failure::UnmetExpectation(unmet)) => Err(Failure::Other(format!(
+                "these are not the voters after {}: {}; `members` shows how far the change is",
+                Text(within),
+                unmet.found
+            ))),
+            done => done,
+        }
+    }
+
+    async fn wait_jobs(&self) -> Result<(), Failure> {
+        let clock = self.cluster.clock();
+        let deadline = self.jobs.clients_end().max(clock.now()) + JOBS_TIMEOUT;
+        while self.jobs.running() > 0 {
+            if clock.now() >= deadline {
+                let running = pluralize(self.jobs.running(), "command");
+                return Err(Failure::Other(format!(
+                    "no answer for {} to {running} in the background",
+                    Text(JOBS_TIMEOUT)
+                )));
+            }
+            clock.sleep(POLL).await;
+        }
+        self.jobs.check_failures()
+    }
+
+    async fn show_logs(&self, servers: &Servers) -> Result<(), Failure> {
+        let meant = self.cluster.resolve(servers)?;
+        let status = self.cluster.status().await?;
+        let servers: Vec<_> = meant.iter().filter_map(|id| status.server(*id)).collect();
+        let last = servers.iter().map(|server| server.last_log.index).max().unwrap_or_default();
+        let after = Index(last.0.saturating_sub(SHOWN_ENTRIES));
+        let mut logs = Vec::with_capacity(servers.len());
+        for server in servers {
+            let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
+            let lines = self.cluster.log(server.id, after.max(base), server.last_log.index).await?;
+            logs.push((server.clone(), lines));
+        }
+        self.screen.table(&Table::Logs(after, logs));
+        Ok(())
+    }
+
+    async fn submit(&mut self, path: &str) -> Result<(), Failure> {
+        let path = self.base_dir().join(path);
+        if self.scenario_dirs.len() == MAX_DEPTH {
+            return Err(Failure::Other(format!(
+                "{} is nested in {MAX_DEPTH} other scenarios, which is the limit; does one submit \
+                 itself?",
+                path.display()
+            )));
+        }
+        let scenario = read_scenario(&path)?;
+        let settings = self.settings();
+        for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
+            let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
+            let own = own.map_or("no fast failover".to_owned(), |own| format!("`{own}`"));
+            if let Setting::Seed(_) = wanted {
+                self.screen.info(&format!("its seed is not used: this cluster has {own}"));
+                continue;
+            }
+            return Err(Failure::Other(format!(
+                "{} needs `{wanted}`, but this cluster has {own}; `jangada run {0}` makes a \
+                 cluster for it",
+                path.display()
+            )));
+        }
+        Box::pin(self.run_scenario(&scenario, &path)).await
+    }
+
+    fn settings(&self) -> Vec<Setting> {
+        let mut settings = vec![
+            Setting::Servers(self.founders),
+            Setting::Seed(self.cluster.seed()),
+            Setting::Disks(self.cluster.disks()),
+            Setting::Snapshots(self.cluster.snapshots()),
+        ];
+        settings.extend(self.cluster.announces_exits().then_some(Setting::FastFailover));
+        settings
+    }
+
+    fn save(&self, path: &str) -> Result<(), Failure> {
+        let path = self.new_file(path)?;
+        let here = path.parent() == Some(Path::new(""));
+        let found_from_there = |given: &str| match std::path::absolute(given) {
+            Ok(absolute) if !here => absolute.to_string_lossy().into_owned(),
+            _ => given.to_owned(),
+        };
+        let defaults =
+            [Setting::Disks(DiskKind::default()), Setting::Snapshots(Snapshots::default())];
+        let mut settings = self.settings();
+        settings.retain(|setting| !defaults.contains(setting));
+        let text = self.recording.borrow().scenario(settings, found_from_there);
+        let text = text.map_err(|why| Failure::Other(format!("not saved: {why}")))?;
+        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
+        output.write(text.as_bytes()).map_err(|error| HostError::io("write", &path, &error))?;
+        output.persist()?;
+        self.screen.info(&format!("saved as {}: `jangada run` runs it", path.display()));
+        Ok(())
+    }
+
+    fn write_history(&self, path: &str) -> Result<(), Failure> {
+        let path = self.new_file(path)?;
+        let (history, gaps) = self.history();
+        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
+        let written = output.write_with(|out| history.write_lines(out));
+        written.map_err(|error| HostError::io("write", &path, &error))?;
+        output.persist()?;
+        let (calls, path) = (pluralize(history.calls().len(), "call"), path.display());
+        self.screen
+            .info(&format!("{calls} written to {path}: `jangada check-history` checks them"));
+        if let Some(gaps) = gaps {
+            self.screen.print(&gaps);
+        }
+        Ok(())
+    }
+
+    /// Returns the path of a new file on the host. Fails if it exists.
+    fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
+        let path = self.base_dir().join(path);
+        if path.exists() {
+            let message = format!("{} exists; choose another name, or remove it", path.display());
+            return Err(Failure::Other(message));
+        }
+        Ok(path)
+    }
+}
+
+/// Reads a scenario file.
+///
+/// # Errors
+/// If it cannot be read, or does not parse.
+pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
+    const MOST: usize = MAX_BYTES;
+    let mut input = Input::open(path)?;
+    let bytes = input.read_all(MOST).map_err(|error| HostError::io("read", path, &error))?;
+    let bytes = bytes.ok_or_else(|| HostError::too_large(path, input.size, MOST as u64))?;
+    let file = path.to_owned();
+    Scenario::parse(&bytes).map_err(|error| Failure::Scenario { file, error })
+}
+
+/// Returns the statement to record, if it is worth repeating.
+fn statement_to_record(
+    statement: Statement,
+    done: &Result<Flow, Failure>,
+    outcome: &Cell<CommandOutcome>,
+) -> Option<Statement> {
+    match statement {
+        Statement::Let { binding: Binding::Load(load), .. } => {
+            let call = FileCall { at: None, command: FileCommand::Load(load) };
+            statement_to_record(Statement::File { call, background: false }, done, outcome)
+        }
+        Statement::File { background: false, .. } => {
+            (outcome.get() != CommandOutcome::Pending).then_some(statement)
+        }
+        Statement::Order(_)
+        | Statement::Try(_)
+        | Statement::BothWays { .. }
+        | Statement::Clients(_)
+        | Statement::File { background: true, .. }
+        | Statement::ExpectUnknownInBackground(_)
+        | Statement::Wait(Wait::Leader(_) | Wait::Members { .. } | Wait::Jobs)
+        | Statement::Expect(_) => done.is_ok().then_some(statement),
+        _ => None,
+    }
+}

@@ -1,0 +1,58 @@
+//! Where the results of statements are shown.
+
+use jangada_actors::{ClusterStatus, Event, LogLine, ServerStatus};
+use jangada_files::FileInfo;
+use jangada_raft::Index;
+use jangada_script::Step;
+
+/// Shows results: as tables in colour, or as plain text. What is not implemented is not shown.
+/// Background jobs use it too, so its methods take `&self`. They are never called reentrantly.
+pub trait Screen {
+    /// Shows a text that was asked for, such as help. It may have several lines.
+    fn print(&self, _text: &str) {}
+    /// Shows the outcome of a statement.
+    fn info(&self, _text: &str) {}
+    /// Shows what was asked for as a table.
+    fn table(&self, _table: &Table) {}
+    /// Shows part of a file's content. The parts of one file come in order.
+    fn content(&self, _bytes: &[u8]) {}
+    /// Shows the progress of a transfer; `None` when it has ended, successfully or not.
+    fn progress(&self, _progress: Option<&Progress>) {}
+    /// Switches live notices on or off. Returns whether they are on now.
+    fn watch(&self) -> bool {
+        false
+    }
+    /// Called before each line of a scenario is executed.
+    fn step(&self, _step: &Step) {}
+}
+
+/// A result that is shown as a table.
+#[derive(Clone, Debug)]
+pub enum Table {
+    /// The servers.
+    Status(ClusterStatus),
+    /// The members of the cluster.
+    Members(ClusterStatus),
+    /// The files.
+    Files(Vec<FileInfo>),
+    /// The entries after an index in the logs of servers; those of several are compared.
+    Logs(Index, Vec<(ServerStatus, Vec<LogLine>)>),
+    /// Events, newest last.
+    Events(Vec<Event>),
+}
+
+/// Shows nothing, for runs of which only the outcome counts.
+pub(crate) struct NoScreen;
+
+impl Screen for NoScreen {}
+
+/// The progress of a large transfer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Progress {
+    /// What is done, such as `load notes.txt`.
+    pub what: String,
+    /// Bytes done.
+    pub done: u64,
+    /// Bytes in all.
+    pub total: u64,
+}

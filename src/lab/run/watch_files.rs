@@ -1,0 +1,98 @@
+//! Shows changes of the files, each one once and in the order of the log.
+
+use std::time::Duration;
+
+use jangada_actors::{ClientError, ClockKind};
+use jangada_files::{Answer, ByteSize, Change, ChangeKind, MAX_PAGE, Query};
+use jangada_script::WatchFiles;
+
+use super::failure::Failure;
+use super::{Cluster, Runner};
+
+/// The time between two queries for new changes.
+const POLL: Duration = Duration::from_millis(20);
+
+impl<C: Cluster> Runner<C> {
+    /// Shows the changes until the time is up. The leader may change meanwhile, or be missing for a
+    /// while; the index of the last change ensures that none is left out or shown twice.
+    pub(super) async fn watch_files(&self, watch_files: &WatchFiles) -> Result<(), Failure> {
+        let interruptible = self.clock_kind == ClockKind::Real && self.scenario_dir().is_none();
+        if watch_files.time.is_none() && !interruptible {
+            let message = "give a duration, as in `watch files for 5s`; in a scenario, and in \
+                           virtual time, it would never end";
+            return Err(Failure::Other(message.to_owned()));
+        }
+        let clock = self.cluster.clock();
+        let until = watch_files.time.map(|time| clock.now() + time);
+        // The index up to which changes have been shown; `None` until it is known.
+        let mut after = watch_files.from.map(|from| from.0.saturating_sub(1));
+        loop {
+            let left = until.map(|until| until.since(clock.now()));
+            if left.is_some_and(|left| left.is_zero()) {
+                return Ok(());
+            }
+            let asked = self.fetch_changes(after);
+            let news = match left {
+                Some(left) => tokio::time::timeout(left, asked).await,
+                None => Ok(asked.await),
+            };
+            let mut pause = POLL;
+            match news {
+                Ok(Ok((changes, next))) => {
+                    changes.iter().for_each(|change| self.screen.print(&line(change)));
+                    if !changes.is_empty() {
+                        pause = Duration::ZERO;
+                    }
+                    after = Some(next);
+                }
+                // There is no leader at the moment, or the time is up.
+                Ok(Err(ClientError::NotDone(_) | ClientError::Unknown)) | Err(_) => {}
+                Ok(Err(error)) => return Err(error.into()),
+            }
+            clock.sleep(left.map_or(pause, |left| pause.min(left))).await;
+        }
+    }
+
+    /// Returns the changes after an index, and the index to continue from. Without an index,
+    /// returns only the latter.
+    async fn fetch_changes(&self, after: Option<u64>) -> Result<(Vec<Change>, u64), ClientError> {
+        let Some(after) = after else {
+            let done = self.client.query(Query::List { after: None, limit: 1 }).await?;
+            return Ok((Vec::new(), done.index.0));
+        };
+        let query = Query::Changes { after, limit: MAX_PAGE as u64 };
+        match self.client.query(query).await?.answer {
+            Answer::Changes { changes, next } => Ok((changes, next)),
+            _ => Ok((Vec::new(), after)),
+        }
+    }
+}
+
+/// Formats a change, such as `    17  appended 5 B to notes.txt: 23 B, revision 3`.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn line(change: &Change) -> String {
+    let Change { index, uuid, name, revision, kind } = change;
+    let what = match kind {
+        ChangeKind::Created { size, replaced: None } => {
+            format!("loaded `{name}`: {}, uuid {uuid}", ByteSize(*size))
+        }
+        ChangeKind::Created { size, replaced: Some(old) } => {
+            format!("replaced `{name}`: {}, uuid {uuid} after {old}", ByteSize(*size))
+        }
+        ChangeKind::Appended { added, size } => {
+            format!(
+                "appended {} to `{name}`: {}, revision {revision}",
+                ByteSize(*added),
+                ByteSize(*size)
+            )
+        }
+        ChangeKind::Renamed { from } => {
+            format!("renamed `{from}` to `{name}`, revision {revision}")
+        }
+        ChangeKind::Deleted { size } => {
+            format!("deleted `{name}`: {}, uuid {uuid}", ByteSize(*size))
+        }
+        _ => unreachable!("invariant: the lint finds a variant that is not listed"),
+    };
+    format!("{index:>6}  {what}")
+}

@@ -1,0 +1,182 @@
+//! Faults around deposed leaders that do not know it, while clients use them and their successors;
+//! and around snapshots that are interrupted by a crash.
+
+use std::time::Duration;
+
+use jangada_actors::{Consistency, Order, Servers};
+use jangada_raft::ServerId;
+use jangada_script::{Clients, OneServer, Statement};
+use jangada_storage::DiskFault;
+
+use super::Fault;
+use super::faults::{FaultInjector, on_disk};
+use super::world::ms;
+
+/// The most clients in crowds at a time, because the number of background jobs is limited.
+const CROWDED: u64 = 48;
+/// How long a client that uses only one server may still wait for an answer after its time is over.
+const LINGERS: Duration = Duration::from_secs(6);
+
+impl FaultInjector<'_> {
+    /// Adds many clients for a short time, because what is wrong only for a moment must be read at
+    /// that moment. They use any server that answers, or only one.
+    fn crowd(&mut self, count: u64, at: Option<ServerId>, from: Duration, time: Duration) {
+        // Clients that try one server after the other may do so until the end.
+        let gone = at.map_or(Duration::MAX, |_| from + time + LINGERS);
+        let there = self.crowds.iter().filter(|(came, left, _)| *came < gone && from < *left);
+        if there.map(|(_, _, count)| count).sum::<u64>() + count > CROWDED {
+            return;
+        }
+        self.crowds.push((from, gone, count));
+        let every = self.rng.millis(4, 16);
+        let reading = match self.leases && self.rng.below(4) > 0 {
+            true => Consistency::Lease,
+            false => Consistency::Linearizable,
+        };
+        let at = at.map(OneServer::Number);
+        self.script.add(from, Statement::Clients(Clients { count, time, every, at, reading }));
+    }
+
+    /// Deposes a leader without its knowledge, while clients use it and a possible successor; then
+    /// reconnects it (TRAPS 25, 26 and 29). With late answers, it receives replies from before
+    /// that, or from an earlier term (TRAPS 19 and 23).
+    pub(super) fn depose(&mut self, fault: Fault, at: Duration) {
+        let old = ServerId(self.rng.within(1, self.founders));
+        let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != old).collect();
+        let heir = if others.is_empty() { old } else { *self.rng.choose(&others) };
+        self.script.order(at, Order::Transfer(Some(old)));
+        let leads = at + self.rng.millis(50, 200);
+        let mut lost = leads + self.rng.millis(20, 150);
+        let (mut deaf, mut mute) = (true, self.rng.below(2) == 0);
+        if fault == Fault::LateAnswers {
+            // In the same term, or re-elected by those who answer in time.
+            deaf = others.len() > 1 && self.rng.below(2) == 0;
+            mute |= deaf;
+            let (from, latency) = match deaf {
+                true => {
+                    let few = others[..self.minority() as usize].to_vec();
+                    (Servers::Only(few), self.rng.millis(200, 900))
+                }
+                false => (Servers::All, self.rng.millis(150, 320)),
+            };
+            let (to, jitter) = (old.into(), Duration::ZERO);
+            self.script.add_fault(leads, fault, Order::Delay { from, to, latency, jitter });
+            if deaf {
+                lost += self.rng.millis(100, 300);
+                self.script.order(lost, Order::Timeout(old.into()));
+                lost += self.rng.millis(5, 50);
+            } else {
+                lost += latency;
+            }
+        }
+        if deaf {
+            self.script.add_fault(lost, fault, Order::Cut { from: Servers::All, to: old.into() });
+        }
+        if mute {
+            self.script.order(lost, Order::Cut { from: old.into(), to: Servers::All });
+        }
+        let time = self.rng.millis(200, 700);
+        let back = lost + time;
+        self.crowd(4, Some(old), leads, back - leads);
+        match self.rng.below(3) {
+            // The entries that it accepts and cannot commit make its log the longest.
+            0 => self.crowd(12, Some(old), lost, ms(200)),
+            _ => self.crowd(4, Some(heir), lost, time),
+        }
+        // While a round of heartbeats is in progress, or just over.
+        let soon = lost + self.rng.millis(0, 60);
+        match self.rng.below(5) {
+            0 if !mute => self.script.order(soon, Order::Transfer(Some(heir))),
+            0 | 1 => self.script.order(soon, Order::Timeout(heir.into())),
+            2 if !others.is_empty() => {
+                self.script.order(soon, Order::Crash(others.clone().into()));
+                self.script.order(soon, Order::Recover(others.into()));
+                self.script.order(soon + self.rng.millis(1, 20), Order::Timeout(heir.into()));
+            }
+            3 => {
+                self.script.order(soon, Order::Pause(old.into()));
+                self.script.order(back, Order::Resume(old.into()));
+            }
+            _ => {}
+        }
+        self.return_to_the_others(old, back);
+    }
+
+    /// Heals all links. The server that was cut off stands for election at once, misses some of the
+    /// messages to it, or restarts.
+    fn return_to_the_others(&mut self, server: ServerId, at: Duration) {
+        let kind = self.rng.below(4);
+        if kind == 0 {
+            // It stands twice, in case the others have reached a later term meanwhile.
+            self.script.order(at, Order::Timeout(server.into()));
+        }
+        self.script.order(at, Order::Heal);
+        match kind {
+            0 => self.script.order(at, Order::Timeout(server.into())),
+            1 => {
+                let probability = self.rng.within(20, 60) as f64 / 100.0;
+                let (from, to) = (Servers::All, server.into());
+                self.script.order(at, Order::Loss { from, to, probability });
+                self.script.order(at + self.rng.millis(100, 400), Order::Heal);
+            }
+            2 => {
+                self.script.order(at, Order::Crash(server.into()));
+                self.script.order(at, Order::Recover(server.into()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Restarts a server, so that answers of the leader to its earlier requests arrive after the
+    /// restart (TRAPS 23). It had just been restarted before that, so that it has sent about as
+    /// many requests both times.
+    pub(super) fn outlive(&mut self, at: Duration, until: Duration) {
+        let asks = self.server();
+        let (latency, jitter) = (self.rng.millis(120, 250), Duration::ZERO);
+        for (from, to) in [(asks.into(), Servers::Leader), (Servers::Leader, asks.into())] {
+            self.script.order(at, Order::Delay { from, to, latency, jitter });
+        }
+        self.script.order(at, Order::Crash(asks.into()));
+        let first = at + self.rng.millis(0, 10);
+        self.script.order(first, Order::Recover(asks.into()));
+        self.crowd(28, None, first, 3 * latency);
+        // By then it has heard from the leader again.
+        let second = first + latency + self.rng.millis(10, 100);
+        self.script.add_fault(second, Fault::Outlived, Order::Crash(asks.into()));
+        self.script.order(second + self.rng.millis(0, 5), Order::Recover(asks.into()));
+        self.script.order(until.max(second + 3 * latency), Order::Heal);
+    }
+
+    /// Crashes a server while it takes a snapshot, or after it has received one of a different
+    /// history.
+    pub(super) fn break_snapshot(&mut self, at: Duration, until: Duration) {
+        let all = || Servers::All;
+        if self.rng.below(2) == 0 {
+            let server = self.server();
+            let servers = || Servers::from(server);
+            let latency = self.rng.millis(5, 60);
+            self.script.order(at, Order::DiskLatency { servers: servers(), latency });
+            self.script.add_fault(at, Fault::BrokenSnapshot, Order::Snapshot(servers()));
+            if self.rng.below(2) == 0 {
+                self.script.order(at, on_disk(servers(), DiskFault::Tear));
+            }
+            let crash = at + self.rng.millis(0, 150);
+            self.script.order(crash, Order::Crash(servers()));
+            let latency = Duration::ZERO;
+            self.script.order(until.max(crash), Order::DiskLatency { servers: servers(), latency });
+            self.script.order(until.max(crash), Order::Recover(servers()));
+            return;
+        }
+        // The old leader's log keeps growing, while that of the new one is compacted.
+        self.crowd(12, None, at, ms(500));
+        self.script.order(at, Order::Cut { from: all(), to: Servers::Leader });
+        self.script.order(at, Order::Cut { from: Servers::Leader, to: all() });
+        let elected = at + self.rng.millis(200, 500);
+        self.script.add_fault(elected, Fault::BrokenSnapshot, Order::Snapshot(all()));
+        let healed = elected + self.rng.millis(0, 200);
+        self.script.order(healed, Order::Heal);
+        let crash = healed + self.rng.millis(10, 200);
+        self.script.order(crash, Order::Crash(all()));
+        self.script.order(until.max(crash), Order::Recover(all()));
+    }
+}

@@ -1,0 +1,465 @@
+//! The orders of each kind of fault, and how it ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jangada_actors::{Order, Servers};
+use jangada_raft::ServerId;
+use jangada_script::{Statement, Wait};
+use jangada_storage::DiskFault;
+
+use super::Fault;
+use super::world::SimRng;
+
+/// Builds a scenario from statements and their times.
+#[derive(Default)]
+pub(super) struct ScenarioBuilder {
+    /// By time, and in the order in which they were added.
+    timed: BTreeMap<(Duration, usize), (Statement, Option<Fault>)>,
+}
+
+/// Adds faults to a scenario.
+pub(super) struct FaultInjector<'a> {
+    /// How many servers found the cluster.
+    pub(super) founders: u64,
+    /// How many servers may exist by now.
+    pub(super) servers: u64,
+    /// Whether some servers may lose durable data.
+    pub(super) losses: bool,
+    /// Whether the members may change.
+    pub(super) changes: bool,
+    /// Whether clients may read by leases.
+    pub(super) leases: bool,
+    /// The start, the end and the size of each crowd of clients.
+    pub(super) crowds: Vec<(Duration, Duration, u64)>,
+    pub(super) rng: &'a mut SimRng,
+    pub(super) script: ScenarioBuilder,
+}
+
+impl ScenarioBuilder {
+    pub(super) fn add(&mut self, at: Duration, statement: Statement) {
+        self.timed.insert((at, self.timed.len()), (statement, None));
+    }
+
+    pub(super) fn add_fault(&mut self, at: Duration, fault: Fault, order: Order) {
+        self.timed.insert((at, self.timed.len()), (Statement::Try(order), Some(fault)));
+    }
+
+    pub(super) fn order(&mut self, at: Duration, order: Order) {
+        self.add(at, Statement::Try(order));
+    }
+
+    /// Returns the time of the last statement so far.
+    pub(super) fn latest(&self) -> Duration {
+        self.timed.last_key_value().map_or(Duration::ZERO, |((at, _), _)| *at)
+    }
+
+    /// Returns the statements before `end`, with waits between them, and the indexes of those that
+    /// begin a fault.
+    pub(super) fn finish(self, end: Duration) -> (Vec<Statement>, Vec<(usize, Fault)>) {
+        let (mut statements, mut faults_by_step) = (Vec::new(), Vec::new());
+        let mut now = Duration::ZERO;
+        let wait = |statements: &mut Vec<_>, now: &mut Duration, until: Duration| {
+            if until > *now {
+                statements.push(Statement::Wait(Wait::Time(until - *now)));
+                *now = until;
+            }
+        };
+        let timed = self.timed.into_iter().take_while(|((at, _), _)| *at < end);
+        for ((at, _), (statement, fault)) in timed {
+            wait(&mut statements, &mut now, at);
+            faults_by_step.extend(fault.map(|fault| (statements.len(), fault)));
+            statements.push(statement);
+        }
+        wait(&mut statements, &mut now, end);
+        (statements, faults_by_step)
+    }
+}
+
+/// Leases hold only while clocks run at the same rate and all servers have the same timing.
+pub(super) fn leases_hold(kinds: &[Fault]) -> bool {
+    let wrong = [Fault::ClockRate, Fault::ClockJump, Fault::Retime];
+    !kinds.iter().any(|fault| wrong.contains(fault))
+}
+
+pub(super) fn on_disk(servers: Servers, fault: DiskFault) -> Order {
+    Order::DiskFault { servers, fault }
+}
+
+impl<'a> FaultInjector<'a> {
+    pub(super) fn new(
+        founders: u64,
+        kinds: &[Fault],
+        rng: &'a mut SimRng,
+        script: ScenarioBuilder,
+    ) -> Self {
+        let losses = founders > 2 && kinds.iter().any(|fault| fault.loses_data());
+        let changes = kinds.iter().any(|fault| fault.changes_members());
+        let leases = leases_hold(kinds);
+        let (servers, crowds) = (founders, Vec::new());
+        Self { founders, servers, losses, changes, leases, crowds, rng, script }
+    }
+
+    /// Adds a fault, and usually its end.
+    pub(super) fn inject(&mut self, fault: Fault, at: Duration) {
+        let until = at + self.rng.duration_around(Duration::from_millis(1500));
+        match fault {
+            Fault::Delay | Fault::Jitter | Fault::SlowLink => self.delay(fault, at, until),
+            Fault::Loss | Fault::Duplicate | Fault::Reorder => {
+                self.disturb_link(fault, at, until);
+            }
+            Fault::OneWayCut | Fault::PartialCut | Fault::Partition => {
+                self.cut(fault, at, until);
+            }
+            Fault::Chain => self.chain(at, until),
+            Fault::Constrained => self.constrained(at, until),
+            Fault::QuorumLoss => {
+                let hub = self.server();
+                self.only_through(hub, at, fault);
+                self.script.order(until, Order::Heal);
+            }
+            Fault::Crash | Fault::CrashAll | Fault::Stop | Fault::Pause => {
+                self.interrupt(fault, at, until);
+            }
+            Fault::Campaign => {
+                let servers = self.random_servers();
+                self.script.add_fault(at, fault, Order::Timeout(servers));
+            }
+            Fault::Speed
+            | Fault::SlowApply
+            | Fault::StalledApply
+            | Fault::SlowDisk
+            | Fault::StalledDisk => self.slow_down(fault, at, until),
+            Fault::Retime => self.retime(at),
+            Fault::FullDisk => {
+                let servers = self.random_servers();
+                self.script.add_fault(at, fault, on_disk(servers, DiskFault::Full));
+                self.script.order(until, on_disk(Servers::All, DiskFault::Free));
+            }
+            Fault::FailedSync => {
+                let servers = self.random_servers();
+                self.script.add_fault(at, fault, on_disk(servers, DiskFault::FailSync));
+                self.script.order(until, Order::Recover(Servers::All));
+            }
+            Fault::TornWrite => self.tear(at, until),
+            Fault::BitFlip | Fault::LostWrite | Fault::MisdirectedWrite | Fault::LostDisk => {
+                self.harm(fault, at, until);
+            }
+            Fault::Rejoin => self.rejoin(at, until),
+            Fault::ClockRate | Fault::ClockJump => self.disturb_clock(fault, at, until),
+            Fault::OldLeader | Fault::LateAnswers => self.depose(fault, at),
+            Fault::Outlived => self.outlive(at, until),
+            Fault::BrokenSnapshot => self.break_snapshot(at, until),
+            Fault::Snapshot
+            | Fault::Add
+            | Fault::AddLearner
+            | Fault::Remove
+            | Fault::Members
+            | Fault::RivalMembers
+            | Fault::Priority
+            | Fault::Transfer
+            | Fault::BrokenTransfer => self.operate(fault, at, until),
+        }
+    }
+
+    /// Delays the messages on a link.
+    fn delay(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let latency = match fault {
+            Fault::SlowLink => self.rng.millis(200, 900),
+            _ => self.rng.millis(1, 120),
+        };
+        let jitter = match fault {
+            Fault::Jitter => self.rng.millis(1, 150),
+            _ => Duration::ZERO,
+        };
+        let (from, to) = self.link();
+        let order = |latency, jitter| {
+            let (from, to) = (from.clone(), to.clone());
+            Order::Delay { from, to, latency, jitter }
+        };
+        self.script.add_fault(at, fault, order(latency, jitter));
+        self.script.order(until, order(Duration::ZERO, Duration::ZERO));
+    }
+
+    /// Makes a link lose, duplicate or reorder messages.
+    fn disturb_link(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let (from, to) = self.link();
+        let probability = self.rng.within(1, 50) as f64 / 100.0;
+        let order = |probability| {
+            let (from, to) = (from.clone(), to.clone());
+            match fault {
+                Fault::Loss => Order::Loss { from, to, probability },
+                Fault::Duplicate => Order::Duplicate { from, to, probability },
+                _ => Order::Reorder { from, to, probability },
+            }
+        };
+        self.script.add_fault(at, fault, order(probability));
+        self.script.order(until, order(0.0));
+    }
+
+    /// Cuts links, and usually heals them at the end.
+    fn cut(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let order = match fault {
+            Fault::OneWayCut => Order::Cut { from: self.random_target(), to: self.random_target() },
+            Fault::PartialCut => match self.rng.below(2) {
+                0 => Order::Cut { from: self.random_target(), to: Servers::All },
+                _ => Order::Cut { from: Servers::All, to: self.random_target() },
+            },
+            _ => Order::Partition(vec![self.random_subset().into()]),
+        };
+        self.script.add_fault(at, fault, order);
+        if self.rng.below(4) > 0 {
+            self.script.order(until, Order::Heal);
+        }
+    }
+
+    /// Crashes, stops or pauses servers, and usually resumes them at the end.
+    fn interrupt(&mut self, fault: Fault, at: Duration, until: Duration) {
+        if fault == Fault::CrashAll {
+            self.script.add_fault(at, fault, Order::Crash(Servers::All));
+            let first = Servers::Only(self.random_subset());
+            self.script.order(at + self.rng.millis(0, 300), Order::Recover(first));
+            self.script.order(until, Order::Recover(Servers::All));
+            return;
+        }
+        let servers = self.random_servers();
+        match fault {
+            Fault::Crash => {
+                self.script.add_fault(at, fault, Order::Crash(servers.clone()));
+                self.come_back(servers, at, until);
+            }
+            Fault::Stop => {
+                self.script.add_fault(at, fault, Order::Stop(servers.clone()));
+                self.come_back(servers, at, until);
+            }
+            _ => {
+                self.script.add_fault(at, fault, Order::Pause(servers));
+                self.script.order(until, Order::Resume(Servers::All));
+            }
+        }
+    }
+
+    /// Slows down or stalls servers, their state machines or their disks.
+    fn slow_down(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let servers = self.random_servers();
+        let slow = |servers, latency| match fault {
+            Fault::Speed => Order::Speed { servers, latency },
+            Fault::SlowApply | Fault::StalledApply => Order::ApplyLatency { servers, latency },
+            _ => Order::DiskLatency { servers, latency },
+        };
+        let (begin, end) = match fault {
+            Fault::StalledApply => (Order::ApplyStall(servers), slow(Servers::All, Duration::ZERO)),
+            Fault::StalledDisk => {
+                (Order::DiskStall(servers), slow(Servers::All, self.rng.millis(0, 10)))
+            }
+            _ => {
+                let most = match fault {
+                    Fault::Speed => 800,
+                    Fault::SlowApply => 100,
+                    _ => 200,
+                };
+                let latency = self.rng.millis(1, most);
+                (slow(servers.clone(), latency), slow(servers, Duration::ZERO))
+            }
+        };
+        self.script.add_fault(at, fault, begin);
+        if fault != Fault::SlowDisk || self.rng.below(2) == 0 {
+            self.script.order(until, end);
+        }
+    }
+
+    /// Changes election timeouts or heartbeats for the rest of the run.
+    fn retime(&mut self, at: Duration) {
+        let min = self.rng.within(100, 300);
+        let max = min + self.rng.below(300);
+        let order = match self.rng.below(2) {
+            0 => Order::ElectionTimeout {
+                min: Duration::from_millis(min),
+                max: Duration::from_millis(max),
+            },
+            _ => Order::Heartbeat(self.rng.millis(10, 90)),
+        };
+        self.script.add_fault(at, Fault::Retime, order);
+    }
+
+    /// Crashes a server while it writes, or all of them, as a power failure does, and tears what
+    /// was not synced.
+    fn tear(&mut self, at: Duration, until: Duration) {
+        let servers = match self.rng.below(4) {
+            0 => Servers::All,
+            _ => self.server().into(),
+        };
+        let slow = |latency| Order::DiskLatency { servers: servers.clone(), latency };
+        // Only a write in flight can be torn. While the first one takes that long, more gather for
+        // the next.
+        let latency = self.rng.millis(50, 200);
+        self.script.order(at, slow(latency));
+        self.script.add_fault(at, Fault::TornWrite, on_disk(servers.clone(), DiskFault::Tear));
+        let crash = at + latency + self.rng.duration_around(latency / 2);
+        self.script.order(crash, Order::Crash(servers.clone()));
+        let back = until.max(crash);
+        self.script.order(back, slow(Duration::ZERO));
+        self.script.order(back, Order::Recover(servers));
+    }
+
+    /// Changes the rate of clocks for a while, or sets them forward or back.
+    fn disturb_clock(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let servers = self.random_servers();
+        if fault == Fault::ClockJump {
+            let by = self.rng.millis(1, 3000);
+            let back = self.rng.below(2) == 0;
+            self.script.add_fault(at, fault, Order::ClockJump { servers, by, back });
+            return;
+        }
+        let rate = *self.rng.choose(&[0.5, 0.8, 0.9, 1.1, 1.25, 2.0, 5.0]);
+        self.script.add_fault(at, fault, Order::ClockRate { servers, rate });
+        let (servers, rate) = (Servers::All, 1.0);
+        self.script.order(until, Order::ClockRate { servers, rate });
+    }
+
+    /// Damages the disk of a server that the cluster can permanently do without, and restarts the
+    /// server, so that it detects the damage.
+    fn harm(&mut self, fault: Fault, at: Duration, until: Duration) {
+        let Some(server) = self.expendable().map(Servers::from) else { return };
+        let (down, harm) = match fault {
+            Fault::BitFlip => (self.rng.below(2) == 0, DiskFault::Flip),
+            Fault::LostWrite => (self.rng.below(2) == 0, DiskFault::Lose),
+            Fault::MisdirectedWrite => (self.rng.below(2) == 0, DiskFault::Misdirect),
+            _ => (true, DiskFault::Destroy),
+        };
+        let crash = || Order::Crash(server.clone());
+        if down {
+            self.script.order(at, crash());
+        }
+        self.script.add_fault(at, fault, on_disk(server.clone(), harm));
+        if !down {
+            self.script.order(at + self.rng.millis(0, 2000), crash());
+        }
+        let found_out = until.max(at + Duration::from_secs(2));
+        self.script.order(found_out, Order::Recover(server.clone()));
+        if self.rng.below(2) == 0 {
+            self.script.order(found_out + self.rng.millis(0, 1000), Order::Rejoin(server));
+        }
+    }
+
+    /// Destroys a disk. Its server rejoins with an empty one, and may crash while it recovers.
+    fn rejoin(&mut self, at: Duration, until: Duration) {
+        let Some(server) = self.expendable().map(Servers::from) else { return };
+        self.script.order(at, Order::Crash(server.clone()));
+        self.script.order(at, on_disk(server.clone(), DiskFault::Destroy));
+        self.script.add_fault(until, Fault::Rejoin, Order::Rejoin(server.clone()));
+        if self.rng.below(2) == 0 {
+            let later = until + self.rng.millis(0, 400);
+            self.script.order(later, Order::Crash(server.clone()));
+            self.script.order(later + self.rng.millis(0, 200), Order::Recover(server));
+        }
+    }
+
+    /// Returns how many of the first servers may all lose their data: less than half of the
+    /// founders, and of any voters that replace them.
+    pub(super) fn minority(&self) -> u64 {
+        (self.founders - 1) / 2
+    }
+
+    fn expendable(&mut self) -> Option<ServerId> {
+        let minority = self.minority();
+        (minority > 0).then(|| ServerId(self.rng.within(1, minority)))
+    }
+
+    /// Cuts links so that each server hears only its neighbours.
+    fn chain(&mut self, at: Duration, until: Duration) {
+        let mut begun = false;
+        for from in 1..=self.founders {
+            let far = |to: &u64| to.abs_diff(from) > 1;
+            let to: Vec<_> = (1..=self.founders).filter(far).map(ServerId).collect();
+            if to.is_empty() {
+                continue;
+            }
+            let order = Order::Cut { from: ServerId(from).into(), to: Servers::Only(to) };
+            match std::mem::replace(&mut begun, true) {
+                false => self.script.add_fault(at, Fault::Chain, order),
+                true => self.script.order(at, order),
+            }
+        }
+        self.script.order(until, Order::Heal);
+    }
+
+    /// Isolates a server until its log is behind, and then leaves only the links to and from it.
+    fn constrained(&mut self, at: Duration, until: Duration) {
+        let hub = self.server();
+        let later = at + (until - at) / 2;
+        let (from, all) = (Servers::from(hub), Servers::All);
+        self.script.order(at, Order::Cut { from: from.clone(), to: all.clone() });
+        self.script.order(at, Order::Cut { from: all, to: from });
+        self.script.order(later, Order::Heal);
+        self.only_through(hub, later, Fault::Constrained);
+        self.script.order(until, Order::Heal);
+    }
+
+    /// Cuts every link except those to and from one server.
+    fn only_through(&mut self, hub: ServerId, at: Duration, fault: Fault) {
+        let others = (1..=self.founders).map(ServerId).filter(|id| *id != hub).collect();
+        let others = Servers::Only(others);
+        if self.founders > 1 {
+            self.script.add_fault(at, fault, Order::Cut { from: others.clone(), to: others });
+        }
+    }
+
+    /// Recovers servers, usually at the end, sometimes at once or not at all.
+    fn come_back(&mut self, servers: Servers, at: Duration, until: Duration) {
+        let servers = match servers {
+            // The leader may have changed by then.
+            Servers::Leader | Servers::Followers => Servers::All,
+            servers => servers,
+        };
+        match self.rng.below(8) {
+            0 => self.script.order(at, Order::Recover(servers)),
+            1 => {}
+            _ => self.script.order(until, Order::Recover(servers)),
+        }
+    }
+
+    pub(super) fn server(&mut self) -> ServerId {
+        ServerId(self.rng.within(1, self.servers))
+    }
+
+    fn random_target(&mut self) -> Servers {
+        match self.rng.below(4) {
+            0 => Servers::Leader,
+            _ => self.server().into(),
+        }
+    }
+
+    /// Returns at least one server. Half of the lists are made of founders only, because an order
+    /// that names a missing server does nothing.
+    fn random_subset(&mut self) -> Vec<ServerId> {
+        let among = if self.rng.below(2) == 0 { self.servers } else { self.founders };
+        let always = ServerId(self.rng.within(1, among));
+        let mut some = Vec::new();
+        for id in (1..=among).map(ServerId) {
+            if id == always || self.rng.below(2) == 0 {
+                some.push(id);
+            }
+        }
+        some
+    }
+
+    pub(super) fn random_servers(&mut self) -> Servers {
+        match self.rng.below(16) {
+            0 => Servers::All,
+            1 => Servers::Followers,
+            2..5 => Servers::Leader,
+            5 => Servers::Only(self.random_subset()),
+            _ => self.server().into(),
+        }
+    }
+
+    fn link(&mut self) -> (Servers, Servers) {
+        match self.rng.below(4) {
+            0 => (Servers::All, Servers::All),
+            1 => (self.random_target(), Servers::All),
+            2 => (Servers::All, self.random_target()),
+            _ => (self.random_target(), self.random_target()),
+        }
+    }
+}

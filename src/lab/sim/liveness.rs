@@ -1,0 +1,227 @@
+//! What a cluster must be able to do again once everything is repaired.
+//!
+//! First comes what every cluster must do: elect a leader, write, agree. Then follows one random
+//! trial for each world. It has tight time limits, because some bugs only cost time.
+
+use std::time::Duration;
+
+use jangada_actors::{Consistency, Order, Servers};
+use jangada_raft::ServerId;
+use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait};
+use jangada_storage::DiskFault;
+
+use super::Fault;
+use super::world::{SimRng, ms};
+
+/// The usual time limit of an expectation.
+const WITHIN: Duration = Duration::from_secs(5);
+/// How often the final members are ordered, because an order is refused while another change is in
+/// progress.
+const TRIES: usize = 4;
+
+/// Generates the checks of a cluster that is healthy again.
+pub(super) struct LivenessCheck<'a> {
+    /// The voters that the cluster is to have.
+    pub(super) voters: Vec<ServerId>,
+    /// A server that does not exist yet.
+    pub(super) stranger: ServerId,
+    pub(super) faults: &'a [Fault],
+    pub(super) rng: &'a mut SimRng,
+    /// The checks so far.
+    pub(super) statements: Vec<Statement>,
+}
+
+impl LivenessCheck<'_> {
+    pub(super) fn generate(mut self) -> Vec<Statement> {
+        self.mend();
+        self.expect(ClusterState::Leader(None).within(WITHIN));
+        self.expect(Expectation::Progress { within: WITHIN });
+        self.settle();
+        // While a server recovers from the loss of its disk, the loss of another one may leave no
+        // quorum.
+        self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
+        // The leader may have detected damage in what it sent to the followers, and failed.
+        self.replace_the_damaged();
+        self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
+        self.expect(Expectation::Progress { within: WITHIN });
+        self.wait(ms(100));
+        self.trial();
+        self.statements.push(Statement::Wait(Wait::Jobs));
+        self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
+        self.expect(ClusterState::FilesEqual.within(WITHIN));
+        self.expect(Expectation::Linearizable);
+        self.statements
+    }
+
+    fn mend(&mut self) {
+        let (all, none) = (|| Servers::All, Duration::ZERO);
+        self.order(Order::Heal);
+        self.order(Order::Speed { servers: all(), latency: none });
+        self.order(Order::DiskFault { servers: all(), fault: DiskFault::Mend });
+        self.order(Order::ApplyLatency { servers: all(), latency: none });
+        self.order(Order::ClockRate { servers: all(), rate: 1.0 });
+        self.order(Order::Resume(all()));
+        self.order(Order::Recover(all()));
+        self.replace_the_damaged();
+        // Only then, because new timings start every election timer, even one that a bug has left
+        // stopped.
+        if self.faults.contains(&Fault::Retime) {
+            self.order(Order::ElectionTimeout { min: ms(150), max: ms(350) });
+            self.order(Order::Heartbeat(ms(50)));
+        }
+    }
+
+    /// The servers that must be up: all members, unless disks may have lost data. In that case a
+    /// server may detect the damage only now, and fail.
+    fn sound(&self) -> Servers {
+        match self.faults.iter().any(|fault| fault.loses_data()) {
+            true => Servers::Followers,
+            false => Servers::All,
+        }
+    }
+
+    fn replace_the_damaged(&mut self) {
+        if self.faults.iter().any(|fault| fault.loses_data()) {
+            self.order(Order::Rejoin(Servers::All));
+        }
+    }
+
+    /// Checks that a membership change in progress completes, and another one as well.
+    fn settle(&mut self) {
+        if !self.faults.iter().any(|fault| fault.changes_members()) {
+            return;
+        }
+        let voters = self.voters.clone();
+        for _ in 0..TRIES {
+            self.attempt(Order::Members(voters.clone()));
+            self.wait(ms(300));
+        }
+        self.expect(ClusterState::Members(voters).within(WITHIN));
+    }
+
+    /// Adds a random trial. Some need several voters, or a leadership that priorities do not move.
+    fn trial(&mut self) {
+        let voters = self.voters.len();
+        let stays = !self.faults.contains(&Fault::Priority);
+        let kind = match self.rng.below(9) {
+            // With a single voter, this is the hardest trial.
+            _ if voters == 1 => 7,
+            kind => kind,
+        };
+        match kind {
+            0 if voters > 2 => self.cut(Servers::All, Servers::Leader),
+            1 if voters > 2 => self.cut(Servers::Leader, Servers::All),
+            2 if voters > 2 => self.stall(Order::DiskStall(Servers::Leader)),
+            3 if voters > 1 => self.stall(Order::ApplyStall(Servers::Leader)),
+            4 if voters > 1 && stays => self.hand_over(),
+            5 if voters > 2 && stays => self.hand_over_in_vain(),
+            6 if voters > 2 => self.remove_leader(),
+            7 => self.add_a_stranger(),
+            8 if voters > 2 => self.ask_for_the_impossible(),
+            _ => {}
+        }
+    }
+
+    /// The cluster must make progress with one server less.
+    fn cut(&mut self, from: Servers, to: Servers) {
+        self.attempt(Order::Cut { from, to });
+        self.expect(Expectation::Progress { within: WITHIN });
+        self.order(Order::Heal);
+    }
+
+    /// A leader that is stalled must give way to a server that works.
+    fn stall(&mut self, order: Order) {
+        self.attempt(order);
+        self.expect(Expectation::Progress { within: WITHIN });
+        let (servers, latency) = (Servers::All, Duration::ZERO);
+        self.order(Order::DiskLatency { servers: servers.clone(), latency });
+        self.order(Order::ApplyLatency { servers, latency });
+    }
+
+    /// Leadership must move where it is ordered, even under a heavy load of writes.
+    fn hand_over(&mut self) {
+        let (from, to) = self.two_voters();
+        let (side, latency, jitter) = (|| Servers::All, ms(5), Duration::ZERO);
+        self.order(Order::Delay { from: side(), to: side(), latency, jitter });
+        let reading = Consistency::Linearizable;
+        let clients = Clients { count: 4, time: ms(800), every: ms(1), at: None, reading };
+        self.statements.push(Statement::Clients(clients));
+        for server in [from, to] {
+            // By then the leader has heard from everyone who answers.
+            self.wait(ms(50));
+            self.attempt(Order::Transfer(Some(server)));
+            self.expect(ClusterState::Leader(Some(server)).within(ms(300)));
+        }
+        self.order(Order::Heal);
+    }
+
+    /// A leader must continue if the server that it hands over to does not hear it.
+    fn hand_over_in_vain(&mut self) {
+        let (leader, heir) = self.two_voters();
+        self.attempt(Order::Transfer(Some(leader)));
+        self.expect(ClusterState::Leader(Some(leader)).within(WITHIN));
+        self.order(Order::Cut { from: leader.into(), to: heir.into() });
+        self.attempt(Order::Transfer(Some(heir)));
+        self.wait(ms(400));
+        self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
+        self.order(Order::Heal);
+    }
+
+    /// A leader that is removed must hand over, so that nobody waits for an election timeout.
+    fn remove_leader(&mut self) {
+        self.attempt(Order::Remove(Servers::Leader));
+        self.wait(ms(20));
+        self.expect(ClusterState::Leader(None).within(ms(50)));
+        // A client may first try many servers that are not members.
+        self.expect(Expectation::Progress { within: WITHIN });
+    }
+
+    /// The cluster must not wait for a new server that has not caught up.
+    fn add_a_stranger(&mut self) {
+        let server = self.stranger;
+        self.attempt(Order::Add { server, learner: true });
+        self.wait(ms(200));
+        self.attempt(Order::DiskStall(server.into()));
+        self.expect(Expectation::Progress { within: WITHIN });
+        self.attempt(Order::Add { server, learner: false });
+        self.wait(ms(200));
+        self.expect(Expectation::Progress { within: WITHIN });
+        self.order(Order::DiskLatency { servers: Servers::All, latency: Duration::ZERO });
+    }
+
+    /// The cluster must not depend on new voters of which most are down.
+    fn ask_for_the_impossible(&mut self) {
+        let down = self.voters[..(self.voters.len() - 1) / 2].to_vec();
+        let mut wanted = down.clone();
+        wanted.push(self.voters[down.len()]);
+        self.order(Order::Crash(down.clone().into()));
+        self.wait(ms(1000));
+        self.attempt(Order::Members(wanted));
+        self.expect(Expectation::Progress { within: WITHIN });
+        // Some servers may detect only now that their disks are damaged.
+        self.order(Order::Recover(Servers::All));
+        self.order(Order::Rejoin(Servers::All));
+    }
+
+    fn two_voters(&mut self) -> (ServerId, ServerId) {
+        let first = self.rng.below(self.voters.len() as u64) as usize;
+        let second = (first + 1) % self.voters.len();
+        (self.voters[first], self.voters[second])
+    }
+
+    fn order(&mut self, order: Order) {
+        self.statements.push(Statement::Order(order));
+    }
+
+    fn attempt(&mut self, order: Order) {
+        self.statements.push(Statement::Try(order));
+    }
+
+    fn expect(&mut self, expectation: Expectation) {
+        self.statements.push(Statement::Expect(expectation));
+    }
+
+    fn wait(&mut self, time: Duration) {
+        self.statements.push(Statement::Wait(Wait::Time(time)));
+    }
+}

@@ -1,0 +1,40 @@
+//! Deterministic simulation: worlds of overlapping faults, run in virtual time and checked.
+//!
+//! A seed expands to a [`World`], which is a scenario in the language of the console: the number of
+//! servers, the timing, clients that use the files at random, faults at certain times, and an end
+//! in which everything is repaired and progress is required. The scenario is run by the same
+//! [`Runner`](crate::run::Runner) that runs scenario files, on the same actors. So any failure
+//! can be read, run again by itself, and shortened by leaving out lines.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `profile.rs` | the kinds of faults, and the profiles that choose among them |
+//! | `world.rs` | expands a seed to a world |
+//! | `faults.rs` | the orders of each fault, and how it ends |
+//! | `deposed.rs` | faults around deposed leaders that clients still use |
+//! | `operator.rs` | orders of operators |
+//! | `liveness.rs` | what a cluster must be able to do once everything is repaired |
+//! | `run.rs` | runs a world |
+//! | `shrink.rs` | searches for a short scenario that fails in the same way |
+//! | `batch.rs` | runs many seeds on several threads |
+//! | `tally.rs` | counts what happened |
+
+mod batch;
+mod deposed;
+mod faults;
+mod liveness;
+mod operator;
+mod profile;
+mod run;
+mod shrink;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod world;
+
+pub use batch::{Batch, FailedWorld, Report};
+pub use profile::{Fault, Profile};
+pub use run::{Outcome, Violation, run, run_scenario};
+pub use shrink::{PassesWithoutBug, Shrunk, shrink};
+pub use tally::Tally;
+pub use world::{World, WorldOptions};

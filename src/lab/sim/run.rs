@@ -1,0 +1,155 @@
+//! Runs a single world.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
+use jangada_raft::RoleKind;
+use jangada_script::{Scenario, Step};
+use serde::Serialize;
+
+use super::{Fault, Tally, World};
+use crate::run::{Failure, Runner, Screen};
+
+/// The outcome of a world.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outcome {
+    /// What happened.
+    pub tally: Tally,
+    /// The violation, if there was one.
+    pub violation: Option<Violation>,
+}
+
+/// A property that was violated.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Violation {
+    /// The property that was violated.
+    pub property: String,
+    /// What was detected.
+    pub text: String,
+    /// When, in virtual time.
+    pub at: Duration,
+}
+
+/// Runs a world in virtual time, until its end or the first violation.
+///
+/// # Errors
+/// If a runtime cannot be created.
+pub fn run(world: &World) -> io::Result<Outcome> {
+    run_counting(&world.scenario, world.faults_by_step.clone())
+}
+
+/// Runs a scenario in the same way, but does not count faults.
+///
+/// # Errors
+/// If a runtime or the sandbox cannot be created.
+pub fn run_scenario(scenario: &Scenario) -> io::Result<Outcome> {
+    run_counting(scenario, BTreeMap::new())
+}
+
+/// Runs a scenario. `faults_by_step` contains the faults that its steps begin, by their numbers.
+fn run_counting(
+    scenario: &Scenario,
+    faults_by_step: BTreeMap<usize, Fault>,
+) -> io::Result<Outcome> {
+    jangada_actors::run(ClockKind::Virtual, async {
+        let options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
+        let sandbox = Sandbox::start(options).map_err(io::Error::other)?;
+        let watch = Rc::new(RunObserver { faults_by_step, ..RunObserver::default() });
+        let watching = watch.clone();
+        sandbox.events().watch(move |event| watching.see(event));
+        let clock = sandbox.clock();
+        let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
+        let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
+        let at = Duration::from_nanos(clock.now().as_nanos());
+        let mut tally = watch.tally.take();
+        (tally.seeds, tally.virtual_time) = (1, at);
+        tally.add_traffic(&runner.cluster().traffic());
+        let calls = runner.tally_calls();
+        (tally.writes, tally.reads, tally.unknown) = (calls.writes, calls.reads, calls.unknown);
+        tally.unchecked = u64::from(calls.unchecked);
+        tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
+        let seen = watch.violation.take();
+        let violation = seen.or(done.err().and_then(|failure| Violation::of(&failure, at)));
+        runner.end().await;
+        Ok(Outcome { tally, violation })
+    })?
+}
+
+/// Observes the events of a run, and shows nothing.
+#[derive(Default)]
+struct RunObserver {
+    faults_by_step: BTreeMap<usize, Fault>,
+    tally: RefCell<Tally>,
+    /// The fault that the current step begins.
+    fault: Cell<Option<Fault>>,
+    /// The violation that the monitor has reported, with its time.
+    violation: RefCell<Option<Violation>>,
+}
+
+impl RunObserver {
+    fn see(&self, event: &Event) {
+        let tally = &mut *self.tally.borrow_mut();
+        match &event.kind {
+            EventKind::OrderIssued(_) => {
+                if let Some(fault) = self.fault.get() {
+                    *tally.faults.entry(fault.name()).or_default() += 1;
+                }
+            }
+            EventKind::OrderRefused(_) => {
+                if let Some(fault) = self.fault.get() {
+                    *tally.faults.entry(fault.name()).or_default() -= 1;
+                }
+            }
+            EventKind::Became { role: RoleKind::Leader, .. } => tally.elections += 1,
+            EventKind::Violated(violation) => {
+                *self.violation.borrow_mut() = Some(Violation {
+                    property: violation.property.name().to_owned(),
+                    text: violation.text.clone(),
+                    at: Duration::from_nanos(event.at.as_nanos()),
+                });
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Screen for RunObserver {
+    fn step(&self, step: &Step) {
+        self.fault.set(self.faults_by_step.get(&step.number).copied());
+    }
+}
+
+impl Violation {
+    /// Returns the violation of a scenario that failed. An undecided check is not a violation.
+    pub(super) fn of(failure: &Failure, at: Duration) -> Option<Self> {
+        let violation = || Self { property: property(failure), text: failure.to_string(), at };
+        (!failure.is_undecided()).then(violation)
+    }
+}
+
+/// Returns the property that a failed scenario violates, if the monitor has not named one.
+fn property(failure: &Failure) -> String {
+    match failure {
+        Failure::AtLine { cause, .. } => property(cause),
+        Failure::UnmetExpectation(unmet) => match unmet.expected.as_str() {
+            "expect linearizable" => "linearizable".to_owned(),
+            expected if expected.starts_with("expect files equal") => "equal_files".to_owned(),
+            _ => "liveness".to_owned(),
+        },
+        Failure::Other(_) => "liveness".to_owned(),
+        // The scenario itself is invalid, which is a bug of the simulation.
+        _ => "scenario".to_owned(),
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is violated at {:.3} s: {}", self.property, self.at.as_secs_f64(), self.text)
+    }
+}

@@ -1,0 +1,235 @@
+//! Expands seeds to worlds.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use jangada_actors::{Consistency, Order, Servers};
+use jangada_raft::ServerId;
+use jangada_script::{Clients, Scenario, Setting, Snapshots, Statement};
+use jangada_storage::{DiskFault, DiskKind};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::faults::{FaultInjector, ScenarioBuilder, leases_hold};
+use super::liveness::LivenessCheck;
+use super::{Fault, Profile};
+
+/// The options of a world that are not drawn from its seed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct WorldOptions {
+    /// Which faults there may be.
+    pub profile: Profile,
+    /// How many servers; by default drawn from one to seven, usually three or five.
+    pub servers: Option<u64>,
+    /// How long the faults continue; by default [`World::FAULT_DURATION`].
+    pub fault_duration: Option<Duration>,
+}
+
+/// A cluster, its clients and its faults.
+#[derive(Clone, PartialEq, Debug)]
+pub struct World {
+    /// The seed that it was drawn from.
+    pub seed: u64,
+    /// The options that were not drawn.
+    pub options: WorldOptions,
+    /// What was drawn, in one line.
+    summary: String,
+    /// The world as a scenario in the language of the console.
+    pub scenario: Scenario,
+    /// How many of the last statements repair everything and check the cluster.
+    pub(super) closing: usize,
+    /// The faults by the number of the scenario's step that begins them.
+    pub(super) faults_by_step: BTreeMap<usize, Fault>,
+}
+
+/// The random numbers of one seed.
+pub(super) struct SimRng(ChaCha8Rng);
+
+impl World {
+    /// How long the faults continue by default.
+    pub const FAULT_DURATION: Duration = Duration::from_secs(15);
+
+    /// Expands a seed. The same seed and options always give the same world.
+    pub fn expand(seed: u64, options: WorldOptions) -> Self {
+        let rng = &mut SimRng::new(seed);
+        let drawn = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
+        let servers = options.servers.unwrap_or(drawn);
+        let clients = rng.within(1, 5);
+        let every = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
+        let fault_interval = Duration::from_millis(*rng.choose(&[100, 300, 1000, 3000]));
+        let fault_duration = options.fault_duration.unwrap_or(Self::FAULT_DURATION);
+        // A bug that takes several steps shows where little else happens, again and again (swarm
+        // testing, Groce et al. 2012). So half of the worlds have only a few kinds of faults, one
+        // at a time.
+        let focused = rng.below(2) == 0;
+        let among = options.profile.faults();
+        let faults = if focused { few(&among, rng) } else { many(among, rng) };
+        let snapshots = snapshots(rng);
+
+        let mut script = ScenarioBuilder::default();
+        let begin = rng.millis(0, 2000);
+        let reading = readings(&faults, clients, rng);
+        // Fast failover turns leases off, which would hide faults that break them.
+        let fast_failover = rng.below(if reading[1].0 > 0 { 8 } else { 2 }) == 0;
+        for (count, reading) in reading.iter().copied().filter(|(count, _)| *count > 0) {
+            let clients = Clients { count, time: fault_duration, every, at: None, reading };
+            script.add(Duration::ZERO, Statement::Clients(clients));
+        }
+        if reading[1].0 > 0 {
+            // Leases must hold as long as no two clocks differ by more than this rate.
+            let fast: Vec<_> = (1..=servers).filter(|_| rng.below(2) == 0).map(ServerId).collect();
+            let order = Order::ClockRate { servers: fast.clone().into(), rate: 1.1 };
+            if !fast.is_empty() {
+                script.add(Duration::ZERO, Statement::Order(order));
+            }
+        }
+        let mut injector = FaultInjector::new(servers, &faults, rng, script);
+        let mut now = begin;
+        while now < fault_duration && !faults.is_empty() {
+            let fault = *injector.rng.choose(&faults);
+            injector.inject(fault, now);
+            if focused {
+                now = now.max(injector.script.latest());
+            }
+            now += injector.rng.duration_around(fault_interval);
+        }
+        let founders = || (1..=servers).map(ServerId).collect();
+        let voters = if injector.changes { injector.voters() } else { founders() };
+        let stranger = ServerId(injector.servers + 1);
+        let FaultInjector { rng, mut script, .. } = injector;
+        let check =
+            LivenessCheck { voters, stranger, faults: &faults, rng, statements: Vec::new() };
+        let checks = check.generate();
+        let closing = checks.len();
+        if rng.below(2) == 0 {
+            // Otherwise everything would end in the moment in which it begins, and no crash would
+            // interrupt it.
+            let (servers, latency) = (Servers::All, rng.millis(1, 5));
+            script.order(Duration::ZERO, Order::Speed { servers, latency });
+            let (servers, latency) = (Servers::All, rng.millis(1, 10));
+            script.order(Duration::ZERO, Order::DiskLatency { servers, latency });
+        }
+        let (mut statements, faults_by_step) = script.finish(fault_duration);
+        statements.extend(checks);
+        // Drawn last, so that everything else is the same in both cases.
+        if rng.below(2) == 0 {
+            soften_disk_faults(&mut statements);
+        }
+        let disks = Setting::Disks(DiskKind::Simulated);
+        let mut settings = vec![Setting::Servers(servers), Setting::Seed(seed), disks];
+        settings.extend(snapshots.map(Setting::Snapshots));
+        settings.extend(fast_failover.then_some(Setting::FastFailover));
+        let scenario = Scenario::new(&settings, &statements);
+        let faults_by_step =
+            faults_by_step.into_iter().map(|(place, fault)| (scenario.steps[place].number, fault));
+        let faults_by_step = faults_by_step.collect();
+        let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
+        let summary = format!(
+            "seed {seed}: {servers} servers, {clients} clients every {} ms, profile {}, a fault \
+             every {} ms:{faults}",
+            every.as_millis(),
+            options.profile,
+            fault_interval.as_millis()
+        );
+        Self { seed, options, summary, scenario, closing, faults_by_step }
+    }
+}
+
+/// Chooses one to three kinds of faults. Those with many variants are chosen more often.
+fn few(among: &[Fault], rng: &mut SimRng) -> Vec<Fault> {
+    let ways = among.iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.ways()));
+    let ways: Vec<_> = ways.collect();
+    let count = if ways.is_empty() { 0 } else { rng.within(1, 3) };
+    let mut few: Vec<_> = (0..count).map(|_| *rng.choose(&ways)).collect();
+    few.sort_unstable();
+    few.dedup();
+    few
+}
+
+/// Chooses some of the kinds, because some failures show only if others do not hide them.
+fn many(mut among: Vec<Fault>, rng: &mut SimRng) -> Vec<Fault> {
+    let density = rng.within(1, 3);
+    among.retain(|_| rng.below(4) < density);
+    among
+}
+
+/// Draws how many clients read with which consistency.
+fn readings(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Consistency); 3] {
+    let leases = leases_hold(faults);
+    let (lease, stale) = match rng.below(4) {
+        0 | 1 if leases => (rng.within(1, clients), 0),
+        2 => (0, 1),
+        _ => (0, 0),
+    };
+    [
+        (clients - lease, Consistency::Linearizable),
+        (lease, Consistency::Lease),
+        (stale, Consistency::Stale),
+    ]
+}
+
+/// Draws when servers take snapshots on their own. `None` is the default, which is less often.
+fn snapshots(rng: &mut SimRng) -> Option<Snapshots> {
+    let every = rng.within(20, 200);
+    let keep = *rng.choose(&[0, 0, 5, 20, every]);
+    (rng.below(4) > 0).then_some(Snapshots { every, keep })
+}
+
+/// Replaces disk faults by ones that a server handles while it goes on: full disks still have their
+/// reserve, and flipped bits are where another server can replace them.
+fn soften_disk_faults(statements: &mut [Statement]) {
+    for statement in statements {
+        if let Statement::Try(Order::DiskFault { fault, .. }) = statement {
+            *fault = match *fault {
+                DiskFault::Full => DiskFault::Low,
+                DiskFault::Flip => DiskFault::Rot,
+                fault => fault,
+            };
+        }
+    }
+}
+
+pub(super) fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+impl SimRng {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        // The sandbox uses the other streams.
+        rng.set_stream(u64::MAX);
+        Self(rng)
+    }
+
+    /// Returns a number below `limit`.
+    pub(super) fn below(&mut self, limit: u64) -> u64 {
+        self.0.next_u64() % limit
+    }
+
+    /// Returns a number in this range, both ends included.
+    pub(super) fn within(&mut self, min: u64, max: u64) -> u64 {
+        min + self.below(max - min + 1)
+    }
+
+    pub(super) fn millis(&mut self, min: u64, max: u64) -> Duration {
+        ms(self.within(min, max))
+    }
+
+    /// Returns a duration from a tenth of the mean to twice the mean, in whole milliseconds.
+    pub(super) fn duration_around(&mut self, mean: Duration) -> Duration {
+        let mean = mean.as_millis() as u64;
+        self.millis((mean / 10).max(1), 2 * mean)
+    }
+
+    pub(super) fn choose<'a, T>(&mut self, among: &'a [T]) -> &'a T {
+        &among[self.below(among.len() as u64) as usize]
+    }
+}
+
+impl fmt::Display for World {
+    /// What was drawn, in one line.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary)
+    }
+}

@@ -1,0 +1,153 @@
+//! Explains runs of which only the trace is left.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead};
+use std::time::Duration;
+
+use jangada_raft::{Time, Timing};
+use jangada_script::Inquiry;
+use jangada_why::Answer;
+use jangada_why::RunLog;
+use jangada_why::{TraceItem, from_trace_alone};
+
+use super::explain;
+use crate::diagram::TraceLines;
+use crate::replay::{Fingerprint, Header, Timeline, Until};
+
+/// Answers a question about the run of this trace. If its scenario is at its top and reproduces the
+/// trace, the answer is exact. Otherwise it is based on the trace alone, and names no cause.
+///
+/// # Errors
+/// If the trace cannot be read.
+pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answer> {
+    let ParsedTrace { header, run_log, latest, settled } = ParsedTrace::read(trace, inquiry)?;
+    let runtime =
+        |error: io::Error| io::Error::other(format!("cannot start the async runtime: {error}"));
+    if let (Some(timeline), Some((at, fingerprint))) = (header.timeline(), settled)
+        && reproduces(&timeline, at, fingerprint).map_err(runtime)?
+    {
+        // The times in a trace are in whole microseconds, and the trace may have been cut off.
+        let latest = latest + Duration::from_micros(1);
+        let end = timeline.finish().map_err(runtime)?.min(latest);
+        return explain(&timeline, inquiry, end).map_err(runtime);
+    }
+    Ok(from_trace_alone(run_log, Timing::default(), inquiry))
+}
+
+/// Whether the trace of this run has the same fingerprint at this time, which is in whole
+/// microseconds.
+fn reproduces(timeline: &Timeline, at: Time, fingerprint: Fingerprint) -> io::Result<bool> {
+    let mut replayer = timeline.replayer(None)?;
+    let until = Until::time(at + Duration::from_nanos(999));
+    replayer.follow_past_failures(timeline.steps(), &BTreeSet::new(), until);
+    Ok(replayer.fingerprint() == fingerprint)
+}
+
+struct ParsedTrace {
+    header: Header,
+    run_log: RunLog,
+    /// The time of the last line.
+    latest: Time,
+    /// The fingerprint without the lines of that time, and the time of the last line before them.
+    /// The others are not compared, because what ended the run then is not part of the scenario.
+    settled: Option<(Time, Fingerprint)>,
+}
+
+impl ParsedTrace {
+    fn read(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Self> {
+        let (mut header, mut run_log) = (Header::default(), RunLog::new(true));
+        let (mut latest, mut settled) = (Time::default(), None);
+        let (mut whole, mut lines) = (Fingerprint::default(), TraceLines::new(trace));
+        while let Some((at, line)) = lines.next()? {
+            if header.take(line) {
+                continue;
+            }
+            if at > latest && whole.lines > 0 {
+                settled = Some((latest, whole));
+            }
+            latest = at;
+            whole.add(line.as_bytes());
+            if inquiry.at.is_none_or(|asked| at <= Time::default() + asked) {
+                run_log.record(TraceItem::Line(line));
+            }
+        }
+        Ok(Self { header, run_log, latest, settled })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jangada_raft::ServerId;
+    use jangada_script::Question;
+    use jangada_why::explain_events;
+
+    /// The trace of a process that has recorded only its own events, and was killed.
+    #[test]
+    fn a_follower_tells_how_it_lost_its_leader() {
+        let trace = "0.000000 S3 started\n\
+                     0.100000 S3 follows S2 (term 1): heard from the leader\n\
+                     1.000000 S3 is pre-candidate (term 1): the process of its leader has ended\n\
+                     1.00";
+        let inquiry = Inquiry { question: Question::NoLeader, at: None };
+        let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+        assert!(text.contains("the process of its leader had ended"), "{text}");
+    }
+
+    /// Members that were added later do not count.
+    #[test]
+    fn uses_own_timing_and_members_of_that_time() {
+        let events = [
+            "0.000000 S1 knows the members as of entry 0: voters S1 S2 S3",
+            "0.000000 S1 started",
+            "0.500000 S1 is leader (term 1): a majority voted for it",
+            "2.000000 S1 is follower (term 1): no quorum answered in time",
+            "9.000000 S1 knows the members as of entry 7: voters S1 S2 S3 S4 S5",
+        ];
+        let timing =
+            Timing { election_timeout_max: Duration::from_millis(600), ..Timing::default() };
+        let inquiry = Inquiry { question: Question::LostLeadership(ServerId(1)), at: None };
+        let text = explain_events(&events.map(str::to_owned), timing, &inquiry).to_string();
+        assert!(text.contains("of the last 600ms") && text.contains("it takes 2 of 3"), "{text}");
+    }
+
+    #[test]
+    fn distinguishes_refusal_for_lease_from_restart() {
+        let heard = "0.900000 S1 -> S2 #1 AppendEntries term=1 prev=0@0 commit=0 round=1\n\
+                     0.901000 S2 <- S1 #1\n";
+        let refused = "1.000000 S2 -> S3 #2 RequestVoteReply term=3 refused: a leader may still \
+                       rely on it\n";
+        let inquiry = Inquiry { question: Question::RefusedVote(ServerId(2)), at: None };
+        for (heard, why) in
+            [(heard, "more than one leader may rely on it"), ("", "it had just started")]
+        {
+            let trace = format!("0.000000 S2 started\n{heard}{refused}");
+            let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+            assert!(text.contains(why), "{text}");
+        }
+    }
+
+    /// Part of a snapshot counts as hearing from the leader, a message of an earlier term does not.
+    /// A late request belongs to the election in which it was sent.
+    #[test]
+    fn explains_election_with_last_heard_leader() {
+        let trace = "0.100000 S1 -> S2 #1 AppendEntries term=1 prev=0@0 commit=0 round=1\n\
+                     0.100000 S2 <- S1 #1\n\
+                     0.200000 S1 -> S2 #2 InstallSnapshot term=1 last=9@1 round=2\n\
+                     0.200000 S2 <- S1 #2\n\
+                     0.300000 S2 is follower (term 2): S3 has a higher term\n\
+                     0.400000 S1 -> S2 #3 AppendEntries term=1 prev=0@0 commit=0 round=3\n\
+                     0.400000 S2 <- S1 #3\n\
+                     0.700000 S2 is pre-candidate (term 2): heard no leader for an election timeout\n\
+                     0.700000 S2 -> S3 #4 RequestPreVote term=3 last=9@1\n\
+                     0.900000 S2 is pre-candidate (term 2): heard no leader for an election timeout\n\
+                     0.950000 S3 <- S2 #4\n\
+                     0.950000 S3 -> S2 #5 RequestPreVoteReply term=2 refused: candidate's log is \
+                     behind\n";
+        let inquiry = Inquiry { question: Question::RefusedVote(ServerId(3)), at: None };
+        let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+        assert!(text.contains("0.200 s  S2 heard from S1, the leader of term 1"), "{text}");
+        assert!(text.contains("0.700 s  S2 had heard no leader"), "{text}");
+        assert!(!text.contains("0.900 s"), "{text}");
+    }
+}

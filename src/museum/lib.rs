@@ -1,0 +1,162 @@
+//! Known bugs of Raft implementations, and those that students make, which can be put back on
+//! purpose: what the simulation does not catch, it does not check.
+//!
+//! The code asks `enabled` wherever a bug would change its behaviour. In a normal build that is a
+//! constant `false`, and the check is compiled out. With the feature `museum`, each thread can have
+//! one bug enabled. The environment variable `JANGADA_BUG` sets the initial one, `switch_on`
+//! another.
+//!
+//! [`Bug`] lists them. "TRAPS 8" refers to a known mistake of other implementations, which the
+//! tests named `trap_08_...` would catch.
+
+#![forbid(unsafe_code)]
+
+mod catalogue;
+
+use std::fmt;
+use std::str::FromStr;
+
+pub use catalogue::Bug;
+
+/// The catalogue's entry for a bug.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BugInfo {
+    /// What goes wrong, in one line.
+    pub what: &'static str,
+    /// The module that contains the bug.
+    pub module: &'static str,
+    /// Where it was seen, or the rule that it violates.
+    pub source: &'static str,
+    /// The property that is expected to be violated first, by its name in reports;
+    /// [`FOUND_BY_TEST`] if the simulation would need too many seeds, and a test of the module
+    /// finds it.
+    pub breaks: &'static str,
+}
+
+/// Stands for the property of a bug that the simulation does not look for.
+pub const FOUND_BY_TEST: &str = "a test";
+
+/// There is no bug of this name.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("there is no bug `{0}` in the museum; docs/museum.md lists them")]
+pub struct UnknownBug(pub String);
+
+/// The warning to show if `JANGADA_BUG` is set but this build has no bugs: otherwise, the
+/// simulation would seem to miss it.
+pub fn unavailable() -> Option<&'static str> {
+    let asked = std::env::var_os("JANGADA_BUG").is_some_and(|name| !name.is_empty());
+    (asked && !cfg!(feature = "museum")).then_some(
+        "JANGADA_BUG is set, but this program was built without the museum of bugs: build it with \
+         `cargo build --release --features museum`, or run `unset JANGADA_BUG`",
+    )
+}
+
+/// Whether this bug is enabled.
+#[cfg(not(feature = "museum"))]
+#[inline(always)]
+pub const fn enabled(_: Bug) -> bool {
+    false
+}
+
+#[cfg(feature = "museum")]
+mod switch {
+    use std::cell::Cell;
+
+    use super::Bug;
+
+    thread_local! {
+        static ON: Cell<Option<Bug>> = Cell::new(from_environment());
+    }
+
+    /// Whether this bug is enabled.
+    #[inline]
+    pub fn enabled(bug: Bug) -> bool {
+        ON.get() == Some(bug)
+    }
+
+    /// Enables this bug in the current thread, and disables any other.
+    pub fn switch_on(bug: Bug) {
+        ON.set(Some(bug));
+    }
+
+    /// Disables all bugs in the current thread.
+    pub fn switch_off() {
+        ON.set(None);
+    }
+
+    /// Panics on an unknown name, so that the build does not pass for a correct one.
+    fn from_environment() -> Option<Bug> {
+        let name = std::env::var("JANGADA_BUG").ok()?;
+        match name.parse() {
+            Ok(bug) => Some(bug),
+            Err(error) => panic!("JANGADA_BUG: {error}"),
+        }
+    }
+}
+
+#[cfg(feature = "museum")]
+pub use switch::{enabled, switch_off, switch_on};
+
+impl Bug {
+    /// The name as users type it: `votes-twice`.
+    pub fn name(self) -> String {
+        let mut name = String::new();
+        for letter in format!("{self:?}").chars() {
+            if letter.is_uppercase() && !name.is_empty() {
+                name.push('-');
+            }
+            name.push(letter.to_ascii_lowercase());
+        }
+        name
+    }
+}
+
+impl fmt::Display for Bug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.name())
+    }
+}
+
+impl FromStr for Bug {
+    type Err = UnknownBug;
+
+    fn from_str(name: &str) -> Result<Self, UnknownBug> {
+        let found = Bug::ALL.iter().find(|bug| bug.name() == name);
+        found.copied().ok_or_else(|| UnknownBug(name.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_told_apart_and_understood() {
+        for bug in Bug::ALL {
+            assert_eq!(bug.name().parse(), Ok(*bug));
+        }
+        assert_eq!(Bug::VotesTwice.to_string(), "votes-twice");
+        assert_eq!("sails-twice".parse::<Bug>(), Err(UnknownBug("sails-twice".to_owned())));
+    }
+
+    #[test]
+    fn what_goes_wrong_is_one_line() {
+        for bug in Bug::ALL {
+            let BugInfo { what, source, .. } = bug.info();
+            assert!(!what.starts_with(' ') && what.ends_with('.'), "{bug}: {what}");
+            assert!(what.len() <= 92 && !source.is_empty(), "{bug}: {what}");
+        }
+    }
+
+    #[test]
+    fn a_bug_is_on_where_it_was_switched_on() {
+        assert!(!enabled(Bug::VotesTwice));
+        #[cfg(feature = "museum")]
+        {
+            switch_on(Bug::VotesTwice);
+            assert!(enabled(Bug::VotesTwice) && !enabled(Bug::HalfIsAMajority));
+            switch_off();
+            assert!(!enabled(Bug::VotesTwice));
+        }
+    }
+}

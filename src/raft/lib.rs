@@ -1,0 +1,158 @@
+//! The Raft protocol as a plain value that is advanced step by step: no clock, no randomness, no
+//! disk, no network, no actors. A driver tells a [`Node`] what happened ([`Input`]) and carries out
+//! the [`Effect`]s that it returns, in their order.
+//!
+//! Sections and figures are those of "In Search of an Understandable Consensus Algorithm" (Ongaro
+//! and Ousterhout, extended version); "thesis" is Ongaro's, "Consensus: Bridging Theory and
+//! Practice". "TRAPS 8" refers to a known mistake of other implementations, which the tests named
+//! `trap_08_...` would catch.
+//!
+//! # Figure 2 in the code
+//!
+//! | figure 2 | method or type |
+//! |---|---|
+//! | State | `Node`; for `nextIndex` and `matchIndex`, `Progress` |
+//! | AppendEntries 1, RequestVote 1 | `reject_stale` |
+//! | AppendEntries 2 to 5 | `on_append_entries` |
+//! | RequestVote 2 | `on_request_vote` |
+//! | All servers: `commitIndex` has increased | `commit_to`; the driver applies the entries |
+//! | All servers: a message has a higher term | `on_message` |
+//! | Followers, candidates: an election timeout | `on_election_timeout` |
+//! | Candidates: start an election | `become_candidate` |
+//! | Candidates: a majority of votes | `count_votes` |
+//! | Candidates: there is a new leader | `follow` |
+//! | Leaders: heartbeats | `begin_round` |
+//! | Leaders: a command from a client | `on_propose` |
+//! | Leaders: send entries from `nextIndex` on | `replicate_to` |
+//! | Leaders: success, or an inconsistent log | `on_append_entries_reply` |
+//! | Leaders: increase `commitIndex` | `advance_commit` |
+//!
+//! # Section by section
+//!
+//! **Terms (5.1).** Every [`Message`] carries its sender's term. The term rule is implemented once,
+//! in `Node::on_message`, before a message reaches a role: on a higher term the server becomes a
+//! follower in that term and then handles the message; a request of a lower term is answered with
+//! the current term, and replies of a lower term are dropped.
+//!
+//! **Election (5.2, `election.rs`).** A follower's election timer is reset by messages from the
+//! leader of its term, by starting an election and by granting a vote, and by nothing else. The
+//! timeout is drawn anew at each reset, from the [`RandomSource`] that is passed to every step. A
+//! server that learns that the leader's process has ended ([`Input::PeerGone`]) does not wait for
+//! the timeout (`failover.rs`). Before it campaigns, a server asks whether it would win (pre-vote,
+//! thesis 9.6). Servers that have heard from a leader within the minimum election timeout refuse,
+//! and refuse real votes too (leader stickiness, thesis 4.2.3). A leader that no majority has
+//! answered for the maximum election timeout steps down (check-quorum, thesis 6.2). What counts is
+//! when the answered message was *sent*: a leader whose followers answer steadily but late loses
+//! its leadership too.
+//!
+//! **Replication (5.3, `replication.rs`).** The leader tracks each peer's `next_index` and
+//! `match_index` in a `Progress`. Until it knows where the logs agree, it has one message in
+//! flight; then it pipelines them, up to a window that grows while a quorum answers in time. A
+//! follower that rejects `prev_log` returns the last of its entries that may agree, and the leader
+//! skips to it at once, so the number of attempts is bounded by terms, not by entries. Heartbeats
+//! are ordinary `AppendEntries` without entries, so a lost message is noticed within one heartbeat.
+//!
+//! **Safety (5.4).** Votes go only to candidates whose log is at least as up-to-date (5.4.1),
+//! compared as [`Position`]s. A leader commits only what a quorum has *and* is of its own term
+//! (5.4.2); a no-op at the start of each term (section 8) lets it commit the entries of earlier
+//! ones.
+//!
+//! **Durability.** Term and vote must be on disk before any message that follows them is sent, and
+//! the order of effects says so. Entries need not be: a leader sends them while its own disk is
+//! still writing, a follower acknowledges them when [`Input::Persisted`] reports them, and a leader
+//! does not count its own copy before that either. So a slow disk does not delay heartbeats.
+//!
+//! **Clients (8, `read.rs`).** The leader accepts proposals; all other servers refuse them with a
+//! reason. Reads do not touch the log: a heartbeat round that begins after the read proves that the
+//! leader still leads (thesis 6.4). Any server can serve reads; it asks the leader for the index to
+//! wait for.
+//!
+//! A read may also ask for an answer under the leader's lease (thesis 6.4.1, opt-in): a server that
+//! has heard from the leader elects no other for the minimum election timeout, and keeps that
+//! promise across a new term and a restart. This is safe as long as no two clocks drift apart by
+//! more than a tenth. Only an election forced by an operator may break the promise; a leader
+//! elected that way commits nothing before the old lease must have expired.
+//!
+//! **Membership (6, `membership.rs`).** Any set of members can replace any other by joint
+//! consensus. A [`Configuration`] is a log entry and takes effect as soon as it is appended,
+//! committed or not; if the entry is truncated, the previous configuration applies again. New
+//! voters are learners until they have caught up (thesis 4.2.1). A leader that is removed leads
+//! until its removal is committed and then hands over (thesis 4.2.2); until then, any server that
+//! is being removed may campaign. A change is refused if too few of the future voters answer, or if
+//! none of them may lead. If they stop answering while new ones catch up, it waits.
+//!
+//! **Lost disks (`rejoin.rs`).** Raft assumes that a server remembers its votes and what it
+//! acknowledged. A server whose disk was formatted after the cluster was founded neither votes nor
+//! counts towards a quorum until an entry that was created after its request to rejoin is committed
+//! without it, and is on its disk. A server that joins for the first time takes the same path, and
+//! so does one that is initialized again by mistake. A server whose disk was rolled back to an
+//! older copy cannot know it: its leader detects it (`rollback.rs`).
+//!
+//! **Snapshots (7, `install.rs`).** Every server compacts its own log and keeps a tail of it. A
+//! follower that needs compacted entries is offered the leader's snapshot with every heartbeat, and
+//! requests the parts that it lacks.
+//!
+//! **Leadership transfer (thesis 3.10, `handover.rs`).** A leader hands over when an operator asks
+//! for it, when it is removed, to a voter of a higher priority, and when its disk or its state
+//! machine stalls while another server's makes progress.
+//!
+//! Not included: changing one server at a time without a joint configuration (thesis 4.1: joint
+//! consensus covers it); sessions, which make retried commands harmless (thesis 6.3: up to the
+//! state machine); recovery from the loss of a majority of the disks, which no protocol can
+//! promise. If a disk was lost and the leader does not know of it yet, it may begin a membership
+//! change that cannot complete without that server. The term and the size of each log entry stay in
+//! memory, at 8 bytes an entry; snapshots bound the length of the log.
+
+#![forbid(unsafe_code)]
+
+mod configuration;
+mod election;
+mod entry;
+mod failover;
+mod handover;
+mod ids;
+mod input;
+mod inspect;
+mod install;
+mod log;
+mod membership;
+mod message;
+mod node;
+mod options;
+mod persistent_state;
+mod progress;
+mod promise;
+mod read;
+mod rejoin;
+mod replication;
+mod role;
+mod rollback;
+mod snapshot;
+mod status;
+mod timers;
+mod trace;
+mod transitions;
+
+pub use configuration::{Configuration, DEFAULT_PRIORITY};
+pub use entry::{Entries, Entry, EntryMeta, Payload};
+pub use ids::{Index, Position, Round, ServerId, Term, Time};
+pub use input::{
+    Change, ChangeRefusal, ChangeRequest, Effect, HandoverReason, HandoverRefusal, Input, Refusal,
+    RoleChangeReason,
+};
+pub use message::{
+    AppendEntries, AppendEntriesReply, AppendOutcome, Fetched, ForcedBy, InstallSnapshot,
+    InstallSnapshotReply, Message, ReadIndex, ReadIndexReply, Rejoin, RejoinReply, RequestVote,
+    RequestVoteReply, SnapshotPart, Ticket, TimeoutNow, VoteRefusal,
+};
+pub use node::{Node, RandomSource};
+pub use options::{Limits, Options, Timing, TimingError};
+pub use persistent_state::PersistentState;
+pub use role::RoleKind;
+pub use snapshot::{ChunkId, SnapshotMeta};
+pub use status::{PeerStatus, Status};
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use configuration::majority;
+pub use membership::MAX_MEMBERS;
+pub use trace::{MessageLine, Seconds};

@@ -1,0 +1,78 @@
+//! The language of the console and of the scenarios: text in, typed statements out.
+//!
+//! It is typed at the prompt, read from `*.jangada` files, and written by `save`. Each line is one
+//! statement, its words separated by blanks; keywords are accepted in any case. The table in
+//! `keywords` is the single source for parsing, help, completion and suggestions.
+//!
+//! # Words, quotes, comments
+//!
+//! - A bare word ends at a blank. Only variables are expanded in it; even a backslash is literal,
+//!   so that the paths of every system can be typed.
+//! - `"double quotes"` may contain blanks, variables and the escapes `\n \r \t \\ \" \$ \xNN`.
+//! - `'single quotes'` may contain anything but a single quote, and all of it is literal.
+//! - Quotes are special only at the start of a word: `don't.txt` is a plain name.
+//! - `#` at the start of a word begins a comment, up to the end of the line.
+//! - `$name` and `${name}` are replaced with the value that `let` bound; the result is never split
+//!   into words. Any other `$` is literal.
+//!
+//! The text of `append FILE TEXT` and `expect content FILE TEXT` is the rest of the line after the
+//! blanks that follow FILE, byte for byte, including trailing blanks, `#` and `$`. If it starts
+//! with a double quote, it is a quoted text as above; if it starts with `@`, it is the path of a
+//! host file that holds the content. Anything after a quoted text or a path, such as `if revision
+//! 3`, is not part of it. In a `batch`, whose commands are separated by `;`, every text must be
+//! quoted.
+//!
+//! # Files
+//!
+//! A file is UTF-8, with or without a byte order mark, with either line ending. Control characters
+//! other than the tab are rejected. A line has at most 64 KiB, a scenario at most 4 MiB.
+//!
+//! Variables get their values when a scenario runs, so each line is parsed twice: once beforehand,
+//! with placeholders for the values, to find every mistake before anything runs; and once when it
+//! is executed.
+
+#![forbid(unsafe_code)]
+
+mod complete;
+mod cursor;
+mod display;
+mod error;
+mod expect;
+mod files;
+#[cfg(any(test, feature = "fuzzing"))]
+mod fuzzing;
+mod help;
+mod keywords;
+mod orders;
+mod parse;
+#[cfg(test)]
+mod properties;
+mod scenario;
+mod statement;
+#[cfg(test)]
+mod tests;
+mod time_travel;
+mod value;
+mod why;
+
+pub use error::ParseError;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use fuzzing::check_line;
+pub use help::{help, usage};
+pub use scenario::{LineError, Scenario, ScenarioError, Step};
+pub use statement::{Inquiry, Question, Snapshots};
+pub use value::parse_duration;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use complete::{Completion, CompletionContext, complete};
+pub use cursor::MAX_LINE;
+pub use display::MaybeQuoted;
+pub use help::help_for;
+pub use parse::parse;
+pub use scenario::MAX_BYTES;
+pub use statement::{
+    Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Load,
+    OneServer, Role, Setting, Statement, TimeTravel, Value, Variables, Wait, WatchFiles,
+};
+pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};

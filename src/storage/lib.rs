@@ -1,0 +1,372 @@
+//! Durable server state: the term and the vote, the log, and the snapshot that replaces its prefix.
+//!
+//! Writes are asynchronous. A server writes, requests a sync and carries on; the storage reports
+//! later what is durable. A crash loses whatever was written but not synced.
+//!
+//! **Snapshots (section 7).** A [`Snapshot`] consists of metadata and a list of chunks: pieces of
+//! at most [`MAX_CHUNK_BYTES`], each identified by the hash of its bytes, so that data shared by
+//! two snapshots is written and stored once. To save a snapshot, a server puts the missing chunks,
+//! waits until they are durable, and then writes the snapshot itself, which is one write to the log
+//! of 32 bytes per chunk. Snapshots that a server has taken itself and those it has received from a
+//! leader are treated alike, except that a received one may replace the log (`keep_log`). The log
+//! up to the snapshot's last entry may then be [compacted](Storage::compact), immediately or later:
+//! a tail is kept for followers that lag.
+//!
+//! **Chunk retention.** The storage keeps the chunks of the latest snapshot and of the one before
+//! it, which may still be on its way to a peer. A transfer that two newer snapshots have overtaken
+//! is abandoned, and the next one needs only the chunks that differ. Chunks that no snapshot
+//! references yet are kept until another snapshot is durable or
+//! [`discard_chunks`](Storage::discard_chunks) is called, so that a transfer interrupted by a crash
+//! resumes where it stopped. Chunks of deleted files that are still being read are
+//! [pinned](Storage::pin_chunks).
+//!
+//! | storage | used for |
+//! |---|---|
+//! | [`MemoryDisk`] | the sandbox: the crash semantics of a disk, and nothing else |
+//! | `SegmentLog` | real disks: a log on top of the trait `Disk`, in `segments/` |
+//!
+//! A [`DataDir`] runs the segment log on files. The simulation runs it on a `SimulatedDisk`, which
+//! injects disk faults ([`DiskFault`]).
+
+#![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "disk"), allow(dead_code, reason = "only processes use some parts"))]
+
+mod corruption;
+#[cfg(feature = "disk")]
+mod directory;
+mod disk;
+mod error;
+mod fault;
+mod memory;
+mod memory_log;
+mod salvage;
+mod segments;
+mod server_disk;
+mod simulated;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use jangada_raft::{ChunkId, Entries, Index, PersistentState, ServerId, Term, Time};
+
+use disk::DiskFiles;
+
+#[cfg(feature = "disk")]
+pub use directory::{DataDir, DataDirError, DiskMetrics, ExpectedIdentity, Inspection, inspect};
+pub use disk::{DiskError, FileId};
+pub use error::{StorageError, TornTail};
+pub use fault::{DiskFault, DiskKind};
+pub use memory::MemoryDisk;
+pub use salvage::Salvage;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use segments::log_recovery;
+pub use segments::{Identity, LogDumpLine, LogSummary};
+pub use server_disk::DiskUsage;
+pub use snapshots::Snapshot;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use salvage::SalvageError;
+pub use server_disk::{ServerDisk, ServerDiskError};
+
+/// The maximum size of a snapshot chunk, in bytes.
+pub const MAX_CHUNK_BYTES: usize = 1 << 20;
+
+/// Reads the chunks of snapshots.
+pub trait ChunkReader {
+    /// Returns the bytes of a chunk. `None` if it is not stored, or if its data on the disk is
+    /// damaged.
+    fn chunk(&self, id: &ChunkId) -> Option<Bytes>;
+
+    /// Reads part of a chunk, without verifying it against the chunk's hash. `None` if the bytes
+    /// are not stored, or if reading the whole chunk costs no more.
+    fn chunk_range(&self, _id: &ChunkId, _place: Range<usize>) -> Option<Bytes> {
+        None
+    }
+
+    /// Returns whether a chunk is stored, durable or not.
+    fn has_chunk(&self, id: &ChunkId) -> bool;
+}
+
+/// A server's term and vote, log and snapshot.
+pub trait Storage: ChunkReader {
+    /// Returns the state on the disk. Called once, when a server starts.
+    fn load(&self) -> Recovered;
+
+    /// Writes `current_term` and `voted_for`.
+    fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) -> WriteId;
+
+    /// Writes that the server is not `recovering` any more.
+    fn save_recovered(&mut self) -> WriteId;
+
+    /// Removes every entry from `first` on and writes `entries` in their place, as one write.
+    /// Entries that have been compacted cannot be replaced.
+    fn append(&mut self, first: Index, entries: Entries) -> WriteId;
+
+    /// Returns the entries after `after`, up to and including `last`, whether durable or not: as
+    /// many as fit into `max_bytes` of payload, but at least one if there is any. Returns none if
+    /// `after` is before the log's base, because the log does not reach that far back. If the
+    /// entries on the disk are damaged, fewer are returned, and [`durable`](Self::durable) fails
+    /// from then on.
+    fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries;
+
+    /// Allows entries up to `to` to be evicted from memory: they are committed, and only a server
+    /// that lags will read them again.
+    fn evict_entries(&mut self, _to: Index) {}
+
+    /// Stores a chunk whose bytes, at most [`MAX_CHUNK_BYTES`], have this hash. Writes nothing if
+    /// the chunk is already stored and can be read. Chunk writes have a sequence of their own, so
+    /// the log never waits for them.
+    fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite;
+
+    /// Stores a chunk that cannot be [read](ChunkReader::chunk) again, with bytes that have this
+    /// hash.
+    fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
+        self.put_chunk(id, bytes)
+    }
+
+    /// Returns a chunk that the storage could not read when it collected garbage, once.
+    fn take_lost_chunk(&mut self) -> Option<ChunkId> {
+        None
+    }
+
+    /// Returns the error for a required chunk that cannot be [read](ChunkReader::chunk), with its
+    /// location if the storage has locations.
+    fn chunk_error(&self, id: ChunkId) -> StorageError {
+        StorageError::ChunkLost { chunk: id, unreadable: None }
+    }
+
+    /// Replaces the log up to the snapshot's last entry with the snapshot, as one write. All its
+    /// chunks must be durable already. With `keep_log`, the snapshot's last entry must be in the
+    /// log, and the whole log is kept until it is [compacted](Self::compact). Without, the whole
+    /// log is dropped, and its base becomes the snapshot's last entry. Once this write is durable,
+    /// only this snapshot and the previous one are kept, and chunks that were put before this call
+    /// are dropped unless one of these two references them.
+    fn save_snapshot(&mut self, snapshot: Snapshot, keep_log: bool) -> WriteId;
+
+    /// Returns the latest snapshot, whether durable or not, if one was ever saved.
+    fn snapshot(&self) -> Option<Snapshot>;
+
+    /// Removes the log up to and including `to`, which the snapshot must cover. Does nothing if
+    /// these entries have been removed before. Space is freed gradually, and a crash may bring
+    /// removed entries back.
+    fn compact(&mut self, to: Index);
+
+    /// Drops every chunk that neither a retained snapshot nor `except` references, including those
+    /// put for a snapshot that is not saved yet. `except` lists the chunks of a snapshot that is
+    /// being received from a leader. They are kept like referenced ones until the next call, or
+    /// until a snapshot replaces the log. A server calls this when it knows the chunks of a
+    /// leader's snapshot, and takes no snapshot of its own meanwhile, so at most one is in
+    /// progress.
+    fn discard_chunks(&mut self, except: BTreeSet<ChunkId>);
+
+    /// Keeps those of these chunks that are stored, even if no snapshot references them any more,
+    /// until the next call or a crash.
+    fn pin_chunks(&mut self, _chunks: BTreeSet<ChunkId>) {}
+
+    /// Requests that everything written so far become durable.
+    fn sync(&mut self, now: Time);
+
+    /// Returns what is durable now.
+    ///
+    /// # Errors
+    /// If the storage has failed. The server must stop: nothing it writes from now on will be kept,
+    /// and its latest writes may be lost.
+    fn durable(&mut self, now: Time) -> Result<Durable, StorageError>;
+
+    /// Returns whether a write is waiting for space on a full disk. The write is retried; until it
+    /// succeeds nothing becomes durable, so new writes are best refused.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Returns the state of the space that the disk reserves for when it is full.
+    fn reserve(&self) -> Reserve {
+        Reserve::None
+    }
+
+    /// Allows all writes that are waiting for space to use up to three quarters of the reserve, or
+    /// more if they are small. Returns whether there is something to retry now.
+    fn use_reserve(&mut self) -> bool {
+        false
+    }
+
+    /// Returns when [`durable`](Storage::durable) will have news, if the storage knows in advance.
+    fn deadline(&self) -> Option<Time>;
+
+    /// Returns a reader of the chunks for use outside the server. Without one, state machines keep
+    /// all their data in memory.
+    fn chunks(&self) -> Option<Box<dyn ChunkReader>> {
+        None
+    }
+}
+
+/// The state of the space that a disk reserves for when it is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reserve {
+    /// The disk has no reserve.
+    None,
+    /// The full reserve is available.
+    Whole,
+    /// Part of it was needed, and there has been no space to replenish it since.
+    Spent,
+}
+
+/// The state recovered from a disk.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Recovered {
+    /// Term, vote, snapshot and log.
+    pub persistent: PersistentState,
+    /// The torn tail that was cut off, if there was one.
+    pub torn: Option<TornTail>,
+}
+
+/// The number of a write; later writes have higher numbers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct WriteId(pub u64);
+
+/// The number of a chunk write; later ones have numbers that are no lower.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct ChunkWrite(pub u64);
+
+/// How much of a storage is durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Durable {
+    /// Every write up to this one is durable.
+    pub write: WriteId,
+    /// `current_term` when the last entries among those writes were written, or the snapshot that
+    /// replaced them. A vote written after them does not vouch for any entry of its term.
+    pub term: Term,
+    /// The last entry of the log as of that write, which may be one that the snapshot covers.
+    pub last: Index,
+    /// Every chunk write up to this one is durable.
+    pub chunks: ChunkWrite,
+}
+
+/// How fast a disk of a sandbox syncs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiskSpeed {
+    /// Each sync takes this long; with zero it completes immediately.
+    Latency(Duration),
+    /// No sync ever completes.
+    Stalled,
+}
+
+impl Default for DiskSpeed {
+    fn default() -> Self {
+        DiskSpeed::Latency(Duration::ZERO)
+    }
+}
+
+impl<S: ChunkReader> ChunkReader for Rc<RefCell<S>> {
+    fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.borrow().chunk(id)
+    }
+
+    fn chunk_range(&self, id: &ChunkId, place: Range<usize>) -> Option<Bytes> {
+        self.borrow().chunk_range(id, place)
+    }
+
+    fn has_chunk(&self, id: &ChunkId) -> bool {
+        self.borrow().has_chunk(id)
+    }
+}
+
+/// A storage shared with an observer.
+impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
+    fn load(&self) -> Recovered {
+        self.borrow().load()
+    }
+
+    fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) -> WriteId {
+        self.borrow_mut().save_vote(term, voted_for)
+    }
+
+    fn save_recovered(&mut self) -> WriteId {
+        self.borrow_mut().save_recovered()
+    }
+
+    fn append(&mut self, first: Index, entries: Entries) -> WriteId {
+        self.borrow_mut().append(first, entries)
+    }
+
+    fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
+        self.borrow().read(after, last, max_bytes)
+    }
+
+    fn evict_entries(&mut self, to: Index) {
+        self.borrow_mut().evict_entries(to);
+    }
+
+    fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
+        self.borrow_mut().put_chunk(id, bytes)
+    }
+
+    fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
+        self.borrow_mut().replace_chunk(id, bytes)
+    }
+
+    fn take_lost_chunk(&mut self) -> Option<ChunkId> {
+        self.borrow_mut().take_lost_chunk()
+    }
+
+    fn chunk_error(&self, id: ChunkId) -> StorageError {
+        self.borrow().chunk_error(id)
+    }
+
+    fn save_snapshot(&mut self, snapshot: Snapshot, keep_log: bool) -> WriteId {
+        self.borrow_mut().save_snapshot(snapshot, keep_log)
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        self.borrow().snapshot()
+    }
+
+    fn compact(&mut self, to: Index) {
+        self.borrow_mut().compact(to);
+    }
+
+    fn discard_chunks(&mut self, except: BTreeSet<ChunkId>) {
+        self.borrow_mut().discard_chunks(except);
+    }
+
+    fn pin_chunks(&mut self, chunks: BTreeSet<ChunkId>) {
+        self.borrow_mut().pin_chunks(chunks);
+    }
+
+    fn sync(&mut self, now: Time) {
+        self.borrow_mut().sync(now);
+    }
+
+    fn durable(&mut self, now: Time) -> Result<Durable, StorageError> {
+        self.borrow_mut().durable(now)
+    }
+
+    fn is_full(&self) -> bool {
+        self.borrow().is_full()
+    }
+
+    fn reserve(&self) -> Reserve {
+        self.borrow().reserve()
+    }
+
+    fn use_reserve(&mut self) -> bool {
+        self.borrow_mut().use_reserve()
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.borrow().deadline()
+    }
+
+    fn chunks(&self) -> Option<Box<dyn ChunkReader>> {
+        Some(Box::new(Rc::clone(self)))
+    }
+}

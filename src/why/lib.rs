@@ -1,0 +1,28 @@
+//! Explains a symptom from the events of a run: what is the case, and how it came about.
+//!
+//! The explanation goes backwards through the recorded events, with one rule for each kind of event.
+//! That needs no replay, so a server process can do it. The search for the order that caused the
+//! symptom does, and is in `jangada-lab`.
+
+#![forbid(unsafe_code)]
+
+mod answer;
+mod chain;
+mod leadership;
+mod message;
+mod phrase;
+mod recorded;
+mod run_log;
+mod suspect;
+mod symptom;
+
+pub use answer::{Answer, Cause, Verdict};
+pub use chain::ChainLink;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use chain::chain;
+pub use phrase::is_there_and_back;
+pub use recorded::{compose_answer, explain_events, from_trace_alone};
+pub use run_log::{RunLog, TraceItem};
+pub use suspect::{Suspect, suspects};
+pub use symptom::{Observation, Reproduced, Symptom, observation_times};

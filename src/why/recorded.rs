@@ -1,0 +1,73 @@
+//! Explains a run from what was recorded of it, without running it again.
+
+use std::time::Duration;
+
+use jangada_raft::{Time, Timing};
+use jangada_script::{Inquiry, Question};
+
+use super::answer::{Answer, Verdict};
+use super::chain;
+use super::run_log::RunLog;
+use super::symptom::{Observation, Symptom};
+
+/// Answers a question about the events that a single server has recorded. `events` are lines of a
+/// trace, and `timing` is the server's own.
+#[doc(hidden)]
+pub fn explain_events(events: &[String], timing: Timing, inquiry: &Inquiry) -> Answer {
+    let until = Time::default() + inquiry.at.unwrap_or(Duration::MAX);
+    from_trace_alone(RunLog::of(events, until), timing, inquiry)
+}
+
+/// Answers a question from the records of a run. No cause is named: only a replay could confirm one.
+#[doc(hidden)]
+pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &Inquiry) -> Answer {
+    if let Question::NotCommitted(_) = inquiry.question {
+        return Answer::not_true(
+            "This trace does not show what is in the logs, and its scenario does not reproduce it."
+                .to_owned(),
+        );
+    }
+    let at = run_log.latest().unwrap_or_default();
+    let servers = run_log.servers();
+    let observation = Observation { run_log, statuses: Vec::new(), servers };
+    match Symptom::find(inquiry.question, at, &observation) {
+        Ok(symptom) => compose_answer(symptom, None, &observation, timing),
+        Err(instead) => Answer::not_true(instead),
+    }
+}
+
+/// Returns the answer about a run of which this was observed, with the cause that a replay of the
+/// same orders has confirmed, if any.
+#[doc(hidden)]
+pub fn compose_answer(
+    symptom: Symptom,
+    confirmed: Option<Answer>,
+    observation: &Observation,
+    timing: Timing,
+) -> Answer {
+    match confirmed {
+        // The replay went the same way, and its messages are known.
+        Some(answer)
+            if answer.symptom.as_ref().is_some_and(|it| it.resembles(&symptom))
+                && has_same_leaders(&answer, &observation.run_log) =>
+        {
+            Answer { replayed: true, ..answer }
+        }
+        confirmed => {
+            let (replays, left_out) =
+                confirmed.as_ref().map_or((0, 0), |it| (it.replays, it.left_out));
+            let verdict = confirmed.map_or(Verdict::Unconfirmed, |it| it.verdict);
+            let replayed = verdict != Verdict::Unconfirmed;
+            let chain = chain::chain(&symptom, &[], observation, timing);
+            Answer { chain, replays, left_out, replayed, ..Answer::of(symptom, verdict) }
+        }
+    }
+}
+
+/// Whether a replay elected the same leaders as the recorded run, whose oldest events may be
+/// missing.
+fn has_same_leaders(replay: &Answer, recorded: &RunLog) -> bool {
+    let elected = recorded.elected();
+    let since = elected.keys().next().copied().unwrap_or_default();
+    replay.elected.range(since..).all(|(term, leader)| elected.get(term) == Some(leader))
+}
