@@ -116,8 +116,8 @@ impl ContentChange {
         let Some((request_id, content)) = self.headers.request_id.zip(content) else {
             return client;
         };
-        let change = format!("{:?}", (&self.file, &self.create, &self.headers.conditions));
-        client.with_key(request_id.key(&[change.as_bytes(), content.as_bytes()]))
+        let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
+        client.with_key(request_id.key_for_content(&self.file, create, conditions, content))
     }
 }
 
@@ -282,7 +282,7 @@ impl Worker {
     ) -> Result<ClientResponse, Problem> {
         let mut client = with_wait(self.writer()?, request);
         if let Some(request_id) = request_id {
-            client = client.with_key(request_id.key(&[format!("{command:?}").as_bytes()]));
+            client = client.with_key(request_id.key_for_command(&command).ok_or_else(unexpected)?);
         }
         Ok(client.change(command, &[]).await?)
     }

@@ -1,9 +1,17 @@
 //! The `Idempotency-Key` header, which identifies a request across retries.
+//!
+//! Keys are stored in logs and snapshots, so the text that is hashed for a fingerprint is a format:
+//! it must not change, or a retry across an upgrade is refused as a reused key. It reads like Rust,
+//! but is spelled out here, so that types and fields can be renamed. Only the quoting of names is
+//! the standard library's. It escapes characters that its version of Unicode has not assigned, so
+//! the fingerprint of a name with such a character can change with the compiler.
 
 use actix_web::http::header::HeaderMap;
-use jangada_files::IdempotencyKey;
+use jangada_client::api::Version;
+use jangada_files::{BatchPart, Command, IdempotencyKey};
 use uuid::Uuid;
 
+use super::preconditions::{Preconditions, Versions};
 use super::problem::{Code, Problem};
 
 const HEADER: &str = "idempotency-key";
@@ -68,12 +76,73 @@ impl RequestId {
         }
     }
 
+    /// The key for a request that stores content with this hash. `create` is the name of a new file
+    /// and whether it may replace another; `None` for an append.
+    pub(super) fn key_for_content(
+        self,
+        file: &str,
+        create: Option<&(String, bool)>,
+        conditions: &Preconditions,
+        content: blake3::Hash,
+    ) -> IdempotencyKey {
+        let create = encode_option(create, |(name, replace)| format!("({name:?}, {replace})"));
+        let Preconditions { if_match, if_none_match } = conditions;
+        let [if_match, if_none_match] = [if_match, if_none_match].map(|versions| {
+            encode_option(versions.as_ref(), |versions| match versions {
+                Versions::Any => "Any".to_owned(),
+                Versions::These(versions) => format!("These({})", encode_versions(versions)),
+            })
+        });
+        let change = format!(
+            "({file:?}, {create}, \
+             Preconditions {{ if_match: {if_match}, if_none_match: {if_none_match} }})"
+        );
+        self.key(&[change.as_bytes(), content.as_bytes()])
+    }
+
+    /// The key for a request that deletes or renames; `None` if the command does something else.
+    pub(super) fn key_for_command(self, command: &Command) -> Option<IdempotencyKey> {
+        Some(self.key(&[encode_command(command)?.as_bytes()]))
+    }
+
     /// The key for a request with these contents. If it is reused for other contents, that is
     /// noticed.
-    pub(super) fn key(self, contents: &[&[u8]]) -> IdempotencyKey {
+    fn key(self, contents: &[&[u8]]) -> IdempotencyKey {
         let Self { client, serial } = self;
         IdempotencyKey { client, serial, fingerprint: hash(contents) }
     }
+}
+
+fn encode_command(command: &Command) -> Option<String> {
+    Some(match command {
+        Command::Delete { file } => format!("Delete {{ file: {file:?} }}"),
+        Command::Rename { file, name } => format!("Rename {{ file: {file:?}, name: {name:?} }}"),
+        Command::RenameFolder { folder, name } => {
+            format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
+        }
+        Command::IfVersion { file, versions, is, command } => format!(
+            "IfVersion {{ file: {file:?}, versions: {}, is: {is}, command: {} }}",
+            encode_versions(versions),
+            encode_command(command)?
+        ),
+        Command::Batch { parts } => {
+            let parts = parts.iter().map(|BatchPart { command, bytes }| {
+                let command = encode_command(command)?;
+                Some(format!("BatchPart {{ command: {command}, bytes: {bytes} }}"))
+            });
+            format!("Batch {{ parts: [{}] }}", parts.collect::<Option<Vec<_>>>()?.join(", "))
+        }
+        _ => return None,
+    })
+}
+
+fn encode_versions(versions: &[Version]) -> String {
+    let encode = |(uuid, revision): &Version| format!("({}, {revision})", uuid.hyphenated());
+    format!("[{}]", versions.iter().map(encode).collect::<Vec<_>>().join(", "))
+}
+
+fn encode_option<T>(option: Option<T>, encode: impl FnOnce(T) -> String) -> String {
+    option.map_or_else(|| "None".to_owned(), |value| format!("Some({})", encode(value)))
 }
 
 /// Hashes parts, each with its length, so that the boundaries between them matter.

@@ -21,8 +21,8 @@ pub(crate) enum Versions {
 /// The conditions under which a request is carried out.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Preconditions {
-    if_match: Option<Versions>,
-    if_none_match: Option<Versions>,
+    pub(super) if_match: Option<Versions>,
+    pub(super) if_none_match: Option<Versions>,
 }
 
 impl Versions {
