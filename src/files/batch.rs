@@ -17,8 +17,10 @@ impl Files {
             Err(Refusal::NoSuchFile { .. }) => 0,
             Err(refusal) => return Err(refusal),
         };
-        let later = enabled(Bug::ConditionTakesLaterRevisions) && found > expected;
-        if found != expected && !later {
+        if enabled(Bug::ConditionTakesLaterRevisions) && found > expected {
+            return Ok(());
+        }
+        if found != expected {
             return Err(Refusal::RevisionChanged { file: truncated_name(file), expected, found });
         }
         Ok(())
@@ -68,7 +70,11 @@ impl Files {
         }
         self.begin();
         let done = self.execute_all(entry, parts);
-        if done.is_ok() || enabled(Bug::BatchNotUndone) {
+        let mut stands = done.is_ok();
+        if enabled(Bug::BatchNotUndone) {
+            stands = true;
+        }
+        if stands {
             self.catalogue.undo_log.end();
             self.uploads.undo_log.end();
         } else {

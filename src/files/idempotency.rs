@@ -79,11 +79,14 @@ impl IdempotencyKeys {
         if serial < known.first {
             return refuse(Refusal::KeyForgotten { serial, first: known.first });
         }
-        match known.place_of(serial).ok().map(|place| &known.replies[place]) {
-            Some(kept) if kept.fingerprint != fingerprint => refuse(Refusal::KeyReused { serial }),
-            Some(kept) if !enabled(Bug::AppliesRetries) => Some(kept.reply.clone()),
-            _ => None,
+        let kept = &known.replies[known.place_of(serial).ok()?];
+        if kept.fingerprint != fingerprint {
+            return refuse(Refusal::KeyReused { serial });
         }
+        if enabled(Bug::AppliesRetries) {
+            return None;
+        }
+        Some(kept.reply.clone())
     }
 
     /// [Looks up](Self::lookup) a request. If there is no answer, it is to be executed, and its

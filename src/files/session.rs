@@ -98,7 +98,10 @@ impl Session {
 
     /// Returns the position of the answer to a request that was applied before.
     fn known(&self, serial: u64) -> Option<usize> {
-        self.place_of(serial).ok().filter(|_| !enabled(Bug::AppliesRetries))
+        if enabled(Bug::AppliesRetries) {
+            return None;
+        }
+        self.place_of(serial).ok()
     }
 
     /// Returns the position of the answer to a request that was applied before; `None` if it is

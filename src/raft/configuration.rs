@@ -229,7 +229,10 @@ impl Configuration {
     /// election is won (section 5.2).
     pub fn reached_by_quorum<T: Ord + Copy + Default>(&self, value: impl Fn(ServerId) -> T) -> T {
         let new = reached_by_majority(&self.voters, &value);
-        if self.outgoing.is_empty() || enabled(Bug::NewMajorityAloneDecides) {
+        if enabled(Bug::NewMajorityAloneDecides) {
+            return new;
+        }
+        if self.outgoing.is_empty() {
             new
         } else {
             new.min(reached_by_majority(&self.outgoing, &value))
@@ -271,10 +274,10 @@ impl fmt::Display for Configuration {
 /// The smallest majority of this many servers (TRAPS 10).
 #[doc(hidden)]
 pub fn majority(servers: usize) -> usize {
-    match enabled(Bug::HalfIsAMajority) {
-        true => servers.div_ceil(2),
-        false => servers / 2 + 1,
+    if enabled(Bug::HalfIsAMajority) {
+        return servers.div_ceil(2);
     }
+    servers / 2 + 1
 }
 
 fn sorted(servers: impl IntoIterator<Item = ServerId>) -> Vec<ServerId> {

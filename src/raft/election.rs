@@ -69,7 +69,11 @@ impl Node {
     ) {
         let vote = self.reason_to_refuse(from, &request, stickiness_refusal).map_or(Ok(()), Err);
         let (granted, pre_vote) = (vote.is_ok(), request.pre_vote);
-        if granted && (!pre_vote || enabled(Bug::PreVoteIsAVote)) {
+        let mut binds = granted && !pre_vote;
+        if enabled(Bug::PreVoteIsAVote) {
+            binds = granted;
+        }
+        if binds {
             self.vote_for(from, context);
             // A recovering server votes only to found the cluster, and then it has nothing to
             // recover.
@@ -106,17 +110,22 @@ impl Node {
         if stickiness_refusal.is_some() {
             return stickiness_refusal;
         }
-        if self.is_ahead_of(request.last_log) && !enabled(Bug::VotesForAnyLog) {
+        let mut is_behind = self.is_ahead_of(request.last_log);
+        if enabled(Bug::VotesForAnyLog) {
+            is_behind = false;
+        }
+        if is_behind {
             return Some(VoteRefusal::LogBehind);
         }
         if request.pre_vote {
             let past = request.term <= self.current_term;
             return past.then_some(VoteRefusal::StaleTerm);
         }
+        if enabled(Bug::VotesTwice) {
+            return None;
+        }
         match self.voted_for {
-            Some(voted_for) if voted_for != candidate && !enabled(Bug::VotesTwice) => {
-                Some(VoteRefusal::AlreadyVoted(voted_for))
-            }
+            Some(voted_for) if voted_for != candidate => Some(VoteRefusal::AlreadyVoted(voted_for)),
             _ => None,
         }
     }
@@ -156,15 +165,19 @@ impl Node {
             return;
         }
         let term = self.current_term;
-        let (campaign, asked_for) = match &mut self.role {
-            Role::PreCandidate(campaign) if reply.pre_vote => (campaign, term.next()),
-            Role::Candidate(campaign) if !reply.pre_vote || enabled(Bug::CountsPreVotes) => {
-                (campaign, term)
-            }
+        let mut pre_vote = reply.pre_vote;
+        if enabled(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
+            pre_vote = false;
+        }
+        let (campaign, mut asked_for) = match &mut self.role {
+            Role::PreCandidate(campaign) if pre_vote => (campaign, term.next()),
+            Role::Candidate(campaign) if !pre_vote => (campaign, term),
             _ => return,
         };
-        let of_another_term = reply.term != asked_for && !enabled(Bug::CountsVotesOfEarlierTerms);
-        if reply.vote.is_ok() && of_another_term {
+        if enabled(Bug::CountsVotesOfEarlierTerms) {
+            asked_for = reply.term;
+        }
+        if reply.vote.is_ok() && reply.term != asked_for {
             return;
         }
         campaign.note_vote(from, reply.vote.is_ok());
@@ -180,9 +193,10 @@ impl Node {
         };
         let configuration = self.log.configuration();
         let granted = |voter| campaign.vote_of(voter) == Some(true);
-        let has_won = configuration.reached_by_quorum(granted)
-            || enabled(Bug::CountsAVoteTwice)
-                && campaign.votes_granted() > configuration.voters().len() / 2;
+        let mut has_won = configuration.reached_by_quorum(granted);
+        if enabled(Bug::CountsAVoteTwice) {
+            has_won |= campaign.votes_granted() > configuration.voters().len() / 2;
+        }
         match self.role {
             _ if !has_won => {}
             Role::PreCandidate(_) => self.on_pre_votes_won(context),

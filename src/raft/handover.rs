@@ -272,7 +272,10 @@ impl Node {
         let applied_before = leader.machine.reached;
         let machine_stalled = leader.machine.stalled_for(now, applied, committed) > patience;
         let backing_off = now < leader.priority_backoff_until;
-        if leader.handover.is_some() || enabled(Bug::StalledLeaderStays) {
+        if enabled(Bug::StalledLeaderStays) {
+            return;
+        }
+        if leader.handover.is_some() {
             return;
         }
         let best = |works: fn(&Progress) -> Index, than: Index| {

@@ -131,11 +131,11 @@ impl Node {
         if matches!(self.role, Role::Leader(_)) || self.covers(last_included) {
             return;
         }
-        let kept = enabled(Bug::DisjointMajoritiesAfterSnapshot).then(|| self.log.clone());
-        self.log = super::log::Log::new(last_included, snapshot);
-        if let Some(before) = kept {
-            self.log.keep_configuration_of(&before);
+        let mut log = super::log::Log::new(last_included, snapshot);
+        if enabled(Bug::DisjointMajoritiesAfterSnapshot) {
+            log.keep_configuration_of(&self.log);
         }
+        self.log = log;
         self.snapshot = snapshot.clone();
         (self.durable_index, self.truncated_in) = (Index(0), self.current_term);
         let before = std::mem::replace(&mut self.commit_index, last_included.index);

@@ -243,10 +243,11 @@ impl Log {
         self.ends.truncate(self.offset(first.previous()));
         let base = self.base();
         self.runs.retain(|run| run.index < first || *run == base);
-        if !enabled(Bug::KeepsTruncatedConfigurations) {
-            let kept = self.configurations.partition_point(|(at, _)| *at < first);
-            self.configurations.truncate(kept.max(1));
+        if enabled(Bug::KeepsTruncatedConfigurations) {
+            return;
         }
+        let kept = self.configurations.partition_point(|(at, _)| *at < first);
+        self.configurations.truncate(kept.max(1));
     }
 
     /// Drops every entry up to and including the one at `to`.

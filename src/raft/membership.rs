@@ -61,11 +61,15 @@ impl Node {
             return Err(ChangeRefusal::NotLeader(Refusal::ElectionRunning));
         };
         let (at, current) = (self.log.configured_at(), self.log.configuration());
-        let one_by_one = enabled(Bug::ChangesOneByOne);
-        if self.commit_index < leader.no_op_index && !one_by_one {
+        let mut too_early = self.commit_index < leader.no_op_index;
+        let mut uncommitted = at > self.commit_index;
+        if enabled(Bug::ChangesOneByOne) {
+            (too_early, uncommitted) = (false, false);
+        }
+        if too_early {
             return Err(ChangeRefusal::TooEarly);
         }
-        if (at > self.commit_index && !one_by_one) || current.is_joint() {
+        if uncommitted || current.is_joint() {
             return Err(ChangeRefusal::UnderWay);
         }
         if let Some(expected) = request.expected.filter(|expected| *expected != at) {
@@ -84,7 +88,7 @@ impl Node {
             return Err(ChangeRefusal::NobodyLeads);
         }
         self.check_majority(leader, &wanted, now)?;
-        if one_by_one && wanted.is_changing() {
+        if enabled(Bug::ChangesOneByOne) && wanted.is_changing() {
             return Ok(wanted.enter_joint().leave_joint());
         }
         // Without new members, there is nothing to wait for.
@@ -112,8 +116,11 @@ impl Node {
             target => target.to_vec(),
         };
         let alive: Vec<_> = voters.iter().copied().filter(answers).collect();
-        let needed = majority(voters.len());
-        if alive.len() < needed && !enabled(Bug::LetsGoOfTheMajority) {
+        let mut needed = majority(voters.len());
+        if enabled(Bug::LetsGoOfTheMajority) {
+            needed = 0;
+        }
+        if alive.len() < needed {
             return Err(ChangeRefusal::LosesMajority { voters, alive, needed });
         }
         match alive.iter().all(|voter| wanted.priority(*voter) == 0) {
@@ -225,9 +232,11 @@ impl Node {
         let configuration = self.log.configuration();
         let timing = &self.options.timing;
         let keeps_up = |peer: &Progress| {
-            (peer.keeps_up(now, timing.election_timeout_min) || enabled(Bug::PromotesLaggards))
-                && peer.counts_for_quorum()
-                && peer.is_alive(now, timing.election_timeout_max)
+            let mut caught_up = peer.keeps_up(now, timing.election_timeout_min);
+            if enabled(Bug::PromotesLaggards) {
+                caught_up = true;
+            }
+            caught_up && peer.counts_for_quorum() && peer.is_alive(now, timing.election_timeout_max)
         };
         let ready = |voter: &ServerId| {
             configuration.is_voter(*voter) || leader.peer(*voter).is_some_and(keeps_up)

@@ -100,18 +100,27 @@ impl Node {
         let durable_index = log.last().index;
         // The log may have entries of a term that the separate term record did not preserve.
         let logged = log.last().term;
-        let term_is_lost = logged > persistent.current_term || enabled(Bug::ForgetsTermAtRestart);
-        let (current_term, voted_for) = if term_is_lost {
+        let (mut current_term, mut voted_for) = if logged > persistent.current_term {
             (logged, None)
         } else {
-            let voted_for = persistent.voted_for.filter(|_| !enabled(Bug::ForgetsVoteAtRestart));
-            (persistent.current_term, voted_for)
+            (persistent.current_term, persistent.voted_for)
         };
+        if enabled(Bug::ForgetsTermAtRestart) {
+            (current_term, voted_for) = (logged, None);
+        }
+        if enabled(Bug::ForgetsVoteAtRestart) {
+            voted_for = None;
+        }
         let included = persistent.snapshot.last_included.index;
-        let commit_index =
-            if enabled(Bug::CommitsItsLogAtRestart) { durable_index } else { included };
+        let mut commit_index = included;
+        if enabled(Bug::CommitsItsLogAtRestart) {
+            commit_index = durable_index;
+        }
         let election_deadline = now + random_election_timeout(&options.timing, rng);
-        let lived_before = current_term > Term(0) && !enabled(Bug::RestartEndsPromises);
+        let mut lived_before = current_term > Term(0);
+        if enabled(Bug::RestartEndsPromises) {
+            lived_before = false;
+        }
         let bound = if lived_before { options.timing.election_timeout_min } else { Duration::ZERO };
         let recovery = persistent.recovering.then(|| Recovery::new(Ticket(rng.next_u64())));
         Self {
@@ -240,14 +249,16 @@ impl Node {
     /// Whether a message of an earlier term is handled as if it were current: never, except in the
     /// museum.
     fn accepts_stale(&self, message: &Message) -> bool {
-        match message {
-            Message::RequestVoteReply(_) => enabled(Bug::CountsVotesOfEarlierTerms),
-            Message::AppendEntries(_) => {
-                enabled(Bug::FollowsOldLeaders) && !matches!(self.role, Role::Leader(_))
-            }
-            Message::AppendEntriesReply(_) => enabled(Bug::CountsAnswersOfEarlierTerms),
-            _ => false,
+        if enabled(Bug::CountsVotesOfEarlierTerms) {
+            return matches!(message, Message::RequestVoteReply(_));
         }
+        if enabled(Bug::FollowsOldLeaders) && !matches!(self.role, Role::Leader(_)) {
+            return matches!(message, Message::AppendEntries(_));
+        }
+        if enabled(Bug::CountsAnswersOfEarlierTerms) {
+            return matches!(message, Message::AppendEntriesReply(_));
+        }
+        false
     }
 
     /// Answers requests of an earlier term with the current term. Replies of an earlier term are

@@ -150,14 +150,20 @@ impl Progress {
 
     /// Handles a rejection of `prev`, unless it is a late one; the logs may agree up to `agreed`.
     pub(crate) fn on_rejected(&mut self, prev: Index, agreed: Index) {
+        if enabled(Bug::LostEntriesStayLost)
+            && matches!(self.state, ProgressState::Replicate { .. })
+        {
+            return;
+        }
+        if enabled(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50 {
+            return;
+        }
         let current = match self.state {
             ProgressState::Probe { .. } => prev == self.next_index.previous(),
-            ProgressState::Replicate { .. } if enabled(Bug::LostEntriesStayLost) => false,
             ProgressState::Replicate { .. } => prev > self.match_index && prev < self.next_index,
             ProgressState::Snapshot { .. } => false,
         };
-        let too_many = enabled(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50;
-        if current && !too_many {
+        if current {
             let next = agreed.max(self.match_index).next();
             // A peer that rejects an entry that it acknowledged may have lost it. It is probed
             // again with the next heartbeat, not immediately in an endless loop.
@@ -303,7 +309,10 @@ impl Progress {
 
     /// All entries up to this index are on the disk of a peer that counts towards a quorum.
     pub(crate) fn acknowledged(&self) -> Index {
-        match self.counts_for_quorum() || enabled(Bug::CountsRecoveringServers) {
+        if enabled(Bug::CountsRecoveringServers) {
+            return self.match_index;
+        }
+        match self.counts_for_quorum() {
             true => self.match_index,
             false => Index(0),
         }

@@ -19,14 +19,14 @@ impl Node {
         let limit = self.options.limits.pending_reads;
         let term = self.current_term;
         let by_lease = lease && self.has_lease(context.now);
+        if enabled(Bug::FollowersReadLocally) && matches!(self.role, Role::Follower(_)) {
+            return context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
+        }
         match &mut self.role {
             Role::Leader(_) if by_lease => {
                 context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
             }
             Role::Leader(_) => self.queue_read(ticket, None, context),
-            Role::Follower(_) if enabled(Bug::FollowersReadLocally) => {
-                context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
-            }
             Role::Follower(Follower { leader: Some(leader), .. }) if leader.reads.len() < limit => {
                 leader.reads.push_back((ticket, context.now));
                 context.send(leader.id, ReadIndex { term, ticket, lease });
@@ -65,13 +65,19 @@ impl Node {
     fn has_lease(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (round, began) = leader.confirmed;
-        let held = leader.handover.is_none() && round > leader.last_round_without_lease;
-        let fresh = now.since(began) < self.options.timing.lease();
+        let mut held = leader.handover.is_none() && round > leader.last_round_without_lease;
+        let mut fresh = now.since(began) < self.options.timing.lease();
+        if enabled(Bug::LeaseOutlivesHandover) {
+            held = true;
+        }
+        if enabled(Bug::LeaseNeverEnds) {
+            fresh = true;
+        }
         self.options.check_quorum
             && self.options.leases
             && self.commit_index >= leader.no_op_index
-            && (held || enabled(Bug::LeaseOutlivesHandover))
-            && (fresh || enabled(Bug::LeaseNeverEnds))
+            && held
+            && fresh
     }
 
     pub(super) fn on_read_index_reply(&mut self, reply: ReadIndexReply, context: &mut Context<'_>) {
@@ -93,10 +99,10 @@ impl Node {
         if leader.reads.len() >= self.options.limits.pending_reads {
             return answer(ticket, from, Err(Refusal::Busy), self.current_term, context);
         }
-        let round = match enabled(Bug::ReadsWithoutARound) {
-            true => leader.confirmed.0,
-            false => Round(leader.round.0 + 1),
-        };
+        let mut round = Round(leader.round.0 + 1);
+        if enabled(Bug::ReadsWithoutARound) {
+            round = leader.confirmed.0;
+        }
         leader.reads.push_back(PendingRead { ticket, from, round });
         // If a round is in progress, the read waits for the next one, which begins when this one is
         // answered. During a handover, it waits for the outcome.
@@ -112,7 +118,10 @@ impl Node {
     /// Answers the reads whose round a quorum has answered, and begins a round for the others.
     pub(super) fn serve_reads(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let behind = self.commit_index < leader.no_op_index && !enabled(Bug::ReadsBeforeNoOp);
+        let mut behind = self.commit_index < leader.no_op_index;
+        if enabled(Bug::ReadsBeforeNoOp) {
+            behind = false;
+        }
         if leader.reads.is_empty() || behind {
             return;
         }

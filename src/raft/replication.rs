@@ -176,10 +176,10 @@ impl Node {
         // Rules 3 and 4: replace entries that conflict, and append those that are new.
         let written = self.append_new(append.prev_log.index, entries, context);
         // Rule 5: commit, but only what is proven to agree with the leader's log (TRAPS 17).
-        let proven = match enabled(Bug::CommitsUnmatchedTail) {
-            true => self.log.last().index,
-            false => append.last,
-        };
+        let mut proven = append.last;
+        if enabled(Bug::CommitsUnmatchedTail) {
+            proven = self.log.last().index;
+        }
         self.commit_to(append.leader_commit.min(proven), context);
         self.acknowledge_up_to(append.last, written, context);
         self.maybe_end_recovery(context);
@@ -201,10 +201,13 @@ impl Node {
     /// Whether the log agrees with the leader's up to `prev_log` (log matching, section 5.3).
     /// Entries before the base are committed, so the leader has them too (TRAPS 6).
     fn has_prev_log(&self, AppendEntries { prev_log, last, .. }: &AppendEntries) -> bool {
-        prev_log.index < self.log.base().index
-            || self.log.contains(*prev_log)
-            || enabled(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index
-            || enabled(Bug::PrevTermNotChecked) && self.log.term_at(prev_log.index).is_some()
+        if enabled(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index {
+            return true;
+        }
+        if enabled(Bug::PrevTermNotChecked) && self.log.term_at(prev_log.index).is_some() {
+            return true;
+        }
+        prev_log.index < self.log.base().index || self.log.contains(*prev_log)
     }
 
     /// Records that the log agrees with the leader's up to `last`, and acknowledges it, unless
@@ -212,17 +215,17 @@ impl Node {
     pub(super) fn acknowledge_up_to(
         &mut self,
         last: Index,
-        written: bool,
+        mut written: bool,
         context: &mut Context<'_>,
     ) {
-        let durable = match enabled(Bug::AnswersBeforeDurable) {
-            true => last,
-            false => self.durable_index,
-        };
+        let mut durable = self.durable_index;
+        if enabled(Bug::AnswersBeforeDurable) {
+            (durable, written) = (last, false);
+        }
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         leader.matched = leader.matched.max(last);
         leader.reply_pending = leader.matched > durable;
-        if !written || enabled(Bug::AnswersBeforeDurable) {
+        if !written {
             self.reply_to_leader(AppendOutcome::Matched(last.min(durable)), context);
         }
     }
@@ -271,13 +274,20 @@ impl Node {
         let at = |place: usize| Index(prev.0 + 1 + place as u64);
         let has = |place: &usize| {
             let term = self.log.term_at(at(*place));
-            at(*place) <= base
-                || term == Some(entries[*place].term) && !enabled(Bug::DeletesAfterPrevLog)
-                || term.is_some() && enabled(Bug::KeepsConflictingEntries)
+            if enabled(Bug::DeletesAfterPrevLog) {
+                return at(*place) <= base;
+            }
+            if enabled(Bug::KeepsConflictingEntries) && term.is_some() {
+                return true;
+            }
+            at(*place) <= base || term == Some(entries[*place].term)
         };
         let known = (0..entries.len()).take_while(has).count();
-        let cuts = enabled(Bug::CutsWhatFollows) && at(known) <= last;
-        if known == entries.len() && !cuts {
+        let mut has_all = known == entries.len();
+        if enabled(Bug::CutsWhatFollows) && at(known) <= last {
+            has_all = false;
+        }
+        if has_all {
             return false;
         }
         let first = at(known);
@@ -322,7 +332,10 @@ impl Node {
     /// replaced them is reported later and covers them. Within one term, no requested entry is
     /// replaced.
     pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
-        let replaced = term < self.truncated_in && !enabled(Bug::TrustsStaleDiskReports);
+        let mut replaced = term < self.truncated_in;
+        if enabled(Bug::TrustsStaleDiskReports) {
+            replaced = false;
+        }
         if replaced || last <= self.durable_index {
             return;
         }
@@ -357,7 +370,10 @@ impl Node {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
-        let answered = if enabled(Bug::EarlierRoundConfirms) { latest_round } else { reply.round };
+        let mut answered = reply.round;
+        if enabled(Bug::EarlierRoundConfirms) {
+            answered = latest_round;
+        }
         let late = leader.hears_late(self.options.timing.election_timeout_min / 5, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
         let (counted, in_flight) = (peer.counts_for_quorum(), peer.bytes_in_flight());
@@ -366,11 +382,10 @@ impl Node {
         let joins = peer.counts_for_quorum() && !counted;
         let heard = peer.on_round_answered(answered);
         match reply.outcome {
-            AppendOutcome::Matched(index) => {
-                let index = match enabled(Bug::MatchesWhatWasSent) {
-                    true => peer.next_index.previous(),
-                    false => index,
-                };
+            AppendOutcome::Matched(mut index) => {
+                if enabled(Bug::MatchesWhatWasSent) {
+                    index = peer.next_index.previous();
+                }
                 let advanced = peer.on_matched(index);
                 peer.adjust_window(in_flight, late);
                 if advanced {
@@ -412,14 +427,19 @@ impl Node {
         }
         leader.no_commit_before = None;
         let replicated = self.log.configuration().reached_by_quorum(|server| {
+            if enabled(Bug::CountsOwnUnsyncedCopy) && server == self.id {
+                return self.log.last().index;
+            }
             if server == self.id {
-                let unsynced = enabled(Bug::CountsOwnUnsyncedCopy);
-                return if unsynced { self.log.last().index } else { self.durable_index };
+                return self.durable_index;
             }
             leader.peer(server).map_or(Index(0), Progress::acknowledged)
         });
-        let of_this_term = self.log.term_at(replicated) == Some(self.current_term);
-        if replicated > self.commit_index && (of_this_term || enabled(Bug::CountsOldCopies)) {
+        let mut of_this_term = self.log.term_at(replicated) == Some(self.current_term);
+        if enabled(Bug::CountsOldCopies) {
+            of_this_term = true;
+        }
+        if replicated > self.commit_index && of_this_term {
             self.commit_to(replicated, context);
             self.serve_reads(context);
             self.advance_membership_change(context);
@@ -448,9 +468,12 @@ impl Node {
     pub(super) fn confirm_round(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let heard = self.log.configuration().reached_by_quorum(|server| {
-            let first = leader.peers.first().is_some_and(|peer| peer.id == server);
-            let taken_for_granted = enabled(Bug::ReadQuorumOneShort) && first;
-            if server == self.id || taken_for_granted {
+            if enabled(Bug::ReadQuorumOneShort)
+                && leader.peers.first().is_some_and(|peer| peer.id == server)
+            {
+                return leader.round;
+            }
+            if server == self.id {
                 return leader.round;
             }
             leader.peer(server).map_or(Round(0), |peer| peer.round)

@@ -165,9 +165,12 @@ impl Campaign {
     /// Records a reply. A granted vote stays granted: a refusal may be a late reply to an earlier
     /// request.
     pub(crate) fn note_vote(&mut self, voter: ServerId, granted: bool) {
+        if enabled(Bug::CountsAVoteTwice) {
+            return self.votes.push((voter, granted));
+        }
         match self.votes.iter_mut().find(|(id, _)| *id == voter) {
-            Some((_, vote)) if !enabled(Bug::CountsAVoteTwice) => *vote |= granted,
-            _ => self.votes.push((voter, granted)),
+            Some((_, vote)) => *vote |= granted,
+            None => self.votes.push((voter, granted)),
         }
     }
 

@@ -67,7 +67,10 @@ impl Node {
     }
 
     fn check_quorum_deadline(&self, leader: &Leader) -> Time {
-        let asks = !leader.has_sent_timeout_now() && !enabled(Bug::NoCheckQuorum);
+        let mut asks = !leader.has_sent_timeout_now();
+        if enabled(Bug::NoCheckQuorum) {
+            asks = false;
+        }
         let patience = match self.options.check_quorum && asks {
             true => self.options.timing.election_timeout_max,
             false => Duration::MAX,
@@ -109,7 +112,10 @@ impl Node {
             Role::Leader(_) => timing.heartbeat,
             _ => timing.election_timeout_max,
         };
-        if self.deadline() <= now + longest || enabled(Bug::NoTimerAfterSteppingDown) {
+        if enabled(Bug::NoTimerAfterSteppingDown) {
+            return;
+        }
+        if self.deadline() <= now + longest {
             return;
         }
         self.set_election_deadline(self.new_election_deadline(context));
@@ -148,6 +154,8 @@ impl Node {
 pub(super) fn random_election_timeout(timing: &Timing, rng: &mut dyn RandomSource) -> Duration {
     let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
     let width = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX - 1);
-    let draw = if enabled(Bug::TimersDrawnAlike) { 0 } else { rng.next_u64() };
-    min + Duration::from_nanos(draw % (width + 1))
+    if enabled(Bug::TimersDrawnAlike) {
+        return min;
+    }
+    min + Duration::from_nanos(rng.next_u64() % (width + 1))
 }

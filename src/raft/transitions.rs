@@ -24,20 +24,25 @@ impl Node {
         context: &mut Context<'_>,
     ) {
         assert!(term >= self.current_term, "invariant: the term never falls");
-        let election_deadline = match &self.role {
+        let mut election_deadline = match &self.role {
             Role::Follower(follower) => follower.election_deadline,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
-            Role::Leader(_) if enabled(Bug::NoTimerAfterSteppingDown) => context.now + A_WEEK,
             Role::Leader(_) => self.new_election_deadline(context),
         };
+        if enabled(Bug::NoTimerAfterSteppingDown) && matches!(self.role, Role::Leader(_)) {
+            election_deadline = context.now + A_WEEK;
+        }
         self.refuse_reads(context);
         self.record_promise(context.now);
         if let Some(recovery) = &mut self.recovery {
             recovery.reset();
         }
         if term > self.current_term {
-            let kept = self.voted_for.filter(|_| enabled(Bug::KeepsVoteAcrossTerms));
-            self.save_vote(term, kept, context);
+            let mut voted_for = None;
+            if enabled(Bug::KeepsVoteAcrossTerms) {
+                voted_for = self.voted_for;
+            }
+            self.save_vote(term, voted_for, context);
         }
         let leader = leader.map(|id| KnownLeader {
             id,
@@ -156,10 +161,12 @@ impl Node {
     /// Until when the previous leader may serve reads under its lease: one that hands over gives up
     /// its lease, but one that an operator deposes does not.
     fn end_of_deposed_lease(&self, campaign: &Campaign, now: Time) -> Option<Time> {
+        if enabled(Bug::ForcedElectionsBreakLeases) {
+            return None;
+        }
         let deposes = campaign.early && campaign.forced == Some(ForcedBy::Operator);
-        let leases = self.options.leases && !enabled(Bug::ForcedElectionsBreakLeases);
         let lease = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
-        (deposes && leases).then(|| now + lease)
+        (deposes && self.options.leases).then(|| now + lease)
     }
 
     fn report(&self, why: RoleChangeReason, context: &mut Context<'_>) {
@@ -173,9 +180,11 @@ impl Node {
         voted_for: Option<ServerId>,
         context: &mut Context<'_>,
     ) {
+        if enabled(Bug::VotesTwice) || enabled(Bug::PreVoteIsAVote) {
+            self.voted_for = None;
+        }
         let unset = term > self.current_term || self.voted_for.is_none();
-        let twice = enabled(Bug::VotesTwice) || enabled(Bug::PreVoteIsAVote);
-        assert!(unset || self.voted_for == voted_for || twice, "invariant: one vote a term");
+        assert!(unset || self.voted_for == voted_for, "invariant: one vote a term");
         self.current_term = term;
         self.voted_for = voted_for;
         if enabled(Bug::OwnVoteNotSaved) && voted_for == Some(self.id) {

@@ -163,7 +163,10 @@ impl ChunkReader for MemoryDisk {
 impl Storage for MemoryDisk {
     fn load(&self) -> Recovered {
         let disk = self.0.borrow();
-        let Vote { term, voted_for, recovering } = disk.vote;
+        let Vote { term, voted_for, mut recovering } = disk.vote;
+        if enabled(Bug::ForgetsRecovering) {
+            recovering = false;
+        }
         let log = disk.log.read(disk.log.base.index, Index(u64::MAX), u64::MAX);
         let persistent = PersistentState {
             current_term: term,
@@ -171,7 +174,7 @@ impl Storage for MemoryDisk {
             snapshot: disk.snapshots.latest().meta.clone(),
             base: disk.log.base,
             log: log.iter().map(Entry::meta).collect(),
-            recovering: recovering && !enabled(Bug::ForgetsRecovering),
+            recovering,
         };
         Recovered { persistent, torn: None }
     }

@@ -127,9 +127,12 @@ impl MemoryLog {
 
     /// Returns whether the log survives saving a snapshot that covers its beginning.
     pub(super) fn survives_snapshot(&self, last_included: Position, keep_log: bool) -> bool {
-        let conflicts =
-            enabled(Bug::KeepsLogBehindInstall) && last_included.index < self.last.index;
-        keep_log || conflicts && last_included.index >= self.base.index
+        if enabled(Bug::KeepsLogBehindInstall)
+            && (self.base.index..self.last.index).contains(&last_included.index)
+        {
+            return true;
+        }
+        keep_log
     }
 
     /// Returns the term of an entry that must be in the log or be its base.

@@ -289,11 +289,11 @@ impl Simulated {
     }
 
     fn reopen(&mut self) {
-        let lost = || self.disk.files().is_ok_and(|files| files.is_empty());
-        self.log = match enabled(Bug::FormatsALostDisk) && lost() {
-            true => self.format(),
-            false => open(&self.disk, self.identity),
-        };
+        if enabled(Bug::FormatsALostDisk) && self.disk.files().is_ok_and(|files| files.is_empty()) {
+            self.log = self.format();
+            return;
+        }
+        self.log = open(&self.disk, self.identity);
     }
 
     /// Copies everything to an empty disk, as that of the new cluster, and takes over its files

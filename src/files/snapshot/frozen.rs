@@ -128,13 +128,13 @@ impl FrozenStore {
     pub(in super::super) fn new(store: &FileStore) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, cache, .. } = files;
-        let sessions = if enabled(Bug::SnapshotWithoutSessions) {
-            Sessions::default()
-        } else {
-            sessions.clone()
-        };
-        let uploads =
-            if enabled(Bug::SnapshotWithoutUploads) { Uploads::default() } else { uploads.clone() };
+        let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());
+        if enabled(Bug::SnapshotWithoutSessions) {
+            sessions = Sessions::default();
+        }
+        if enabled(Bug::SnapshotWithoutUploads) {
+            uploads = Uploads::default();
+        }
         Self {
             totals: Some(Totals::of(catalogue, &uploads, &sessions, keys)),
             has_begun: false,

@@ -393,7 +393,10 @@ impl Restore {
     /// If chunks are missing, or do not belong to one snapshot.
     pub fn finish(self, index: u64) -> Result<FileStore, RestoreError> {
         let end = self.end.ok_or(RestoreError::Unfinished { chunks: self.chunks })?;
-        let adds_up = self.totals() == end || enabled(Bug::RestoreForgetsRevisions);
+        let mut adds_up = self.totals() == end;
+        if enabled(Bug::RestoreForgetsRevisions) {
+            adds_up = true;
+        }
         if !adds_up || self.has_unconfirmed {
             return Err(RestoreError::StateMismatch);
         }
@@ -429,8 +432,10 @@ impl Restore {
         self.last.advance(&record, self.version)?;
         match record {
             Record::Header { .. } => {}
-            Record::File { uuid, name, revision, index, content: parts } => {
-                let revision = if enabled(Bug::RestoreForgetsRevisions) { 1 } else { revision };
+            Record::File { uuid, name, mut revision, index, content: parts } => {
+                if enabled(Bug::RestoreForgetsRevisions) {
+                    revision = 1;
+                }
                 let file = File::restored(name, Content::default(), revision, index);
                 let owner = ContentOwner::File(uuid, file, end - parts.tail.len());
                 self.await_pieces(&parts, owner, VecDeque::new())?;

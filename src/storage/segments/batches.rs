@@ -92,8 +92,11 @@ impl<D: Disk> SegmentLog<D> {
                 batch.protects = self.synced;
             }
         }
-        let chunks_last = enabled(Bug::SnapshotBeforeItsChunks) && !changes.is_empty();
-        if includes_chunks && !chunks_last {
+        let mut with_chunks = includes_chunks;
+        if enabled(Bug::SnapshotBeforeItsChunks) && !changes.is_empty() {
+            with_chunks = false;
+        }
+        if with_chunks {
             changes.append(&mut self.deferred_chunks);
             self.packs.fill(&mut changes);
             batch.has_chunks = true;
@@ -130,16 +133,17 @@ impl<D: Disk> SegmentLog<D> {
         Durable { write: self.written, term, last, chunks: self.packs.durable }
     }
 
-    fn on_batch_done(&mut self, outcome: Outcome, now: Time) {
+    fn on_batch_done(&mut self, mut outcome: Outcome, now: Time) {
         let Some(mut batch) = self.batch.take() else { return };
         if enabled(Bug::SyncCoversLaterWrites) {
             batch.durable = self.all_written();
         }
-        let outcome = match outcome {
-            Outcome::Failed(_) if enabled(Bug::RetriesFailedSync) => Outcome::Done,
-            Outcome::Full(_) if enabled(Bug::IgnoresAFullDisk) => Outcome::Done,
-            outcome => outcome,
-        };
+        if enabled(Bug::RetriesFailedSync) && matches!(outcome, Outcome::Failed(_)) {
+            outcome = Outcome::Done;
+        }
+        if enabled(Bug::IgnoresAFullDisk) && matches!(outcome, Outcome::Full(_)) {
+            outcome = Outcome::Done;
+        }
         self.probe = Some(now + RETRY);
         match outcome {
             Outcome::Done => {

@@ -406,7 +406,10 @@ impl<D: Disk> ChunkReader for SegmentLog<D> {
 
 impl<D: Disk> Storage for SegmentLog<D> {
     fn load(&self) -> Recovered {
-        let Vote { term, voted_for, recovering } = self.vote;
+        let Vote { term, voted_for, mut recovering } = self.vote;
+        if enabled(Bug::ForgetsRecovering) {
+            recovering = false;
+        }
         let log = self.read(self.log.base.index, Index(u64::MAX), u64::MAX);
         let persistent = PersistentState {
             current_term: term,
@@ -414,7 +417,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
             snapshot: self.snapshots.latest().meta.clone(),
             base: self.log.base,
             log: log.iter().map(Entry::meta).collect(),
-            recovering: recovering && !enabled(Bug::ForgetsRecovering),
+            recovering,
         };
         Recovered { persistent, torn: self.torn }
     }

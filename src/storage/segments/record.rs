@@ -244,8 +244,10 @@ impl Record {
     /// Returns the record at `at`, if there is a valid one.
     pub(super) fn read(file: &[u8], at: usize, crc_seed: CrcSeed) -> Option<Self> {
         let (record, crc) = Self::parse_unverified(file, at)?;
-        let is_valid =
-            crc_seed.crc(at as u64, &file[at + 4..record.end]) == crc || enabled(Bug::ChecksNoSums);
+        if enabled(Bug::ChecksNoSums) {
+            return Some(record);
+        }
+        let is_valid = crc_seed.crc(at as u64, &file[at + 4..record.end]) == crc;
         is_valid.then_some(record)
     }
 
@@ -274,8 +276,10 @@ impl Record {
         let mut prefix_crcs = None;
         Self::search_unverified(file, at, least).filter_map(move |(record, crc)| {
             let prefix_crcs = prefix_crcs.get_or_insert_with(|| PrefixCrcs::of(file));
-            let is_valid =
-                prefix_crcs.of_record(file, &record, crc_seed) == crc || enabled(Bug::ChecksNoSums);
+            if enabled(Bug::ChecksNoSums) {
+                return Some(record);
+            }
+            let is_valid = prefix_crcs.of_record(file, &record, crc_seed) == crc;
             is_valid.then_some(record)
         })
     }

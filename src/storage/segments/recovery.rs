@@ -283,17 +283,22 @@ impl LogFiles {
         let here = file.synced_after(end.at, end.next);
         let behind = later.iter().filter_map(|file| file.synced_after(0, end.next));
         let synced = headers.chain(here).chain(behind).max();
-        if !enabled(Bug::CutsOffDamage) {
-            if let Some(damage) = self.missing_linked_file(end) {
-                return Err(damage);
-            }
-            if synced >= Some(end.next) {
-                return Err(self.missing_record(end, here.is_some()));
-            }
-            if let Some(file) = truncated {
-                let (file, bytes) = (FileId::Log(file.number), file.size());
-                return Err(StorageError::Truncated { file, bytes });
-            }
+        let mut damage = self
+            .missing_linked_file(end)
+            .or_else(|| {
+                (synced >= Some(end.next)).then(|| self.missing_record(end, here.is_some()))
+            })
+            .or_else(|| {
+                truncated.map(|file| StorageError::Truncated {
+                    file: FileId::Log(file.number),
+                    bytes: file.size(),
+                })
+            });
+        if enabled(Bug::CutsOffDamage) {
+            damage = None;
+        }
+        if let Some(damage) = damage {
+            return Err(damage);
         }
         if end.next == 1 {
             return Err(StorageError::NotFormatted);
