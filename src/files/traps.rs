@@ -1,5 +1,5 @@
 //! Known mistakes of replicated services, as far as they concern the state machine. For the
-//! protocol, see `tests/raft_traps`.
+//! protocol, see `src/raft/tests/raft_traps`.
 
 use bytes::Bytes;
 use proptest::prelude::*;

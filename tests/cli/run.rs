@@ -210,3 +210,10 @@ fn reports_unchecked_files() {
     assert!(text(&output.stdout).contains(part), "{output:?}");
     assert!(text(&output.stderr).contains(part), "{output:?}");
 }
+
+/// TRAPS 55, for elections: a voter that enters a new term and votes in it waits for only one sync.
+#[test]
+fn trap_55_slow_disks_still_elect_a_leader() {
+    let output = crate::jangada(&["run", "tests/cli/slow_disks.jangada"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+}

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     Configuration, Effect, Index, Input, Limits, Message, Options, PersistentState, Refusal,
     RoleKind, Ticket, Time, Timing, VoteRefusal,
 };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use jangada::raft::{
+use jangada_raft::{
     Configuration, Entry, Index, Payload, PersistentState, Position, ServerId, SnapshotMeta, Term,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{AppendOutcome, Effect, Index, Message, RoleKind, VoteRefusal};
+use jangada_raft::{AppendOutcome, Effect, Index, Message, RoleKind, VoteRefusal};
 
 use crate::support::cluster::Cluster;
 use crate::support::disk::Disk;
@@ -76,7 +76,7 @@ fn figure_2_next_and_match_index_start_anew_with_each_election() {
     let mut server = Server::with_log(3, 1, &[1, 1]);
     let fresh = |server: &Server, next: u64| {
         let peers = server.status().peers;
-        let fresh = |peer: &jangada::raft::PeerStatus| {
+        let fresh = |peer: &jangada_raft::PeerStatus| {
             (peer.next_index, peer.match_index) == (Index(next), Index(0))
         };
         peers.len() == 2 && peers.iter().all(fresh)
@@ -278,7 +278,7 @@ fn figure_2_a_command_is_applied_only_once_it_is_committed() {
 /// A follower's log is repaired however far it lags behind, even with one entry per message.
 #[test]
 fn figure_2_a_log_is_repaired_entry_by_entry_if_need_be() {
-    let mut options = jangada::raft::Options::default();
+    let mut options = jangada_raft::Options::default();
     options.limits.message_entries = 1;
     let disks = [
         (S1, Disk::with(4, None, &[1, 1, 3, 4, 4])),

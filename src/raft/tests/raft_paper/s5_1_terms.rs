@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{Message, Refusal, RoleKind, VoteRefusal};
+use jangada_raft::{Message, Refusal, RoleKind, VoteRefusal};
 
 use crate::support::cluster::Cluster;
 use crate::support::node::*;
@@ -13,7 +13,7 @@ fn s5_1_followers_are_passive() {
     let mut follower = Server::of(3);
     follower.heartbeat(S2, 1);
     follower.advance(100);
-    assert_eq!(follower.step(jangada::raft::Input::Deadline), []);
+    assert_eq!(follower.step(jangada_raft::Input::Deadline), []);
     assert_eq!(sent(&follower.heartbeat(S2, 1)).len(), 1);
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendOutcome, Configuration, Effect, EntryMeta, Index, Input, Limits, Message, Options,
     PersistentState, Position, RoleKind, ServerId, Term, VoteRefusal,
 };
@@ -397,12 +397,12 @@ fn trap_21_the_largest_numbers_do_no_harm() {
     const MAX: u64 = u64::MAX;
     let far = at(MAX, MAX);
     let in_term = |term: u64| {
-        let entries = Message::AppendEntries(jangada::raft::AppendEntries {
+        let entries = Message::AppendEntries(jangada_raft::AppendEntries {
             term: Term(term),
             prev_log: Position::new(Term(1), Index(MAX)),
             last: Index(0),
             leader_commit: Index(MAX),
-            round: jangada::raft::Round(MAX),
+            round: jangada_raft::Round(MAX),
         });
         [
             (request_vote(term, far), 0),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     Effect, Input, Options, PersistentState, Refusal, RoleKind, ServerId, Term, Timing, VoteRefusal,
 };
 

@@ -2,10 +2,9 @@
 //! time; messages are delivered immediately unless a link is cut.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     Configuration, Effect, Index, Input, Message, Options, PersistentState, RoleKind, ServerId,
     Term, VoteRefusal,
 };
@@ -339,15 +338,6 @@ fn trap_55_stalled_disks_depose_nobody() {
     }
     cluster.deliver_all();
     assert_eq!(cluster.committed.len(), 41);
-}
-
-/// 55, for elections: a voter that enters a new term and votes in it waits for only one sync.
-#[test]
-fn trap_55_slow_disks_still_elect_a_leader() {
-    let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/raft_traps/slow_disks.jangada");
-    let mut jangada = Command::new(env!("CARGO_BIN_EXE_jangada"));
-    let output = jangada.args(["run", scenario]).output().expect("the program was built");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// 56 (etcd 20418): if only the leader's disk stalls, entries are committed by the copies of the

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{AppendOutcome, Effect, Entry, Index, Message};
+use jangada_raft::{AppendOutcome, Effect, Entry, Index, Message};
 
 use crate::support::cluster::{Cluster, Packet};
 use crate::support::disk::Disk;

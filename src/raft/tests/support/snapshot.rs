@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use jangada::raft::{
+use jangada_raft::{
     ChunkId, Entry, Fetched, Index, Input, Position, ServerId, SnapshotMeta, SnapshotPart,
 };
 

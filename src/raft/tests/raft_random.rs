@@ -10,7 +10,7 @@ mod support;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     Change, Configuration, Entry, Index, Limits, Message, Options, Payload, RoleKind, ServerId,
     Term, Ticket,
 };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada::raft::{
+use jangada_raft::{
     Change, ChangeRefusal, ChangeRequest, Configuration, Effect, Entry, EntryMeta, Index, Input,
     Message, Node, Options, Payload, Position, RandomSource, Refusal, RoleChangeReason, RoleKind,
     ServerId, Status, Term, Ticket, Time, Timing,

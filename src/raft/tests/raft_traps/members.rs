@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendEntriesReply, Change, ChangeRefusal, Configuration, Effect, ForcedBy, Index, Input,
     Limits, Message, Options, PersistentState, Rejoin, RejoinReply, RequestVote, RoleKind, Round,
     ServerId, SnapshotMeta, Term, Ticket, TimeoutNow, Timing, VoteRefusal,
@@ -275,9 +275,9 @@ fn trap_40_removed_leader_leads_until_removal_is_committed() {
 /// the removal is committed.
 #[test]
 fn trap_40_removed_voter_may_campaign_until_removal_is_committed() {
-    let entry = jangada::raft::EntryMeta {
+    let entry = jangada_raft::EntryMeta {
         configuration: Some(Configuration::new([S2, S3]).into()),
-        ..jangada::raft::EntryMeta::new(Term(1), 0)
+        ..jangada_raft::EntryMeta::new(Term(1), 0)
     };
     let joint = Configuration::joint([S1, S2, S3], [S2, S3], []);
     let disk = PersistentState { log: vec![entry], ..persistent(1, None, &[]) };
@@ -298,8 +298,7 @@ fn trap_44_a_second_change_waits_for_the_first() {
     cluster.change(S1, Change::AddLearner(S4)).expect("S1 leads");
     assert_eq!(cluster.change(S1, Change::Add(S5)), Err(ChangeRefusal::UnderWay));
     cluster.deliver_all();
-    let request =
-        jangada::raft::ChangeRequest { change: Change::Add(S5), expected: Some(Index(0)) };
+    let request = jangada_raft::ChangeRequest { change: Change::Add(S5), expected: Some(Index(0)) };
     let done = cluster.step(S1, Input::Change(&request), &[]);
     let changed = ChangeRefusal::Changed { expected: Index(0), found: Index(3) };
     assert_eq!(done.change, Some(Err(changed)));
@@ -648,7 +647,7 @@ fn trap_63_a_failed_handover_ends_soon() {
         cluster.hand_over(S1, Some(S3));
         cluster.crash(S3);
         let refused = cluster.propose(S1, &["y"]).refused;
-        assert_eq!(refused, Some(jangada::raft::Refusal::HandingOver(S3)));
+        assert_eq!(refused, Some(jangada_raft::Refusal::HandingOver(S3)));
         cluster.run(shortest_timeout());
         assert_eq!((cluster.leader(), cluster.status(S1).term), (Some(S1), Term(1)));
         cluster.propose(S1, &["y"]);

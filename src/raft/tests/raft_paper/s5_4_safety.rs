@@ -1,6 +1,6 @@
 //! Section 5.4: safety.
 
-use jangada::raft::{Position, RoleKind, ServerId, VoteRefusal};
+use jangada_raft::{Position, RoleKind, ServerId, VoteRefusal};
 
 use crate::support::cluster::Cluster;
 use crate::support::disk::Disk;

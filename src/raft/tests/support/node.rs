@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configuration, Effect, EntryMeta, ForcedBy,
     Index, Input, Message, Node, Options, PersistentState, Position, RandomSource, ReadIndex,
     ReadIndexReply, RequestVote, RequestVoteReply, RoleKind, Round, ServerId, SnapshotMeta, Status,

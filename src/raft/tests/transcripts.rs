@@ -36,7 +36,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
-use jangada::raft::{Change, Options, ServerId};
+use jangada_raft::{Change, Options, ServerId};
 use support::cluster::{Cluster, Packet};
 use support::disk::Disk;
 use support::show::describe;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use jangada::raft::{Entry, Index, Payload, Position, ServerId};
+use jangada_raft::{Entry, Index, Payload, Position, ServerId};
 
 use super::cluster::{Cluster, Packet};
 use super::disk::Write;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendEntries, Effect, Index, Input, Limits, Message, Options, PersistentState, Refusal,
     RoleKind, Round, ServerId, Time, Timing,
 };

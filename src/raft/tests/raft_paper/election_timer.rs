@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendOutcome, Effect, Index, Input, Message, Options, PersistentState, RoleChangeReason,
     RoleKind, ServerId, Term, Ticket, Time, Timing, VoteRefusal,
 };

@@ -4,7 +4,7 @@
 //! 606 number 62, goraft 44 number 53. hashicorp/raft PR 609 is in
 //! `raft_paper/election_timer.rs`.
 
-use jangada::raft::{
+use jangada_raft::{
     AppendOutcome, Configuration, Effect, Index, Input, Message, Options, PersistentState,
     RoleKind, Term, Ticket, Timing, VoteRefusal,
 };

@@ -1,6 +1,6 @@
 //! Servers whose disks were rolled back to an older copy without their knowledge.
 
-use jangada::raft::{Effect, Index};
+use jangada_raft::{Effect, Index};
 
 use crate::support::cluster::Cluster;
 use crate::support::node::*;

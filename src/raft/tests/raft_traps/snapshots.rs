@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada::raft::{
+use jangada_raft::{
     AppendOutcome, Change, Configuration, Effect, EntryMeta, Fetched, Index, Input,
     InstallSnapshot, Limits, Message, Options, PersistentState, Position, RoleKind, Round,
     ServerId, SnapshotMeta, SnapshotPart, Term,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada::raft::{Index, Message, Refusal, RoleKind};
+use jangada_raft::{Index, Message, Refusal, RoleKind};
 
 use crate::support::cluster::{Cluster, Packet};
 use crate::support::node::*;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jangada::raft::{AppendOutcome, Message, RandomSource, RoleKind, Timing, VoteRefusal};
+use jangada_raft::{AppendOutcome, Message, RandomSource, RoleKind, Timing, VoteRefusal};
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -27,7 +27,7 @@ fn s5_2_a_follower_that_hears_a_leader_stays_one() {
     let mut follower = Server::of(3);
     for _ in 0..100 {
         follower.advance(140);
-        follower.step(jangada::raft::Input::Deadline);
+        follower.step(jangada_raft::Input::Deadline);
         follower.heartbeat(S2, 1);
     }
     assert_eq!((follower.role(), follower.term()), (RoleKind::Follower, 1));
@@ -53,7 +53,7 @@ fn s5_2_a_majority_of_the_full_cluster_wins() {
             server.wake();
             for voter in 2..=size {
                 let vote = if voter < granted + 2 { Ok(()) } else { Err(VoteRefusal::LogBehind) };
-                server.receive(jangada::raft::ServerId(voter), vote_reply(1, false, vote));
+                server.receive(jangada_raft::ServerId(voter), vote_reply(1, false, vote));
             }
             let wins = granted + 1 > size / 2;
             let role = if wins { RoleKind::Leader } else { RoleKind::Candidate };
@@ -184,8 +184,8 @@ fn s5_2_timeouts_are_random_within_their_interval() {
     for (draw, timeout) in [(0, min), (200_000_000, max), (200_000_001, min)] {
         let mut rng = || draw;
         let rng: &mut dyn RandomSource = &mut rng;
-        let now = jangada::raft::Time::from_nanos(7);
-        let node = jangada::raft::Node::new(S1, Default::default(), Default::default(), now, rng);
+        let now = jangada_raft::Time::from_nanos(7);
+        let node = jangada_raft::Node::new(S1, Default::default(), Default::default(), now, rng);
         assert_eq!(node.deadline().since(now), timeout);
     }
 }
