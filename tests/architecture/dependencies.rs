@@ -60,7 +60,7 @@ fn fault(package: &Value) -> Option<String> {
     if let Some(any) = dependencies.find(|it| it["req"] == "*") {
         return Some(format!("it takes any version of {}", any["name"]));
     }
-    let ours = text("name") == "jangada";
+    let ours = text("name").starts_with("jangada") && package["source"].is_null();
     let elsewhere = !ours && text("source") != CRATES_IO;
     elsewhere.then(|| format!("it comes from {}", package["source"]))
 }

@@ -1,0 +1,46 @@
+//! Checks what a program has to compile that depends on one crate of the workspace. Cargo keeps a
+//! crate from using another that its manifest does not name; this keeps the manifests as they are.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// The crates that are built for this one with its default features, including itself.
+fn built_for(name: &str) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--edges", "normal,build", "--prefix", "none", "-p", name]);
+    let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs tests");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let lines = String::from_utf8(output.stdout).expect("cargo prints UTF-8");
+    // Two versions of a crate are two crates.
+    lines.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
+fn uses(user: &str, used: &str) -> bool {
+    built_for(user).iter().any(|built| built.split(' ').next() == Some(used))
+}
+
+#[test]
+fn the_core_and_the_actors_are_light() {
+    for (name, most) in [("jangada-raft", 15), ("jangada-actors", 80)] {
+        let built = built_for(name);
+        assert!(built.len() <= most, "{name} needs {} crates: {built:?}", built.len());
+    }
+}
+
+#[test]
+fn crates_do_without_each_other() {
+    for (user, used) in [
+        ("jangada-daemon", "jangada-lab"),
+        ("jangada-lab", "jangada-daemon"),
+        ("jangada-lab", "rustls"),
+        ("jangada-client", "jangada-daemon"),
+        ("jangada-client", "actix-web"),
+        ("jangada-files", "jangada-raft"),
+        ("jangada-storage", "tokio"),
+        ("jangada-invariants", "tokio"),
+        ("jangada-net", "actix"),
+    ] {
+        assert!(!uses(user, used), "{user} uses {used}");
+    }
+    assert!(uses("jangada-daemon", "jangada-raft"));
+}
