@@ -5,6 +5,18 @@
 //! them. It runs in real time, or in virtual time, where the same seed gives the same run, and
 //! waiting takes no time.
 //!
+//! ```text
+//!              Supervisor           slows, cuts off, crashes and restarts servers
+//!             /    |     \
+//!       Server - Server - Server    elect a leader, and replicate its log
+//!          |       |        |
+//!      a StateMachineActor each     applies the committed entries to the files
+//! ```
+//!
+//! The design is these three actors: [`Server`](jangada_actors::Server),
+//! [`Supervisor`](jangada_actors::Supervisor) and
+//! [`StateMachineActor`](jangada_actors::StateMachineActor).
+//!
 //! # Quick start
 //!
 //! Five servers, and a file that survives the crash of their leader:
@@ -65,7 +77,9 @@
 //! A program needs `actors`, `client` or `daemon`, and the modules whose types these use: `files`,
 //! `net`, `raft` and `storage`. The others are public for the command `jangada` and for its tests.
 //!
-//! `docs/architecture.md` says which module may use which, and follows one write through them.
+//! The modules re-export the crates of the workspace. A program that needs less depends on one of
+//! those: [`jangada_raft`] is the protocol alone, and [`jangada_actors`] the sandbox without disks
+//! and TCP. `docs/architecture.md` says which crate uses which, and follows one write through them.
 
 #![forbid(unsafe_code)]
 
@@ -136,9 +150,7 @@ pub mod diagram {
     pub use jangada_lab::diagram::{Diagram, View, draw};
 }
 
-/// Explores every schedule of a few servers, within bounds. It does not check a model of the
-/// protocol, but the production core, [`raft::Node`](crate::raft::Node), with the production
-/// checks, the monitor of [`invariants`](crate::invariants).
+/// Explores every schedule of a few servers, within bounds.
 ///
 /// [`jangada_lab::explore`] has the introduction.
 pub mod explore {
@@ -219,8 +231,7 @@ pub mod net {
 }
 
 /// The Raft protocol as a plain value that is advanced step by step: no clock, no randomness, no
-/// disk, no network, no actors. A driver tells a [`Node`] what happened ([`Input`]) and carries out
-/// the [`Effect`]s that it returns, in their order.
+/// disk, no network, no actors.
 ///
 /// [`jangada_raft`] has the introduction.
 pub mod raft {

@@ -1,4 +1,4 @@
-//! See `src/blackbox/fuzzing.rs`.
+//! See `src/invariants/blackbox/fuzzing.rs`.
 #![no_main]
 
 use std::panic::{set_hook, take_hook};

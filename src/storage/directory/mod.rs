@@ -213,7 +213,7 @@ impl DataDir {
 
     /// Has the thread of the disk call `wake` whenever a batch has ended: [`Storage::durable`] has
     /// news then. Call this once, when the server has started, with its
-    /// [`wake`](jangada_actors::ReplicaHandle::wake).
+    /// `ReplicaHandle::wake`.
     pub fn on_progress(&self, wake: impl Fn() + Send + Sync + 'static) {
         // Only the first one is called.
         let _ = self.wake.set(Box::new(wake));
