@@ -129,8 +129,9 @@ impl WorkloadClient {
             998 => drop(caller.read(LARGE, LINEARIZABLE, |_| Ok(())).await),
             _ => {
                 // No two versions share a chunk, so a torn read matches neither.
-                let content = line.iter().copied().cycle().take(CHUNK_BYTES + 1 + line.len());
-                let content = content.collect::<Vec<_>>();
+                let size = CHUNK_BYTES + 1 + line.len();
+                let mut content = line.repeat(size.div_ceil(line.len()));
+                content.truncate(size);
                 drop(caller.create(LARGE, Bytes::from(content).into(), true).await);
             }
         }
