@@ -152,7 +152,11 @@ pub fn recover_files(
     let (mut store, missed) = (FileStore::default(), Rc::new(Cell::new(None)));
     if let Some(chunks) = storage.chunks() {
         let lost = Rc::clone(&missed);
-        store.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost }));
+        store.set_chunk_reader(Box::new(TrackingChunkReader {
+            chunks,
+            lost,
+            has_read: Rc::default(),
+        }));
     }
     let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
     let (mut restore, mut skipped) = (FileStore::restore(&store), None);

@@ -69,8 +69,9 @@ use super::shared_status::SharedStatus;
 /// sessions.
 ///
 /// **It shares a thread with its server.** Commands are applied for up to 20 ms at a time, during
-/// which no heartbeat is sent, so a command should take microseconds, and so should a query. A
-/// command that takes longer can be [prepared](Self::prepare).
+/// which no heartbeat is sent, so a command should take microseconds, and so should a query. While
+/// those of a batch do, the time is checked only after every 32nd, and after each that reads a
+/// chunk. A command that takes longer can be [prepared](Self::prepare).
 ///
 /// **A panic ends the server.** If a command causes it, that is every server, and each again when
 /// it has started. A query is repeated by its client, at one server after the other. A sandbox
@@ -279,19 +280,24 @@ pub(crate) struct StateMachineActor {
     restored_chunks: usize,
     /// When restoring last paused for other work.
     last_yield: Instant,
+    /// Whether the state machine has read from the disk since the clock was last looked at.
+    has_read: Rc<Cell<bool>>,
     /// How often a slow state machine has measured its work.
     measured: u32,
     _panic_guard: PanicGuard,
 }
 
-/// The chunk reader of the state machine. It remembers a chunk that could not be read.
+/// The chunk reader of the state machine. It remembers that it was used, and a chunk that could
+/// not be read.
 pub(super) struct TrackingChunkReader {
     pub(super) chunks: Box<dyn ChunkReader>,
     pub(super) lost: Rc<Cell<Option<ChunkId>>>,
+    pub(super) has_read: Rc<Cell<bool>>,
 }
 
 impl ChunkReader for TrackingChunkReader {
     fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.has_read.set(true);
         let bytes = self.chunks.chunk(id);
         if bytes.is_none() {
             self.lost.set(Some(*id));
@@ -300,6 +306,7 @@ impl ChunkReader for TrackingChunkReader {
     }
 
     fn chunk_range(&self, id: &ChunkId, place: Range<usize>) -> Option<Bytes> {
+        self.has_read.set(true);
         // This is no loss: without the range, the whole chunk is read.
         self.chunks.chunk_range(id, place)
     }
@@ -321,6 +328,11 @@ const DIGEST_EVERY: u64 = 128;
 const TIME_SLICE: Duration = Duration::from_millis(20);
 /// How long it then pauses.
 const YIELD_DELAY: Duration = Duration::from_millis(1);
+/// Commands are quick if they take no longer than this on average. Looking at the clock would be a
+/// good part of their time.
+const QUICK_COMMAND: Duration = Duration::from_micros(10);
+/// How many quick commands are applied between two looks at the clock, unless one reads the disk.
+const QUICK_COMMANDS_PER_LOOK: usize = 32;
 /// How often a state machine that was slowed down measures its work until a time slice is over.
 const MEASURED_PER_SLICE: u32 = 8;
 
@@ -334,10 +346,10 @@ impl StateMachineActor {
         recorder: Recorder,
         apply_delay: Option<Duration>,
     ) -> Self {
-        let lost = Rc::<Cell<_>>::default();
+        let (lost, has_read) = (Rc::<Cell<_>>::default(), Rc::<Cell<_>>::default());
         if let Some(chunks) = chunks {
-            let lost = Rc::clone(&lost);
-            machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost }));
+            let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
+            machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
         }
         Self {
             id,
@@ -363,6 +375,7 @@ impl StateMachineActor {
             chunks: Arc::default(),
             restored_chunks: 0,
             last_yield: Instant::now(),
+            has_read,
             measured: 0,
         }
     }
@@ -370,10 +383,15 @@ impl StateMachineActor {
     /// Returns the time by which work is measured. In virtual time, work takes none, and would
     /// never pause. So time slices also pass by themselves while the state machine is slowed down.
     fn work_time(&mut self) -> Instant {
-        if self.apply_delay.is_some_and(|delay| !delay.is_zero()) {
-            self.measured += 1;
+        self.measured += u32::from(self.is_slowed_down());
+        match self.measured / MEASURED_PER_SLICE {
+            0 => Instant::now(),
+            slices => Instant::now() + TIME_SLICE * slices,
         }
-        Instant::now() + TIME_SLICE * (self.measured / MEASURED_PER_SLICE)
+    }
+
+    fn is_slowed_down(&self) -> bool {
+        self.apply_delay.is_some_and(|delay| !delay.is_zero())
     }
 
     /// Returns how long the next batch takes; `None` while nothing may be applied.
@@ -412,10 +430,12 @@ impl StateMachineActor {
 
     /// Prepares a command, for one time slice at most. Returns whether it can be applied now.
     fn prepare(&mut self, index: Index, command: &Bytes) -> bool {
-        let mut began = None;
+        if !self.machine.prepare(index, command) {
+            return true;
+        }
+        let began = self.work_time();
         while self.machine.prepare(index, command) {
-            let now = self.work_time();
-            if now - *began.get_or_insert(now) >= TIME_SLICE {
+            if self.work_time() - began >= TIME_SLICE {
                 return false;
             }
         }
@@ -430,7 +450,8 @@ impl StateMachineActor {
         let record_event = leads && self.recorder.records_commands();
         let monitored = self.recorder.has_monitor();
         let mut replies = batch.replies.into_iter().peekable();
-        let mut done = 0;
+        let (count, slowed_down) = (batch.entries.len(), self.is_slowed_down());
+        let (mut done, mut next_look) = (0, 1);
         for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
@@ -455,8 +476,13 @@ impl StateMachineActor {
                 answer(reply, Ok(Response { index, answer: output }));
             }
             done += 1;
-            if self.work_time() - began >= TIME_SLICE {
-                break;
+            if slowed_down || done < count && (done == next_look || self.has_read.take()) {
+                let took = self.work_time() - began;
+                if took >= TIME_SLICE {
+                    break;
+                }
+                let quick = took <= QUICK_COMMAND * done as u32;
+                next_look = done + if quick { QUICK_COMMANDS_PER_LOOK } else { 1 };
             }
         }
         let took = self.work_time() - began;
@@ -465,9 +491,9 @@ impl StateMachineActor {
         }
         self.report_size();
         self.answer_waiting(ctx);
-        if done < batch.entries.len() {
+        if done < count {
             let first = Index(batch.first.0 + done as u64);
-            let entries = batch.entries.slice(done, batch.entries.len());
+            let entries = batch.entries.slice(done, count);
             let (replies, report) = (replies.collect(), batch.report);
             self.queue.push_front(Apply { first, entries, replies, report });
         } else if batch.report {
@@ -602,14 +628,18 @@ impl StateMachineActor {
     /// applied, so the state is of no use until the server has got the chunk from a peer and
     /// restored the state.
     fn report_lost_chunk(&mut self) -> bool {
-        let lost = self.lost.take();
-        if let Some(chunk) = lost {
-            self.lost_at = self.lost_at.max(self.shared.applied());
-            self.restoring = Some((Index(0), None));
-            self.queue.clear();
-            self.server.do_send(SnapshotReply::Lost(chunk));
-        }
-        lost.is_some()
+        let Some(chunk) = self.lost.get() else { return false };
+        self.discard_state(chunk);
+        true
+    }
+
+    #[cold]
+    fn discard_state(&mut self, lost: ChunkId) {
+        self.lost.set(None);
+        self.lost_at = self.lost_at.max(self.shared.applied());
+        self.restoring = Some((Index(0), None));
+        self.queue.clear();
+        self.server.do_send(SnapshotReply::Lost(lost));
     }
 
     fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context<Self>) {
@@ -790,10 +820,7 @@ impl Handler<SnapshotRequest> for StateMachineActor {
             }
             SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
-            SnapshotRequest::Discard(chunk) => {
-                self.lost.set(Some(chunk));
-                self.report_lost_chunk();
-            }
+            SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
         }
     }
 }

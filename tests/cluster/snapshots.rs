@@ -14,7 +14,7 @@ use jangada::actors::{
 };
 use jangada::files::{Answer, Command, FileInfo, Query};
 use jangada::raft::{ChunkId, Index, ServerId};
-use jangada::storage::DiskKind;
+use jangada::storage::{ChunkReader, DiskKind};
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
@@ -421,5 +421,48 @@ fn slow_state_machine_does_not_block_the_runtime() {
         sleep(ms(1000)).await;
         pulse.abort();
         assert!(expected.contains(&longest.get()), "what is restored: {:?}", longest.get());
+    });
+}
+
+/// A state machine whose command `read` takes 5 ms to read a chunk, and any other no time.
+#[derive(Default)]
+struct Reading(Option<Box<dyn ChunkReader>>);
+
+impl StateMachine for Reading {
+    fn apply(&mut self, _: Index, command: &Bytes) -> Bytes {
+        if command == "read" {
+            self.0.as_ref().unwrap().chunk_range(&ChunkId([0; 32]), 0..1);
+            take_time();
+        }
+        Bytes::new()
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        Bytes::new()
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        [0; 32]
+    }
+
+    fn set_chunk_reader(&mut self, chunks: Box<dyn ChunkReader>) {
+        self.0 = Some(chunks);
+    }
+}
+
+/// Quick commands are not timed one by one.
+#[test]
+fn reads_of_the_disk_behind_a_quick_command_do_not_block_the_runtime() {
+    let options = SandboxOptions { servers: 1, ..SandboxOptions::default() };
+    cluster_of(options.with_state_machine(Reading::default), async |sandbox| {
+        let proposer = sandbox.proposer(leader(sandbox).await).unwrap();
+        let began = Instant::now();
+        let proposals = ["quick"].into_iter().chain(["read"; 30]).map(|command| {
+            let proposer = proposer.clone();
+            spawn_local(async move { proposer.propose(command.into()).await })
+        });
+        let first = proposals.collect::<Vec<_>>().remove(0);
+        first.await.unwrap().unwrap();
+        assert!((ms(15)..ms(50)).contains(&began.elapsed()), "{:?}", began.elapsed());
     });
 }

@@ -235,7 +235,13 @@ impl Server {
 
     /// Syncs the latest vote, if there is a new one, and holds messages back until it is durable.
     fn sync_vote(&mut self, now: Time) {
-        let Some(write) = self.vote.take() else { return };
+        if let Some(write) = self.vote.take() {
+            self.sync_new_vote(write, now);
+        }
+    }
+
+    #[cold]
+    fn sync_new_vote(&mut self, write: WriteId, now: Time) {
         self.saved = true;
         self.storage.sync(now);
         match self.storage.durable(now) {
@@ -453,7 +459,7 @@ impl Server {
         let mut metas = std::mem::take(&mut self.scratch.metas);
         metas.clear();
         if let Attachment::Entries(entries) = attachment {
-            metas.extend(entries.iter().map(Entry::meta));
+            entries.iter().for_each(|entry| metas.push(entry.meta()));
         }
         let input = Input::Message { from, message, entries: &metas };
         self.step(input, InputData::Message(attachment), ctx);
