@@ -76,12 +76,12 @@ fn dependencies_have_allowed_licences_and_sources() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// Returns the lines of a manifest from its first profile on, without comments.
+/// Returns the lines of a manifest from the profile `dist` on, without comments.
 fn profiles(manifest: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(manifest);
     let text = fs::read_to_string(path).expect("manifests can be read");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.skip_while(|line| !line.starts_with("[profile.")).map(str::to_owned).collect()
+    lines.skip_while(|line| *line != "[profile.dist]").map(str::to_owned).collect()
 }
 
 /// Otherwise, `scripts/check benches` would build most of the libraries once more.
