@@ -17,10 +17,10 @@ use super::segments::Options;
 pub(super) struct SimulatedDisk(Rc<RefCell<Medium>>);
 
 struct Medium {
-    files: BTreeMap<FileId, Vec<u8>>,
+    files: BTreeMap<FileId, File>,
     /// A segment that was removed since the server started. The next segment of the same size
     /// begins with its contents.
-    recycled: Option<Vec<u8>>,
+    recycled: Option<File>,
     /// The batch in flight, and when it began.
     batch: Option<(Vec<Change>, Time)>,
     speed: DiskSpeed,
@@ -29,6 +29,12 @@ struct Medium {
     /// time: it has no reserve before.
     room: Option<u64>,
     rng: ChaCha8Rng,
+}
+
+/// A file of a fixed size. Most packs stay nearly empty, so the zeros at the end are not stored.
+struct File {
+    written: Vec<u8>,
+    size: usize,
 }
 
 /// What goes wrong with a disk.
@@ -125,8 +131,9 @@ impl SimulatedDisk {
 
     /// Changes a file behind the server's back.
     pub(super) fn corrupt(&self, file: FileId, corrupt: impl FnOnce(&mut [u8])) {
-        if let Some(bytes) = self.0.borrow_mut().files.get_mut(&file) {
-            corrupt(bytes);
+        if let Some(File { written, size }) = self.0.borrow_mut().files.get_mut(&file) {
+            written.resize(*size, 0);
+            corrupt(written);
         }
     }
 
@@ -142,17 +149,48 @@ impl DiskFiles for SimulatedDisk {
     }
 
     fn read(&self, file: FileId) -> Result<Bytes, DiskError> {
-        let medium = self.0.borrow();
-        let bytes = medium.files.get(&file).ok_or(DiskError::Gone(file))?;
-        Ok(Bytes::copy_from_slice(bytes))
+        self.read_range(file, 0, usize::MAX)
+    }
+
+    fn read_prefix(&self, file: FileId, length: usize) -> Result<Bytes, DiskError> {
+        self.read_range(file, 0, length)
+    }
+
+    fn size(&self, file: FileId) -> Result<u64, DiskError> {
+        Ok(self.0.borrow().files.get(&file).ok_or(DiskError::Gone(file))?.size as u64)
     }
 
     fn read_range(&self, file: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
         let medium = self.0.borrow();
-        let bytes = medium.files.get(&file).ok_or(DiskError::Gone(file))?;
-        let start = bytes.len().min(at as usize);
-        let end = bytes.len().min(start + length);
-        Ok(Bytes::copy_from_slice(&bytes[start..end]))
+        let file = medium.files.get(&file).ok_or(DiskError::Gone(file))?;
+        Ok(file.read(at as usize, length).into())
+    }
+}
+
+impl File {
+    /// Returns `length` bytes from `at` on, or fewer if the file ends before.
+    fn read(&self, at: usize, length: usize) -> Vec<u8> {
+        let length = length.min(self.size.saturating_sub(at));
+        let written = self.written.get(at..).unwrap_or_default();
+        let mut bytes = Vec::with_capacity(length);
+        bytes.extend_from_slice(&written[..length.min(written.len())]);
+        bytes.resize(length, 0);
+        bytes
+    }
+
+    /// Writes as many of the bytes as fit.
+    fn write(&mut self, at: usize, bytes: &[u8]) {
+        let end = self.size.min(at + bytes.len());
+        if at >= end {
+            return;
+        }
+        if self.written.len() < at {
+            self.written.resize(at, 0);
+        }
+        let known = self.written.len().min(end);
+        let (over, behind) = bytes[..end - at].split_at(known - at);
+        self.written[at..known].copy_from_slice(over);
+        self.written.extend_from_slice(behind);
     }
 }
 
@@ -200,7 +238,7 @@ fn reserve_bytes() -> u64 {
 impl Medium {
     /// Returns the size of all files.
     fn used(&self) -> u64 {
-        self.files.values().map(|bytes| bytes.len() as u64).sum()
+        self.files.values().map(|file| file.size as u64).sum()
     }
 
     /// Returns whether the files that these changes create fit. As on a disk of files, those that
@@ -217,7 +255,7 @@ impl Medium {
                     }
                 }
                 Change::Remove { file } => {
-                    removed += self.files.get(file).map_or(0, |bytes| bytes.len() as u64);
+                    removed += self.files.get(file).map_or(0, |file| file.size as u64);
                 }
                 Change::Write { .. } => {}
             }
@@ -245,9 +283,9 @@ impl Medium {
         match change {
             Change::Create { file, bytes, .. } => {
                 let is_segment = matches!(file, FileId::Log(_));
-                let recycled =
-                    self.recycled.take_if(|recycled| is_segment && recycled.len() as u64 == bytes);
-                self.files.insert(file, recycled.unwrap_or_else(|| vec![0; bytes as usize]));
+                let size = bytes as usize;
+                let recycled = self.recycled.take_if(|old| is_segment && old.size == size);
+                self.files.insert(file, recycled.unwrap_or(File { written: Vec::new(), size }));
             }
             Change::Write { file, at, bytes } => self.put(file, at as usize, &bytes),
             Change::Remove { file } => {
@@ -260,10 +298,8 @@ impl Medium {
 
     /// Writes as much as fits: the file may have been lost or truncated.
     fn put(&mut self, file: FileId, at: usize, bytes: &[u8]) {
-        let Some(file) = self.files.get_mut(&file) else { return };
-        let end = file.len().min(at + bytes.len());
-        if at < end {
-            file[at..end].copy_from_slice(&bytes[..end - at]);
+        if let Some(file) = self.files.get_mut(&file) {
+            file.write(at, bytes);
         }
     }
 
@@ -298,5 +334,30 @@ impl Medium {
 
     fn below(&mut self, limit: usize) -> usize {
         (self.rng.next_u64() % limit as u64) as usize
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_file_reads_as_if_all_its_bytes_were_stored(
+            writes in prop::collection::vec((0..40_usize, 0..20_usize, 1..=u8::MAX), 0..6),
+            at in 0..40_usize,
+            length in 0..40_usize,
+        ) {
+            let (mut file, mut all) = (File { written: Vec::new(), size: 32 }, [0; 32]);
+            for (at, length, byte) in writes {
+                file.write(at, &vec![byte; length]);
+                all.iter_mut().skip(at).take(length).for_each(|place| *place = byte);
+            }
+            let part: Vec<_> = all.iter().copied().skip(at).take(length).collect();
+            prop_assert_eq!(file.read(at, length), part);
+            prop_assert_eq!(file.read(0, usize::MAX), all);
+        }
     }
 }
