@@ -45,14 +45,14 @@ impl MemoryLog {
         if entries.is_empty() {
             return;
         }
-        for entry in entries.iter() {
+        entries.iter().for_each(|entry| {
             self.last.index = self.last.index.next();
+            self.bytes += entry.bytes();
             if entry.term != self.last.term {
                 self.last.term = entry.term;
                 self.terms.push_back(self.last);
             }
-        }
-        self.bytes += entries.bytes();
+        });
         self.runs.push_back((first, entries));
         self.unpacked += 1;
         if self.unpacked == 2 * UNPACKED_RUNS {
@@ -183,8 +183,9 @@ impl MemoryLog {
         for (first, run) in self.runs.range(self.run_index(next)..) {
             let start = (next - *first) as usize;
             let end = run.len().min((last.next() - *first) as usize);
-            let mut fitting = start;
-            for entry in run.iter().skip(start).take(end - start) {
+            // Without a limit, no entry has to be looked at.
+            let mut fitting = if max_bytes == u64::MAX { end } else { start };
+            for entry in run.iter().skip(start).take(end - fitting) {
                 bytes += entry.bytes();
                 if bytes > max_bytes && (fitting > start || !result.is_empty()) {
                     break;
@@ -206,7 +207,12 @@ impl MemoryLog {
 
     /// Returns the position of the run that contains `index`, or 0 if that entry was evicted.
     fn run_index(&self, index: Index) -> usize {
-        self.runs.partition_point(|(first, _)| *first <= index).saturating_sub(1)
+        let begun = |(first, _): &(Index, Entries)| *first <= index;
+        // Most reads are of the latest runs, and a search of all would miss the cache at each step.
+        match self.runs.iter().rev().take(UNPACKED_RUNS).position(begun) {
+            Some(later) => self.runs.len() - 1 - later,
+            None => self.runs.partition_point(begun).saturating_sub(1),
+        }
     }
 }
 
