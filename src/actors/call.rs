@@ -1,16 +1,11 @@
-//! Client calls to one server, and the bounded queue in which they wait.
+//! Client calls to one server, and where their answers go.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use actix::Addr;
 use bytes::Bytes;
-use jangada_net::{CallError, Consistency, Request, Response, lock};
+use jangada_net::{CallError, Consistency, Request, Response};
 use jangada_raft::Refusal;
 use tokio::sync::{mpsc, oneshot};
-
-use super::messages::CallsQueued;
-use super::server::Server;
 
 /// A request to one server. The `reply` is used exactly once, or dropped by a server that dies,
 /// which leaves the outcome unknown.
@@ -107,81 +102,6 @@ pub(crate) enum Reply {
 impl From<ReplySender> for Reply {
     fn from(waiting: ReplySender) -> Self {
         Self::SameThread(waiting)
-    }
-}
-
-/// The client calls that wait for one server. They are not in its mailbox, so that Raft messages
-/// never queue behind a burst of calls.
-#[derive(Debug)]
-pub(crate) struct CallQueue {
-    server: Addr<Server>,
-    queue: Mutex<Queue>,
-}
-
-#[derive(Debug, Default)]
-struct Queue {
-    calls: VecDeque<Call>,
-    bytes: usize,
-    /// Whether the server was notified, and has not taken calls since.
-    notified: bool,
-    /// Whether the server has ended.
-    closed: bool,
-}
-
-/// Most calls that wait for one server; beyond it, callers are told that the server is busy.
-const MAX_CALLS: usize = 1 << 17;
-/// Most bytes of commands that wait for one server.
-const MAX_BYTES: usize = 64 << 20;
-
-impl CallQueue {
-    pub(crate) fn new(server: Addr<Server>) -> Arc<Self> {
-        Arc::new(Self { server, queue: Mutex::default() })
-    }
-
-    /// Drops the waiting calls, and rejects later ones: the server has ended.
-    pub(crate) fn close(&self) {
-        let left = Queue { closed: true, ..Queue::default() };
-        let waited = std::mem::replace(&mut *lock(&self.queue), left);
-        drop(waited);
-    }
-
-    /// Accepts calls again, for a test that looks at them.
-    #[cfg(test)]
-    pub(super) fn reopen(&self) {
-        lock(&self.queue).closed = false;
-    }
-
-    /// Queues calls, and notifies the server. If it is busy or has ended, callers are told so.
-    pub(crate) fn push(&self, calls: impl IntoIterator<Item = Call>) {
-        let mut queue = lock(&self.queue);
-        let mut calls = calls.into_iter();
-        if queue.closed {
-            drop(queue);
-            return calls.for_each(|call| answer(call.reply, Err(CallError::Unreachable)));
-        }
-        while queue.calls.len() < MAX_CALLS && queue.bytes < MAX_BYTES {
-            let Some(call) = calls.next() else { break };
-            queue.bytes += call.request.len();
-            queue.calls.push_back(call);
-        }
-        let notify = !queue.calls.is_empty() && !std::mem::replace(&mut queue.notified, true);
-        drop(queue);
-        calls.for_each(|call| call.refuse(Refusal::Busy));
-        if notify {
-            self.server.do_send(CallsQueued);
-        }
-    }
-
-    /// Takes up to `limit` calls. Returns whether some are left, for which the server must come
-    /// back.
-    pub(crate) fn take(&self, limit: usize, into: &mut Vec<Call>) -> bool {
-        let mut queue = lock(&self.queue);
-        let count = limit.min(queue.calls.len());
-        into.extend(queue.calls.drain(..count));
-        let taken: usize = into.iter().map(|call| call.request.len()).sum();
-        queue.bytes -= taken;
-        queue.notified = !queue.calls.is_empty();
-        queue.notified
     }
 }
 

@@ -1,26 +1,30 @@
-//! The actors that run a cluster, and the orders they take. No other module has actors.
+//! The three actors of jangada: [`Server`], [`Supervisor`] and [`StateMachineActor`].
 //!
-//! A [`Sandbox`] holds one supervisor and its servers. Each server is two actors: `Server` (the
-//! protocol, the log and client calls) and `StateMachineActor` (the replicated state). Handlers
-//! step the core and perform its effects; none of them blocks. `messages.rs` lists the messages,
-//! and what losing each of them means.
+//! ```text
+//!              Supervisor           slows, cuts off, crashes and restarts servers
+//!             /    |     \
+//!       Server - Server - Server    elect a leader, and replicate its log
+//!          |       |        |
+//!      a StateMachineActor each     applies the committed entries to a StateMachine
+//! ```
+//!
+//! A [`Sandbox`] runs a supervisor and its servers in one process; a [`Replica`] runs one server of
+//! a cluster of processes. Handlers step the Raft core and perform its effects; none of them
+//! blocks. `messages.rs` lists the messages, and what losing each of them means. No other crate
+//! has actors.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]
 
 mod call;
 mod client;
-mod client_transport;
 mod clock;
-#[cfg(feature = "tcp")]
-mod connection;
-mod file_store;
-mod link_orders;
 mod messages;
 mod metrics;
 mod network;
 mod order;
 mod panic;
+mod peer_transport;
 mod pending_calls;
 mod random;
 mod record;
@@ -33,36 +37,38 @@ mod snapshot_transfer;
 mod state_machine;
 mod status;
 mod supervisor;
-#[doc(hidden)]
-pub mod text;
 mod traffic;
-mod virtual_time;
 
 pub use call::Proposer;
+#[cfg(feature = "tcp")]
+pub use client::Connection;
 pub use client::{
     Client, ClientError, ClientResponse, NotDone, RequestError, Source, StateMachineClient,
 };
 pub use clock::{Clock, ClockSkew};
-#[cfg(feature = "tcp")]
-pub use connection::Connection;
 pub use messages::Observation;
 pub use metrics::MetricsSink;
-pub use network::PeerTransport;
-pub use order::{Meant, Order, Servers};
+#[doc(hidden)]
+pub use order::text;
+pub use order::{Meant, Order, OrderError, Servers};
+pub use peer_transport::PeerTransport;
 pub use record::{Event, EventKind, Recorder};
 #[cfg(feature = "tcp")]
 pub use replica::{ClusterView, DisturbError, Replica, ReplicaHandle, ReplicaOptions};
-pub use sandbox::{ClockKind, Sandbox, SandboxOptions, SnapshotPolicy, StartError, run};
-pub use state_machine::{StateMachine, StateRestorer, StateSnapshot};
+pub use sandbox::{ClockKind, Sandbox, SandboxOptions, StartError, run};
+pub use server::{Server, SnapshotPolicy};
+pub use state_machine::{
+    StateMachine, StateMachineActor, StateMachineFactory, StateRestorer, StateSnapshot,
+};
 pub use status::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
-pub use supervisor::{OrderError, StateMachineFactory};
+pub use supervisor::Supervisor;
 pub use traffic::Traffic;
 
 pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
-pub use file_store::recover_files;
-pub use virtual_time::VirtualTime;
+pub use sandbox::VirtualTime;
+pub use state_machine::recover_files;
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
 /// all that it shows.
@@ -81,3 +87,4 @@ macro_rules! impl_debug {
 #[cfg(feature = "tcp")]
 impl_debug!(Connection, Replica, ReplicaHandle);
 impl_debug!(Client, Proposer, Recorder, Sandbox, StateMachineClient);
+impl_debug!(Server, StateMachineActor, Supervisor);

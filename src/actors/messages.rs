@@ -2,7 +2,7 @@
 //!
 //! | message | from | to | losing it is |
 //! |---|---|---|---|
-//! | [`FromPeer`], [`PeerAudit`] | server | server | part of the model |
+//! | [`Rpc`], [`PeerAudit`] | server | server | part of the model |
 //! | [`TakeOver`] | server | itself | part of the model |
 //! | [`PeerGone`] | connections | server | part of the model |
 //! | [`CallsQueued`] | call queue | server | a bug: calls wait |
@@ -29,14 +29,16 @@ use jangada_raft::{
 use tokio::sync::oneshot;
 
 use super::call::Reply;
-use super::supervisor::OrderError;
+use super::order::OrderError;
 
-/// A Raft message from another server, such as `RequestVote` or `AppendEntries`.
+/// A Raft message from another server. `M` is `RequestVote`, `AppendEntries` or the reply to one;
+/// the rarer ones come as a `Message`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct FromPeer {
+pub(crate) struct Rpc<M> {
     pub(crate) from: ServerId,
-    pub(crate) message: jangada_raft::Message,
+    pub(crate) message: M,
+    /// The entries of an `AppendEntries`, or a part of a snapshot.
     pub(crate) attachment: Attachment,
 }
 

@@ -1,16 +1,15 @@
 //! The network of a sandbox: the links between servers and their rules, the latency of slow
 //! servers, and client calls. The supervisor sets the rules; servers and clients send through it.
 
+mod link_orders;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Addr;
-#[cfg(feature = "tcp")]
-use jangada_net::Peers;
-use jangada_net::{Attachment, Audit, CallError, LinkOutcome, LinkRule, Request};
+use jangada_net::{Attachment, Audit, CallError, LinkOutcome, LinkRule};
 use jangada_raft::{
     Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
 };
@@ -18,16 +17,14 @@ use jangada_storage::StorageError;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
-use super::Servers;
-use super::call::{Call, CallQueue, answer};
-use super::client_transport::ClientTransport;
+use super::call::{Call, answer};
+use super::client::ClientTransport;
 use super::clock::Clock;
-use super::messages::{FromPeer, PeerAudit, PeerGone};
+use super::messages::{PeerAudit, PeerGone};
+use super::order::{OrderError, Servers};
+use super::peer_transport::PeerTransport;
 use super::record::Recorder;
-use super::server::Server;
-use super::shared_status::SharedStatus;
-use super::state_machine::StateMachineActor;
-use super::supervisor::OrderError;
+use super::server::{Links, RunningServer, deliver_rpc};
 use super::traffic::Traffic;
 
 /// A handle to the network of one sandbox.
@@ -65,36 +62,6 @@ struct Inner {
     transport: Option<(ServerId, Arc<dyn PeerTransport>)>,
 }
 
-/// Sends messages and calls to the servers of other processes. No method may block.
-pub trait PeerTransport: Send + Sync {
-    /// Sends a Raft message, which may be lost.
-    fn message(&self, to: ServerId, message: Message, attachment: Attachment);
-
-    /// Sends a message about this server's state or disk, which may be lost.
-    fn audit(&self, to: ServerId, audit: Audit);
-
-    /// Sends a call. Its outcome is delivered once, with this number.
-    ///
-    /// # Errors
-    /// If the call was not sent, so that no outcome will come.
-    fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError>;
-}
-
-#[cfg(feature = "tcp")]
-impl PeerTransport for Peers {
-    fn message(&self, to: ServerId, message: Message, attachment: Attachment) {
-        self.send(to, message, attachment);
-    }
-
-    fn audit(&self, to: ServerId, audit: Audit) {
-        Peers::audit(self, to, audit);
-    }
-
-    fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError> {
-        Peers::call(self, to, number, request)
-    }
-}
-
 /// What the network knows about one server.
 #[derive(Default)]
 struct Endpoint {
@@ -107,14 +74,6 @@ struct Endpoint {
     held: VecDeque<Envelope>,
     /// The cluster that it belongs to.
     cluster: Uuid,
-}
-
-#[derive(Clone)]
-pub(crate) struct RunningServer {
-    pub(crate) address: Addr<Server>,
-    pub(crate) machine: Addr<StateMachineActor>,
-    pub(crate) call_queue: Arc<CallQueue>,
-    pub(crate) shared: SharedStatus,
 }
 
 /// Something on its way to a server.
@@ -236,13 +195,6 @@ impl Network {
         Some(running)
     }
 
-    /// Disconnects a server that has failed.
-    pub(crate) fn fail(&self, id: ServerId, error: StorageError) {
-        if self.detach(id).is_some() {
-            self.0.borrow_mut().failed.insert(id, error);
-        }
-    }
-
     /// Returns the servers that have failed since the last call, and why.
     pub(crate) fn take_failed(&self) -> BTreeMap<ServerId, StorageError> {
         std::mem::take(&mut self.0.borrow_mut().failed)
@@ -260,14 +212,6 @@ impl Network {
     /// Returns every server, running or not.
     pub(crate) fn servers(&self) -> Vec<ServerId> {
         self.0.borrow().endpoints.keys().copied().collect()
-    }
-
-    /// Records a committed configuration, and its index.
-    pub(crate) fn update_configuration(&self, at: Index, configuration: Arc<Configuration>) {
-        let members = &mut self.0.borrow_mut().members;
-        if members.as_ref().is_none_or(|(known, _)| at > *known) {
-            *members = Some((at, configuration));
-        }
     }
 
     /// Fails if none of these servers may lead. A server that was removed may not know it yet, and
@@ -370,45 +314,6 @@ impl Network {
         self.arm(inner);
     }
 
-    /// Sends a Raft message from one server to another. It may be lost.
-    pub(crate) fn send(
-        &self,
-        from: ServerId,
-        to: ServerId,
-        message: Message,
-        attachment: Attachment,
-    ) {
-        let inner = &mut *self.0.borrow_mut();
-        inner.add_remote(to);
-        if let Message::RequestVoteReply(reply) = &message {
-            inner.recorder.record_vote(from, to, reply);
-        }
-        let number = if inner.recorder.has_trace() {
-            inner.traced += 1;
-            let number = inner.traced;
-            inner.recorder.trace(format_args!("{from} -> {to} #{number} {message}"));
-            number
-        } else {
-            0
-        };
-        if inner.fast_path
-            && inner.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some())
-        {
-            return inner.deliver_message(from, to, message, attachment, number);
-        }
-        inner.send(from, to, PeerMessage::Raft { message, attachment, number });
-        self.arm(inner);
-    }
-
-    /// Sends a message about a server's state or disk. It is not part of Raft, and neither traced
-    /// nor counted.
-    pub(crate) fn audit(&self, from: ServerId, to: ServerId, audit: Audit) {
-        let inner = &mut *self.0.borrow_mut();
-        inner.add_remote(to);
-        inner.send(from, to, PeerMessage::Audit(audit));
-        self.arm(inner);
-    }
-
     /// Makes sure that a task wakes when the next delivery is due.
     fn arm(&self, inner: &mut Inner) {
         let Some((&(due, _), _)) = inner.in_flight.first_key_value() else { return };
@@ -440,6 +345,52 @@ impl Network {
         }
         inner.update_fast_path();
         self.arm(inner);
+    }
+}
+
+impl Links for Network {
+    fn send(&self, from: ServerId, to: ServerId, message: Message, attachment: Attachment) {
+        let inner = &mut *self.0.borrow_mut();
+        inner.add_remote(to);
+        if let Message::RequestVoteReply(reply) = &message {
+            inner.recorder.record_vote(from, to, reply);
+        }
+        let number = if inner.recorder.has_trace() {
+            inner.traced += 1;
+            let number = inner.traced;
+            inner.recorder.trace(format_args!("{from} -> {to} #{number} {message}"));
+            number
+        } else {
+            0
+        };
+        if inner.fast_path
+            && inner.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some())
+        {
+            return inner.deliver_message(from, to, message, attachment, number);
+        }
+        inner.send(from, to, PeerMessage::Raft { message, attachment, number });
+        self.arm(inner);
+    }
+
+    /// It is not part of Raft, and neither traced nor counted.
+    fn audit(&self, from: ServerId, to: ServerId, audit: Audit) {
+        let inner = &mut *self.0.borrow_mut();
+        inner.add_remote(to);
+        inner.send(from, to, PeerMessage::Audit(audit));
+        self.arm(inner);
+    }
+
+    fn update_configuration(&self, at: Index, configuration: Arc<Configuration>) {
+        let members = &mut self.0.borrow_mut().members;
+        if members.as_ref().is_none_or(|(known, _)| at > *known) {
+            *members = Some((at, configuration));
+        }
+    }
+
+    fn fail(&self, id: ServerId, error: StorageError) {
+        if self.detach(id).is_some() {
+            self.0.borrow_mut().failed.insert(id, error);
+        }
     }
 }
 
@@ -661,7 +612,7 @@ impl Inner {
             let role = running.shared.role().map(|(role, _)| role);
             self.traffic.deliver(self.clock.now(), from, to, role, &message);
         }
-        running.address.do_send(FromPeer { from, message, attachment });
+        deliver_rpc(&running.address, from, message, attachment);
     }
 
     /// Drops something because a buffer is full. A client is told that the server is busy.

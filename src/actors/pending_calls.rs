@@ -8,7 +8,7 @@ use jangada_net::{CallError, Response, lock};
 use jangada_raft::{Refusal, ServerId};
 
 use super::call::{Call, Reply, answer};
-use super::network::PeerTransport;
+use super::peer_transport::PeerTransport;
 
 /// The calls of this process that other servers have not answered yet, by number.
 #[derive(Debug)]

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use actix::Addr;
-use batching::BatchingTransport;
 use jangada_files::FileStore;
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::{CallError, Delivery, lock};
@@ -24,22 +23,28 @@ use jangada_storage::{Identity, Storage};
 use tokio::sync::{Semaphore, oneshot};
 use uuid::Uuid;
 
-use super::call::{Call, CallQueue, Proposer, Reply, answer};
-use super::client::{Client, StateMachineClient, WINDOW};
+use batching::BatchingTransport;
+pub use disturb::DisturbError;
+
+use super::MetricsSink;
+use super::call::{Call, Proposer, Reply, answer};
+use super::client::{Client, Requester, StateMachineClient, WINDOW};
 use super::clock::{Clock, LocalClock};
 use super::messages::{
-    AdminCall, AdminRequest, End, FromPeer, Observation, Observe, PeerAudit, PeerGone, Synced,
-    TakeSnapshot,
+    AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
 };
-use super::network::{Network, PeerTransport, RunningServer};
+use super::network::Network;
+use super::order::OrderError;
 use super::panic::install_panic_hook;
+use super::peer_transport::PeerTransport;
 use super::pending_calls::PendingCalls;
 use super::random::{RngStream, seeded_rng};
 use super::record::{EventKind, Recorder};
-use super::server::{Launch, Server, launch};
-use super::{MetricsSink, OrderError, SnapshotPolicy, StartError, StateMachineFactory};
-
-pub use disturb::DisturbError;
+use super::sandbox::StartError;
+use super::server::{
+    CallQueue, Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch,
+};
+use super::state_machine::StateMachineFactory;
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
@@ -159,7 +164,7 @@ impl Replica {
             policy: options.snapshots,
             scrub_period: options.scrub_period,
             storage: options.storage,
-            network: network.clone(),
+            network: Box::new(network.clone()),
             recorder: recorder.clone(),
             clock,
             local: LocalClock::new(),
@@ -263,7 +268,7 @@ impl ReplicaHandle {
     pub fn deliver(&self, delivery: Delivery) {
         match delivery {
             Delivery::Message { from, message, attachment } => {
-                self.0.server.do_send(FromPeer { from, message, attachment });
+                deliver_rpc(&self.0.server, from, message, attachment);
             }
             Delivery::Audit { from, audit } => self.0.server.do_send(PeerAudit { from, audit }),
             Delivery::Call { caller, request } => {
@@ -284,14 +289,18 @@ impl ReplicaHandle {
     /// Returns a client of the file store with its own session, for the calling thread, which must
     /// run an actix system or a `LocalSet`. When that has ended, the client gets no answers.
     pub fn client(&self) -> Client {
-        let number = self.0.clients.fetch_add(1, Ordering::Relaxed);
-        let rng = seeded_rng(self.0.seed, &RngStream::Client(number));
-        Client::new(Rc::new(BatchingTransport::new(self.clone())), Clock::start(), rng)
+        Client::new(self.requester())
     }
 
     /// Returns the same for a state machine other than the file store.
     pub fn state_machine_client(&self) -> StateMachineClient {
-        StateMachineClient::new(self.client())
+        StateMachineClient::new(self.requester())
+    }
+
+    fn requester(&self) -> Requester {
+        let number = self.0.clients.fetch_add(1, Ordering::Relaxed);
+        let rng = seeded_rng(self.0.seed, &RngStream::Client(number));
+        Requester::new(Rc::new(BatchingTransport::new(self.clone())), Clock::start(), rng)
     }
 
     /// Returns a way to send opaque commands and queries to one server, for a state machine other

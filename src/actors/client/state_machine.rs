@@ -1,11 +1,12 @@
 //! A client for state machines other than the file store, without sessions.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_net::{Consistency, Request, Response};
 
-use super::{Client, NotDone, Outcome};
+use super::{Attempts, RequestError, Requester};
 
 /// Sends opaque commands and queries to the leader, for a state machine of your own. Clones share
 /// the timeout, and stay on their thread.
@@ -20,31 +21,16 @@ use super::{Client, NotDone, Outcome};
 /// duplicates, as that of `examples/own_machine.rs` does. A command whose future is dropped may be
 /// applied, too.
 #[derive(Clone)]
-pub struct StateMachineClient(Client);
-
-/// Why a command or a query failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RequestError {
-    /// The cluster did not accept it: it was not applied, and will not be.
-    #[error("not done: {0}")]
-    NotDone(NotDone),
-    /// The command may have been applied, or may still be.
-    #[error(
-        "outcome unknown: a server received the command and did not answer; it may have been \
-         applied, or may still be"
-    )]
-    Unknown,
-}
+pub struct StateMachineClient(Rc<Requester>);
 
 impl StateMachineClient {
-    /// Sends commands and queries through this client.
-    pub(crate) fn new(client: Client) -> Self {
-        Self(client)
+    pub(crate) fn new(requester: Requester) -> Self {
+        Self(Rc::new(requester))
     }
 
     /// Sets how long to keep trying, for all clones, too.
     pub fn set_timeout(&self, timeout: Duration) {
-        self.0.set_timeout(timeout);
+        self.0.timeout.set(timeout);
     }
 
     /// Proposes a command of at most 4 MiB, and returns the answer when it was applied, which
@@ -53,8 +39,8 @@ impl StateMachineClient {
     /// # Errors
     /// As [`RequestError`] says.
     pub async fn propose(&self, command: Bytes) -> Result<Response, RequestError> {
-        let client = Client { at_most_once: true, ..self.0.clone() };
-        client.call(Request::Write(command), None).await.into_raw()
+        let attempts = Attempts { at_most_once: true, ..Attempts::UNLIMITED };
+        self.0.call(Request::Write(command), attempts, None).await.into_raw()
     }
 
     /// Sends a query, which is answered from the state, without a log write.
@@ -66,16 +52,6 @@ impl StateMachineClient {
         query: Bytes,
         consistency: Consistency,
     ) -> Result<Response, RequestError> {
-        self.0.call(Request::Read(query, consistency), None).await.into_raw()
-    }
-}
-
-impl Outcome {
-    /// Returns the answer as bytes, which only the state machine understands.
-    pub(super) fn into_raw(self) -> Result<Response, RequestError> {
-        self.answered.map_err(|reason| match self.maybe_applied {
-            true => RequestError::Unknown,
-            false => RequestError::NotDone(reason),
-        })
+        self.0.call(Request::Read(query, consistency), Attempts::UNLIMITED, None).await.into_raw()
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};
-use crate::client_transport::ClientTransport;
+use crate::client::ClientTransport;
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,

@@ -8,8 +8,8 @@ use jangada_raft::ServerId;
 
 use super::{ClusterView, Replica};
 use crate::messages::{Campaign, SetApplyDelay, SetTiming};
+use crate::order::{Order, OrderError, Servers};
 use crate::record::EventKind;
-use crate::{Order, OrderError, Servers};
 
 /// Why a fault was not injected. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

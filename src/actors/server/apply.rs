@@ -43,10 +43,10 @@ impl Server {
             // Once the state is restored, the entries are read from the disk again.
             return self.storage.evict_entries(self.node.commit_index());
         }
-        let commit_index = match self.node.role() {
-            RoleKind::Leader if enabled(Bug::AppliesUncommitted) => self.node.last_log().index,
-            _ => self.node.commit_index(),
-        };
+        let mut commit_index = self.node.commit_index();
+        if enabled(Bug::AppliesUncommitted) && self.node.role() == RoleKind::Leader {
+            commit_index = self.node.last_log().index;
+        }
         let window_end = Index(self.shared.applied().0 + APPLY_WINDOW);
         let end = commit_index.min(window_end);
         let mut unapplied = self.unapplied_bytes();

@@ -3,9 +3,10 @@
 //! This is why `actix::Supervisor` is not used: it restarts the same value, with all its memory.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix::prelude::{Actor, AsyncContext, Context};
+use actix::prelude::{Actor, Addr, AsyncContext, Context};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_invariants::{DiskState, EntryDigest, Fact};
 use jangada_museum::{Bug, enabled};
@@ -14,14 +15,14 @@ use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{AdminCalls, Auditor, DiskSpace, Repairs, Scratch, Server, Snapshots};
-use crate::SnapshotPolicy;
-use crate::call::CallQueue;
+use super::{
+    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Repairs, Scratch, Server, SnapshotPolicy,
+    Snapshots,
+};
 use crate::clock::{Clock, LocalClock};
-use crate::network::{Network, RunningServer};
 use crate::record::{EventKind, Recorder};
 use crate::shared_status::SharedStatus;
-use crate::state_machine::{StateMachine, StateMachineActor};
+use crate::state_machine::{Owner, StateMachine, StateMachineActor};
 
 /// What a server is started with.
 pub(crate) struct Launch {
@@ -31,7 +32,7 @@ pub(crate) struct Launch {
     /// The time in which the server reads its whole snapshot once to find damage.
     pub(crate) scrub_period: Option<Duration>,
     pub(crate) storage: Box<dyn Storage>,
-    pub(crate) network: Network,
+    pub(crate) network: Box<dyn Links>,
     pub(crate) recorder: Recorder,
     pub(crate) clock: Clock,
     /// The server's own clock.
@@ -43,6 +44,15 @@ pub(crate) struct Launch {
     pub(crate) apply_delay: Option<Duration>,
     /// Records the inputs of the node.
     pub(crate) black_box: Option<BlackBox>,
+}
+
+/// The actors of a server that was started, and what others share with them.
+#[derive(Clone)]
+pub(crate) struct RunningServer {
+    pub(crate) address: Addr<Server>,
+    pub(crate) machine: Addr<StateMachineActor>,
+    pub(crate) call_queue: Arc<CallQueue>,
+    pub(crate) shared: SharedStatus,
 }
 
 /// Starts a server. It is not attached to the network yet.
@@ -65,21 +75,21 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let ctx = Context::<Server>::new();
     let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address()));
     shared.set_role(node.role(), node.term());
-    let applying = match enabled(Bug::LastAppliedSurvives) {
-        true => node.last_log().index,
-        false => Index(0),
-    };
-    // Starts at random, so that a late answer to an earlier incarnation does not match a new read.
-    let next_ticket = match enabled(Bug::ReusesReadTickets) {
-        true => Ticket(0),
-        false => Ticket(rng.next_u64() >> 1),
-    };
+    let mut applying = Index(0);
+    if enabled(Bug::LastAppliedSurvives) {
+        applying = node.last_log().index;
+    }
+    let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
     let machine = StateMachineActor::new(
         id,
         launch.machine,
         storage.chunks(),
-        ctx.address(),
+        Owner {
+            applied: ctx.address().recipient(),
+            snapshots: ctx.address().recipient(),
+            end: ctx.address().recipient(),
+        },
         shared.clone(),
         recorder.clone(),
         launch.apply_delay,
@@ -120,6 +130,15 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         black_box,
     });
     RunningServer { address, machine, call_queue, shared }
+}
+
+/// Returns the ticket of the first read. It is random, so that a late answer to an earlier
+/// incarnation does not match a new read.
+fn first_ticket(rng: &mut ChaCha8Rng) -> Ticket {
+    if enabled(Bug::ReusesReadTickets) {
+        return Ticket(0);
+    }
+    Ticket(rng.next_u64() >> 1)
 }
 
 fn report_started(

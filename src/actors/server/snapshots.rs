@@ -13,27 +13,25 @@
 //! disk and lacks more than 8 MiB. Meanwhile it takes no other, until its log has four times the
 //! usual size.
 
+mod policy;
 mod replacement;
+mod restore;
+mod take;
+mod transfer;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
-use bytes::Bytes;
-use jangada_invariants::Fact;
-use jangada_net::Attachment;
-use jangada_raft::{
-    ChunkId, Index, Input, InstallSnapshot, Position, ServerId, SnapshotMeta, SnapshotPart, Time,
-};
+use jangada_raft::{ChunkId, Index, Input, Position, ServerId, Time};
 use jangada_storage::{ChunkWrite, Snapshot, StorageError, WriteId};
+
+pub use policy::SnapshotPolicy;
 use replacement::Replacement;
 
 use super::{InputData, Server};
-use crate::SnapshotPolicy;
-use crate::messages::{SnapshotReply, SnapshotRequest, TakeSnapshot};
-use crate::record::EventKind;
-use crate::snapshot_transfer::{ReceivedPart, SnapshotDownload, encode_page};
+use crate::messages::SnapshotReply;
+use crate::snapshot_transfer::SnapshotDownload;
 
 /// Most bytes of chunks on their way to the disk; beyond it, no further chunk is requested.
 const MAX_UNSYNCED: usize = 4 << 20;
@@ -285,255 +283,11 @@ impl Server {
         self.maybe_take_snapshot(now);
     }
 
-    /// Takes a snapshot when the log has grown enough. An idle server needs less growth, and one
-    /// whose full disk would get rid of deleted data needs none. While another server is being sent
-    /// a snapshot, the log is kept for it until it has grown four times as much as the policy
-    /// allows. If its disk is full, a new snapshot may be all that helps it.
-    fn maybe_take_snapshot(&mut self, now: Time) {
-        let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
-        let applied = self.shared.applied();
-        let nothing_new = *looked_at == applied;
-        let quiet = nothing_new && now.since(*when) >= IDLE_AFTER;
-        let clears = self.disk_space.cleared();
-        let frees = clears <= applied && !self.snapshots.all_cover(clears)
-            || self.may_help_full_peer(applied, now);
-        if *unsupported || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
-            return;
-        }
-        let (entries, bytes) = self.node.log_since_snapshot(applied);
-        let reaches = |growth: &SnapshotPolicy, times: u64| {
-            entries >= growth.entries.saturating_mul(times)
-                || bytes >= growth.bytes.saturating_mul(times)
-        };
-        // What is left of a full disk is reserved for deletions.
-        let due = match quiet && !self.is_out_of_space() {
-            true => self.snapshots.due_when_idle(),
-            false => self.snapshots.due(),
-        };
-        if !reaches(&due, 1) && !frees {
-            self.snapshots.last_check = (applied, now);
-            return;
-        }
-        // A server that rejoins may not know the members yet.
-        let known = self.node.snapshot_at(applied).is_some();
-        let has_space = |peer| !self.disk_space.is_full(peer);
-        let local = self.local.at(now);
-        if known && (reaches(policy, 4) || !self.node.sends_snapshot_to(has_space, local)) {
-            self.take_snapshot();
-        }
-    }
-
-    /// Whether a server whose disk is full needs a snapshot, and one that covers `applied` may be
-    /// smaller than the latest.
-    fn may_help_full_peer(&self, applied: Index, now: Time) -> bool {
-        let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
-        applied > latest.unwrap_or_default()
-            && now.since(self.snapshots.saved_at) >= FULL_PEER_INTERVAL
-            && self.full_peer_needs_snapshot(now)
-    }
-
-    fn full_peer_needs_snapshot(&self, now: Time) -> bool {
-        let is_full = |peer| self.disk_space.is_full(peer);
-        self.node.withholds_log_from(is_full, self.local.at(now))
-    }
-
-    /// Takes a snapshot that includes the committed entries whose application was deferred.
-    fn take_snapshot_now(&mut self) {
-        self.apply_committed();
-        self.take_snapshot();
-    }
-
-    fn take_snapshot(&mut self) {
-        if !self.snapshots.is_busy() {
-            (self.snapshots.taking, self.snapshots.state_bytes) = (Some(BuildState::default()), 0);
-            self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
-        }
-    }
-
-    /// Requests the next chunk if the disk keeps up, and saves the snapshot when it is complete.
-    fn poll_taking(&mut self, now: Time) {
-        let left = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
-        let (cleared, applied) = (self.disk_space.cleared(), self.shared.applied());
-        if self.snapshots.is_too_large(cleared, applied, self.storage.is_full(), now) {
-            return self.abort();
-        }
-        let Some(taking) = &mut self.snapshots.taking else { return };
-        let Some(index) = taking.index else { return };
-        if !taking.complete {
-            if !taking.awaits_chunk && left < MAX_UNSYNCED {
-                taking.awaits_chunk = true;
-                self.machine.do_send(SnapshotRequest::Next);
-            }
-            return;
-        }
-        if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
-            return;
-        }
-        let chunks = std::mem::take(&mut taking.chunks).into();
-        self.snapshots.taking = None;
-        self.save_snapshot(index, chunks, None);
-    }
-
-    /// Saves a snapshot that ends with the entry at `index`, and was taken by `source` if not by
-    /// this server. The log stays.
-    fn save_snapshot(&mut self, index: Index, chunks: Arc<[ChunkId]>, source: Option<ServerId>) {
-        // The log is gone if a later snapshot was installed meanwhile.
-        let Some(meta) = self.node.snapshot_at(index) else { return };
-        let snapshot = Snapshot { meta, chunks };
-        let write = self.storage.save_snapshot(snapshot.clone(), true);
-        self.needs_sync = true;
-        self.snapshots.saving = Some(SaveState { write, snapshot, source });
-    }
-
-    /// Reports that a snapshot is durable, so that the log before it can be compacted.
-    fn poll_saving(&mut self, now: Time) {
-        let durable = self.durable.write;
-        let saved = self.snapshots.saving.take_if(|saving| saving.write <= durable);
-        let Some(SaveState { snapshot, source, .. }) = saved else { return };
-        let meta = snapshot.meta.clone();
-        self.snapshots.saved(snapshot);
-        self.snapshots.saved_at = now;
-        let (server, last_included) = (self.id, meta.last_included);
-        self.recorder.record(match source {
-            None => EventKind::Snapshotted { server, last_included },
-            Some(from) => EventKind::Replaced { server, last_included, from },
-        });
-        let previous = self.snapshots.previous.as_ref();
-        let outdated = previous.map(|previous| previous.meta.last_included.index);
-        self.machine.do_send(SnapshotRequest::Saved { outdated });
-        self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
-        if self.full_peer_needs_snapshot(now) {
-            // It had no space for the previous one, or for the log.
-            self.snapshots.retire_previous();
-        }
-    }
-
-    /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or
-    /// replaces the latest snapshot.
-    fn poll_fetching(&mut self, now: Time) {
-        let Some(fetching) = &mut self.snapshots.fetching else { return };
-        let local = self.local.at(now);
-        let (last_included, source) = (fetching.fetch.last_included(), fetching.source);
-        if source.is_none() && last_included.index <= self.node.commit_index() {
-            return self.abort();
-        }
-        let keeps_up = self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
-        let wants = fetching.fetch.next_requests(local, keeps_up);
-        if let Some(peer) = source {
-            self.request_parts(peer, last_included.index, &wants);
-        } else if std::mem::take(&mut fetching.offered) || !wants.is_empty() {
-            let have = fetching.fetch.progress();
-            let input = Input::SnapshotFetching { last_included, want: &wants, have };
-            self.step_once(now, input, InputData::Nothing);
-        }
-        let Some(fetching) = &self.snapshots.fetching else { return };
-        if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
-            return;
-        }
-        if let Some(peer) = source {
-            return self.replace_latest(peer);
-        }
-        let Some(snapshot) = fetching.fetch.complete() else { return };
-        self.step_once(now, Input::SnapshotFetched(&snapshot.meta), InputData::Nothing);
-        if self.snapshots.fetching.is_some() {
-            self.abort();
-        }
-    }
-
     /// Gives up the snapshot that is being taken or fetched, and drops its chunks: the log has
     /// caught up with the leader's snapshot, or there is no space for one of this server.
     fn abort(&mut self) {
         (self.snapshots.taking, self.snapshots.fetching) = (None, None);
         self.storage.discard_chunks(BTreeSet::new());
-    }
-
-    /// Handles a part of another server's snapshot.
-    pub(super) fn receive_snapshot_part(&mut self, part: SnapshotPart, bytes: &Bytes, now: Time) {
-        let (local, lost) = (self.local.at(now), self.snapshots.lost_chunk());
-        let Some(fetching) = &mut self.snapshots.fetching else { return };
-        match fetching.fetch.receive(part, bytes, local) {
-            ReceivedPart::Ignored => {}
-            ReceivedPart::List(ids) => {
-                // These chunks are kept, whatever happens to this server's own snapshots.
-                self.storage.discard_chunks(ids.clone());
-                // The storage may still have the one that is lost, but cannot read it.
-                let has = |id: &ChunkId| Some(*id) != lost && self.storage.has_chunk(id);
-                fetching.fetch.set_missing(ids.into_iter().filter(|id| !has(id)));
-            }
-            ReceivedPart::Chunk(id, bytes) => {
-                let size = bytes.len();
-                let write = self.storage.replace_chunk(id, bytes);
-                self.snapshots.unsynced.put(write, size, now);
-                self.needs_sync = true;
-            }
-        }
-    }
-
-    /// Replaces the log and the state with the snapshot that was fetched.
-    pub(super) fn install(&mut self, meta: &SnapshotMeta) {
-        let Some(fetching) = self.snapshots.fetching.take() else { return };
-        let Some(snapshot) = fetching.fetch.complete() else { return };
-        let write = self.storage.save_snapshot(snapshot.clone(), false);
-        self.record_write(write);
-        self.needs_sync = true;
-        let (server, write, last_included) = (self.id, write.0, meta.last_included);
-        let configuration = (meta.configured_at, &meta.configuration);
-        self.recorder.report(&Fact::WroteSnapshot { server, write, last_included, configuration });
-        let chunks = fetching.fetch.counts();
-        self.recorder.record(EventKind::Installed { server, last_included, chunks });
-        (self.snapshots.taking, self.snapshots.saving) = (None, None);
-        self.snapshots.saved(snapshot.clone());
-        self.restore(snapshot);
-    }
-
-    /// Restores the state from the latest snapshot on the disk, if there is one.
-    pub(super) fn restore_latest(&mut self) {
-        if let Some(snapshot) = self.snapshots.newest().cloned() {
-            self.restore(snapshot);
-        }
-    }
-
-    fn restore(&mut self, snapshot: Snapshot) {
-        let (index, chunks) = (snapshot.meta.last_included.index, Arc::clone(&snapshot.chunks));
-        if self.shared.applied() > index {
-            self.shared.set_applied(index);
-            self.recorder.report(&Fact::Reset { server: self.id, index });
-        }
-        (self.snapshots.taking, self.snapshots.replacement) = (None, None);
-        self.repairs.start_over();
-        // These writes will not be applied here. A reply that is dropped says that the outcome is
-        // unknown.
-        let covered = self.pending.partition_point(|(written, _)| *written <= index);
-        self.pending.drain(..covered);
-        self.applying = index;
-        self.snapshots.restoring = Some(snapshot);
-        self.snapshots.state_bytes = 0;
-        self.machine.do_send(SnapshotRequest::Restore(index, chunks));
-    }
-
-    /// Returns the part of a snapshot that a message names, or nothing if it cannot be read. Then
-    /// the latest snapshot is repaired, and the part will be requested again; the previous one is
-    /// retired.
-    pub(super) fn read_snapshot_part(&mut self, install: &InstallSnapshot) -> Attachment {
-        let bytes = match install.part {
-            None => return Attachment::Empty,
-            Some(SnapshotPart::List(number)) => self
-                .snapshots
-                .ending_with(install.last_included)
-                .and_then(|snapshot| encode_page(snapshot, number)),
-            Some(SnapshotPart::Chunk(id)) => {
-                let bytes = self.storage.chunk(&id);
-                let needs = |it: &Snapshot| bytes.is_none() && it.chunks.contains(&id);
-                if self.snapshots.latest.as_ref().is_some_and(needs) {
-                    // It is asked for again.
-                    self.repair(id);
-                } else if self.snapshots.previous.as_ref().is_some_and(needs) {
-                    self.snapshots.retire_previous();
-                }
-                bytes
-            }
-        };
-        bytes.map_or(Attachment::Empty, Attachment::SnapshotData)
     }
 
     fn on_snapshot_reply(&mut self, message: SnapshotReply) {
@@ -591,21 +345,6 @@ impl Server {
             SnapshotReply::Lost(chunk) => self.repair_state(chunk),
         }
     }
-
-    /// Sends the state machine the chunk with this number of the snapshot that it restores.
-    fn feed_chunk(&mut self, number: usize) {
-        let Some(restoring) = &self.snapshots.restoring else { return };
-        let Some(&id) = restoring.chunks.get(number) else {
-            return self.machine.do_send(SnapshotRequest::Feed(None));
-        };
-        match self.storage.chunk(&id) {
-            Some(bytes) => {
-                self.snapshots.state_bytes += bytes.len() as u64;
-                self.machine.do_send(SnapshotRequest::Feed(Some((id, bytes))));
-            }
-            None => self.repair_state(id),
-        }
-    }
 }
 
 impl Handler<SnapshotReply> for Server {
@@ -623,19 +362,10 @@ impl Handler<SnapshotReply> for Server {
     }
 }
 
-impl Handler<TakeSnapshot> for Server {
-    type Result = ();
-
-    fn handle(&mut self, _: TakeSnapshot, _: &mut Context<Self>) {
-        if !self.shared.has_ended() {
-            self.stop_waiting_for_replacement();
-            self.take_snapshot_now();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use jangada_raft::SnapshotMeta;
+
     use super::*;
 
     fn taking(awaits_chunk: bool) -> BuildState {

@@ -99,7 +99,7 @@ impl Server {
 
     /// Stops waiting for another server's snapshot, for one of the state, if that is whole. If it
     /// needs the lost chunk, too, that will be missed again.
-    pub(super) fn stop_waiting_for_replacement(&mut self) {
+    pub(in super::super) fn stop_waiting_for_replacement(&mut self) {
         if !self.repairs.state_needs_restore && self.snapshots.fetching.is_none() {
             self.snapshots.replacement = None;
         }

@@ -9,7 +9,9 @@ use jangada_files::Command;
 use jangada_raft::Refusal;
 use uuid::Uuid;
 
-use super::{ATTEMPT_TIMEOUT, Client, ClientError, ClientResponse, NotDone, Shared, Source};
+use super::write::Source;
+use super::{Client, ClientError, ClientResponse, Shared};
+use crate::client::{ATTEMPT_TIMEOUT, NotDone};
 
 /// Abandons an upload if the future that makes it is dropped.
 struct UploadGuard<'a> {
@@ -56,7 +58,7 @@ impl Client {
                     let length = chunk.len() as u64;
                     offset += length;
                     under_way.push_back(actix_rt::spawn(async move {
-                        let clock = client.shared.clock;
+                        let clock = client.shared.requester.clock;
                         let sent = clock.now();
                         let confirmed = client.request(command, chunk, None).await;
                         confirmed.map(|_| (length, clock.now().since(sent)))
@@ -160,7 +162,7 @@ impl Client {
         if is_covered {
             return;
         }
-        let (clock, shared) = (self.shared.clock, Rc::downgrade(&self.shared));
+        let (clock, shared) = (self.shared.requester.clock, Rc::downgrade(&self.shared));
         actix_rt::spawn(async move {
             loop {
                 let Some(client) = shared.upgrade().map(Self::from_shared) else { return };
@@ -191,7 +193,7 @@ impl Shared {
     fn abandon(&self, upload: Uuid) {
         let mut abandoned = self.abandoned.borrow_mut();
         if abandoned.len() < MAX_ABANDONED {
-            abandoned.push_back((self.clock.now(), upload));
+            abandoned.push_back((self.requester.clock.now(), upload));
         }
     }
 }

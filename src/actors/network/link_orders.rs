@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangada_net::LinkRule;
 use jangada_raft::ServerId;
 
-use super::network::Network;
-use super::{Order, OrderError, Servers};
+use super::Network;
+use crate::order::{Order, OrderError, Servers};
 
 impl Network {
     /// Carries out an order about links, as far as these `senders` are concerned: the rule of a
@@ -14,7 +14,7 @@ impl Network {
     ///
     /// # Errors
     /// If the order is invalid, or a selection of servers cannot be resolved. Nothing was changed.
-    pub(super) fn change_links<E: From<OrderError>>(
+    pub(crate) fn change_links<E: From<OrderError>>(
         &self,
         order: &Order,
         senders: &[ServerId],

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::ServerId;
 
-use super::call::{Call, Proposer};
-use super::client::{Client, StateMachineClient};
-use super::client_transport::ClientTransport;
-use super::clock::Clock;
-use super::pending_calls::PendingCalls;
-use super::random::{RngStream, seeded_rng};
+use super::{Client, ClientTransport, Requester, StateMachineClient};
+use crate::call::{Call, Proposer};
+use crate::clock::Clock;
+use crate::pending_calls::PendingCalls;
+use crate::random::{RngStream, seeded_rng};
 
 /// Sends calls to servers over connections.
 struct RemoteTransport {
@@ -72,7 +71,7 @@ pub struct Connection {
 impl Connection {
     /// Starts to connect as the configuration says: to which servers, in which role, and whether in
     /// plain text. Every process needs another seed. Call this, and use its clients, inside
-    /// [`run`](super::run), in another actix system, or in a `LocalSet` of a runtime with timers:
+    /// [`run`](crate::run), in another actix system, or in a `LocalSet` of a runtime with timers:
     /// large contents are sent by tasks of the same thread.
     ///
     /// # Errors
@@ -93,15 +92,19 @@ impl Connection {
 
     /// Returns a new client with its own session.
     pub fn client(&self) -> Client {
-        let number = self.clients.get();
-        self.clients.set(number + 1);
-        let rng = seeded_rng(self.seed, &RngStream::Client(number));
-        Client::new(self.transport.clone(), self.clock, rng)
+        Client::new(self.requester())
     }
 
     /// Returns a new client for a state machine other than the file store.
     pub fn state_machine_client(&self) -> StateMachineClient {
-        StateMachineClient::new(self.client())
+        StateMachineClient::new(self.requester())
+    }
+
+    fn requester(&self) -> Requester {
+        let number = self.clients.get();
+        self.clients.set(number + 1);
+        let rng = seeded_rng(self.seed, &RngStream::Client(number));
+        Requester::new(self.transport.clone(), self.clock, rng)
     }
 
     /// Returns a way to send opaque commands and queries to one server, for a state machine other

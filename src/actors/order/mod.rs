@@ -1,11 +1,15 @@
 //! The orders that the supervisor of a sandbox carries out.
 
+mod error;
+#[doc(hidden)]
+pub mod text;
+
 use std::time::Duration;
 
 use jangada_raft::{ServerId, Timing};
 use jangada_storage::DiskFault;
 
-use super::OrderError;
+pub use error::OrderError;
 
 /// The servers that an order is for, resolved when it is carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,7 +77,7 @@ impl From<Vec<ServerId>> for Servers {
 /// The servers that an order meant by `leader` and `followers`. Its `Display` is a short phrase,
 /// such as `leader: S1`, and empty if the order has neither word.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Meant(pub(super) Vec<(Servers, Vec<ServerId>)>);
+pub struct Meant(pub(crate) Vec<(Servers, Vec<ServerId>)>);
 
 impl Meant {
     /// Resolves the words now. One that cannot be resolved is left out: such an order is refused.

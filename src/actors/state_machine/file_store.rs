@@ -10,7 +10,8 @@ use jangada_files::{Answer, ChunkStore, ContentHash, FileName, FileStore, Restor
 use jangada_raft::{ChunkId, Index, Payload, Time};
 use jangada_storage::{ChunkReader, Snapshot, Storage, StorageError};
 
-use super::state_machine::{StateMachine, StateRestorer, StateSnapshot, TrackingChunkReader};
+use super::chunk_reader::TrackingChunkReader;
+use super::{StateMachine, StateRestorer, StateSnapshot};
 
 impl StateMachine for FileStore {
     fn apply(&mut self, index: Index, command: &Bytes) -> Bytes {

@@ -3,7 +3,7 @@
 use jangada_raft::ServerId;
 use tokio::sync::Semaphore;
 
-use super::call::Call;
+use crate::call::Call;
 
 /// Sends calls to the servers of one cluster.
 pub(crate) trait ClientTransport {

@@ -1,0 +1,256 @@
+//! The client of the replicated file store, which has every change applied exactly once.
+
+mod read;
+mod session;
+mod upload;
+mod write;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_files::{Answer, Command, IdempotencyKey, Query};
+use jangada_net::{Consistency, Request, Response};
+use jangada_raft::{Index, ServerId, Time};
+use rand::Rng;
+use tokio::sync::SemaphorePermit;
+use uuid::Uuid;
+
+use session::Serials;
+pub(crate) use upload::WINDOW;
+pub use write::Source;
+
+use super::{Attempts, NotDone, Outcome, RequestError, Requester};
+
+/// A client with its own session. Clones share the session, and stay on its thread.
+///
+/// It is the same from a [`Sandbox`](crate::Sandbox), a [`Connection`](crate::Connection) or a
+/// [`ReplicaHandle`](crate::ReplicaHandle), so code that takes a client can be tested against a
+/// cluster that fails on command.
+///
+/// Each request goes to one server after the other until one answers, for 5 s unless
+/// [`set_timeout`](Self::set_timeout) says otherwise. A change is made once all the same. If its
+/// future is dropped, it may have been made, or may still be.
+///
+/// Keep a client, and clone it: each new one opens a session, and the cluster forgets all but the
+/// 4,096 that were used last. A change in a forgotten session is refused once, with
+/// [`SessionExpired`](jangada_files::Refusal::SessionExpired), and can be sent again.
+#[derive(Clone)]
+pub struct Client {
+    shared: Rc<Shared>,
+    attempts: Attempts,
+    /// The consistency of its reads.
+    consistency: Consistency,
+    /// The revision that a file must have for a change to be made.
+    condition: Option<(String, u64)>,
+    /// What identifies its change, whoever repeats it.
+    key: Option<IdempotencyKey>,
+    /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
+    /// succeeded.
+    chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
+}
+
+/// What the clones of a client share.
+struct Shared {
+    requester: Requester,
+    /// The session, once it is open (Raft thesis, section 6.3).
+    session: tokio::sync::Mutex<Option<u64>>,
+    serials: RefCell<Serials>,
+    /// Uploads that nobody will use but that may be in the cluster, and since when that is known.
+    abandoned: RefCell<VecDeque<(Time, Uuid)>>,
+    /// Whether a task is discarding them.
+    discarding: Cell<bool>,
+}
+
+/// The answer to a command or a query, and the index that it belongs to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClientResponse {
+    /// The index of the entry; for a query, an index that the answer includes at least.
+    pub index: Index,
+    /// The answer.
+    pub answer: Answer,
+}
+
+/// Why a file command failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    /// The file store refused: a committed answer, the same on every server. Nothing was changed.
+    #[error(transparent)]
+    Refused(#[from] jangada_files::Refusal),
+    /// The cluster did not accept the command: it did not happen, and will not.
+    #[error("not done: {0}")]
+    NotDone(NotDone),
+    /// The command may have happened, or may still happen.
+    #[error(
+        "outcome unknown: a server received the command and did not answer; it may have been \
+         applied, or may still be: check the file"
+    )]
+    Unknown,
+    /// The content to load could not be read.
+    #[error("cannot read the content: {0}")]
+    Source(io::Error),
+    /// The content that was read could not be passed on.
+    #[error("cannot write the content: {0}")]
+    Sink(io::Error),
+    /// The content is not as long as was announced when the load began.
+    #[error("the content changed while it was read: expected {expected} bytes, found {found}")]
+    SizeChanged {
+        /// As announced.
+        expected: u64,
+        /// As read.
+        found: u64,
+    },
+    /// The content that was read does not have the file's hash.
+    #[error("the content of `{name}` was corrupted on the way: its hash is not that of the file")]
+    Damaged {
+        /// The file.
+        name: String,
+    },
+}
+
+impl Client {
+    pub(crate) fn new(requester: Requester) -> Self {
+        Self::from_shared(Rc::new(Shared {
+            requester,
+            session: tokio::sync::Mutex::new(None),
+            serials: RefCell::default(),
+            abandoned: RefCell::default(),
+            discarding: Cell::new(false),
+        }))
+    }
+
+    fn from_shared(shared: Rc<Shared>) -> Self {
+        let (attempts, consistency) = (Attempts::UNLIMITED, Consistency::default());
+        Self { shared, attempts, consistency, condition: None, key: None, chunk_lost: None }
+    }
+
+    /// Returns a client with the same transport and a session of its own.
+    #[doc(hidden)]
+    pub fn with_new_session(&self) -> Client {
+        Self::new(self.shared.requester.fork())
+    }
+
+    /// Returns the same client, which asks only this server, and only once.
+    pub fn at(&self, server: ServerId) -> Client {
+        Client { attempts: Attempts { pinned: Some(server), ..self.attempts }, ..self.clone() }
+    }
+
+    /// Like [`at`](Self::at), but waits for the whole timeout: the server may have to read its
+    /// snapshot first.
+    #[doc(hidden)]
+    pub fn waiting_at(&self, server: ServerId) -> Client {
+        let attempts = Attempts { pinned: Some(server), at_most_once: true, ..self.attempts };
+        Client { attempts, ..self.clone() }
+    }
+
+    /// Returns the same client, which retries refusals only for this long. It still goes on to a
+    /// leader that is named, waits for its answer, and retries a write that may have been applied.
+    #[doc(hidden)]
+    pub fn with_patience(self, patience: Duration) -> Client {
+        Client { attempts: Attempts { patience, ..self.attempts }, ..self }
+    }
+
+    /// Returns the same client, with this consistency for its reads.
+    pub fn with(&self, consistency: Consistency) -> Client {
+        Client { consistency, ..self.clone() }
+    }
+
+    /// Returns the same client, which makes a change only if this file (a name or a uuid) has this
+    /// revision then, or does not exist if it is 0. Otherwise the change is refused.
+    pub fn if_revision(&self, file: &str, revision: u64) -> Client {
+        Client { condition: Some((file.to_owned(), revision)), ..self.clone() }
+    }
+
+    /// Returns the same client, for one change with this key. Whoever repeats the change with the
+    /// same key, through any client and server, gets the same answer, and it is made once.
+    pub fn with_key(&self, key: IdempotencyKey) -> Client {
+        Client { key: Some(key), ..self.clone() }
+    }
+
+    /// Sets how long to keep trying, for all clones, too.
+    pub fn set_timeout(&self, timeout: Duration) {
+        self.shared.requester.timeout.set(timeout);
+    }
+
+    /// Sends one request in eight twice from now on, as an impatient program or a network that
+    /// duplicates packets would.
+    #[doc(hidden)]
+    pub fn duplicate_requests(&self) {
+        self.shared.requester.duplicates_requests.set(true);
+    }
+
+    /// Makes one change to the files, exactly once, however often it has to be tried. `data` is the
+    /// content that the command adds, and empty for most commands.
+    ///
+    /// ```
+    /// # use jangada_actors::{Client, ClientError};
+    /// use jangada_files::{Answer, Command, Query};
+    ///
+    /// # async fn tidy_up(client: &Client) -> Result<(), ClientError> {
+    /// let (file, name) = ("draft.txt".to_owned(), "notes.txt".to_owned());
+    /// client.change(Command::Rename { file, name }, &[]).await?;
+    /// let found = client.query(Query::Stat { file: "notes.txt".to_owned() }).await?;
+    /// if let Answer::Stat(info) = found.answer {
+    ///     println!("{} bytes", info.size);
+    /// }
+    /// client.change(Command::Delete { file: "notes.txt".to_owned() }, &[]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn change(
+        &self,
+        command: Command,
+        data: &[u8],
+    ) -> Result<ClientResponse, ClientError> {
+        let command = match &self.condition {
+            Some((file, revision)) => command.if_revision(file.clone(), *revision),
+            None => command,
+        };
+        self.request(command, data, self.key).await
+    }
+
+    /// Asks about the files. The answer includes every change that was answered before, to anybody,
+    /// unless [`with`](Self::with) says otherwise.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn query(&self, query: Query) -> Result<ClientResponse, ClientError> {
+        self.call(Request::Read(query.encode(), self.consistency), None).await.into_response()
+    }
+
+    fn call<'a>(
+        &'a self,
+        request: Request,
+        permit: Option<SemaphorePermit<'a>>,
+    ) -> impl Future<Output = Outcome> {
+        self.shared.requester.call(request, self.attempts, permit)
+    }
+
+    /// Returns a random uuid.
+    #[doc(hidden)]
+    pub fn new_uuid(&self) -> Uuid {
+        let mut bytes = [0; 16];
+        self.shared.requester.rng.borrow_mut().fill_bytes(&mut bytes);
+        uuid::Builder::from_random_bytes(bytes).into_uuid()
+    }
+}
+
+impl Outcome {
+    fn into_response(self) -> Result<ClientResponse, ClientError> {
+        match self.into_raw() {
+            Ok(answered) => decode(&answered),
+            Err(RequestError::Unknown) => Err(ClientError::Unknown),
+            Err(RequestError::NotDone(reason)) => Err(ClientError::NotDone(reason)),
+        }
+    }
+}
+
+fn decode(answered: &Response) -> Result<ClientResponse, ClientError> {
+    Ok(ClientResponse { index: answered.index, answer: Answer::decode(&answered.answer)? })
+}

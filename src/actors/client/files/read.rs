@@ -1,0 +1,156 @@
+//! Reads contents and lists of files, page by page.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+use jangada_files::{Answer, CHUNK_BYTES, Query};
+use jangada_raft::Index;
+use uuid::Uuid;
+
+use super::{Client, ClientError, ClientResponse};
+
+impl Client {
+    /// Reads a whole file as of when its size was requested, and passes it on chunk by chunk. The
+    /// content of a uuid only grows, so all chunks are of one state.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says; an error of `sink` becomes [`ClientError::Sink`].
+    pub async fn read(
+        &self,
+        file: &str,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<ClientResponse, ClientError> {
+        let stat = self.query(Query::Stat { file: file.to_owned() }).await?;
+        let Answer::Stat(info) = &stat.answer else { return Ok(stat) };
+        let mut hasher = blake3::Hasher::new();
+        if info.size > 0 {
+            let page = |offset, limit| Query::Read { uuid: info.uuid, offset, limit };
+            let hash_and_pass_on = |bytes: &[u8]| {
+                hasher.update(bytes);
+                sink(bytes)
+            };
+            self.read_pages(info.uuid, 0..info.size, page, hash_and_pass_on).await?;
+        }
+        if *hasher.finalize().as_bytes() != info.hash.0 {
+            return Err(ClientError::Damaged { name: info.name.as_str().to_owned() });
+        }
+        Ok(stat)
+    }
+
+    /// Reads a whole file into memory; see [`read`](Self::read).
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn read_bytes(&self, file: &str) -> Result<Bytes, ClientError> {
+        let mut content = Vec::new();
+        let sink = |chunk: &[u8]| {
+            content.extend_from_slice(chunk);
+            Ok(())
+        };
+        self.read(file, sink).await?;
+        Ok(content.into())
+    }
+
+    /// Reads a file as of the entry at `index`, and passes it on chunk by chunk.
+    ///
+    /// # Errors
+    /// Refused if the history does not reach back that far; otherwise as for [`read`](Self::read).
+    pub async fn read_at(
+        &self,
+        file: &str,
+        index: Index,
+        sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<ClientResponse, ClientError> {
+        let (file, index) = (file.to_owned(), index.0);
+        let stat = self.query(Query::StatAt { file: file.clone(), index }).await?;
+        let Answer::Version(version) = &stat.answer else { return Ok(stat) };
+        let page = |offset, limit| Query::ReadAt { file: file.clone(), index, offset, limit };
+        self.read_pages(version.uuid, 0..version.size, page, sink).await?;
+        Ok(stat)
+    }
+
+    /// Reads a range of a file, as far as the file has it, and passes it on chunk by chunk. All
+    /// bytes are of one revision: the current one, unless another is given.
+    ///
+    /// # Errors
+    /// Refused if the file no longer has the revision and the history does not reach back that far;
+    /// otherwise as for [`read`](Self::read).
+    pub async fn read_range(
+        &self,
+        file: &str,
+        range: Range<u64>,
+        revision: Option<u64>,
+        sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<ClientResponse, ClientError> {
+        let mut stat = self.query(Query::Stat { file: file.to_owned() }).await?;
+        let Answer::Stat(info) = &mut stat.answer else { return Ok(stat) };
+        info.revision = revision.unwrap_or(info.revision);
+        let (uuid, revision) = (info.uuid, info.revision);
+        let page = |offset, limit| Query::ReadRevision { uuid, revision, offset, limit };
+        self.read_pages(uuid, range, page, sink).await?;
+        Ok(stat)
+    }
+
+    /// Reads page by page, up to the end of the version that `page` requests. Only the first page
+    /// needs the history, which may forget the version meanwhile: the content of a uuid only grows.
+    async fn read_pages(
+        &self,
+        uuid: Uuid,
+        mut range: Range<u64>,
+        page: impl Fn(u64, u64) -> Query,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), ClientError> {
+        let limit =
+            |range: &Range<u64>| range.end.saturating_sub(range.start).min(CHUNK_BYTES as u64);
+        let mut bytes = Bytes::new();
+        loop {
+            if bytes.is_empty() {
+                let answer = self.query(page(range.start, limit(&range))).await?.answer;
+                let Answer::Content { size, bytes: first, .. } = answer else { return Ok(()) };
+                (range.end, bytes) = (range.end.min(size), first);
+            }
+            sink(&bytes).map_err(ClientError::Sink)?;
+            range.start += bytes.len() as u64;
+            if bytes.is_empty() || range.start >= range.end {
+                return Ok(());
+            }
+            let next = Query::Read { uuid, offset: range.start, limit: limit(&range) };
+            bytes = match self.query(next).await.map(|done| done.answer) {
+                Ok(Answer::Content { bytes, .. }) => bytes,
+                // A server that lags behind is asked for the version itself.
+                Ok(_) | Err(ClientError::Refused(_)) => Bytes::new(),
+                Err(error) => return Err(error),
+            };
+        }
+    }
+
+    /// Returns every file, by name. If there are more than [`MAX_PAGE`](jangada_files::MAX_PAGE), some may
+    /// be slightly older than others.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn list(&self) -> Result<Vec<jangada_files::FileInfo>, ClientError> {
+        self.list_with_index().await.map(|(_, files)| files)
+    }
+
+    /// Returns every file, by name, and an index that every page includes.
+    #[doc(hidden)]
+    pub async fn list_with_index(
+        &self,
+    ) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
+        let mut all: Vec<jangada_files::FileInfo> = Vec::new();
+        let mut seen = None;
+        loop {
+            let after = all.last().map(|info| info.name.as_str().to_owned());
+            let page =
+                self.query(Query::List { after, limit: jangada_files::MAX_PAGE as u64 }).await?;
+            let seen = *seen.get_or_insert(page.index);
+            let Answer::List { files, more } = page.answer else { return Ok((seen, all)) };
+            all.extend(files);
+            if !more {
+                return Ok((seen, all));
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Sessions and serial numbers, by which a change is made once however often it is sent (Raft
+//! thesis, section 6.3).
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use jangada_files::{Answer, Command, IdempotencyKey};
+use jangada_net::Request;
+use tokio::sync::MutexGuard;
+
+use super::{Client, ClientError, ClientResponse, decode};
+use crate::client::{ATTEMPT_TIMEOUT, NotDone};
+
+/// The serial numbers of a client's requests. None is used twice, not even in different sessions.
+#[derive(Default)]
+pub(super) struct Serials {
+    last: u64,
+    /// Those that wait for an answer, ascending.
+    open: VecDeque<u64>,
+}
+
+/// The serial number of a request, until it is answered or given up.
+struct Serial<'a> {
+    serials: &'a RefCell<Serials>,
+    number: u64,
+    /// No answer is awaited below this number.
+    acknowledged: u64,
+}
+
+/// A session is nearly full with this many requests since the first unanswered one: it keeps 256
+/// answers.
+const MAX_OPEN_REQUESTS: u64 = 192;
+/// No session has this id, because a session's id is the index of the entry that opened it.
+const NO_SESSION: u64 = 0;
+
+impl Client {
+    pub(super) async fn request(
+        &self,
+        command: Command,
+        data: impl AsRef<[u8]>,
+        key: Option<IdempotencyKey>,
+    ) -> Result<ClientResponse, ClientError> {
+        self.ensure_discard_task();
+        let permit = match command {
+            Command::Stage { .. } => self.shared.requester.upload_permit().await,
+            _ => None,
+        };
+        let session = self.session().await?;
+        let serial = Serial::begin(&self.shared.serials);
+        let Serial { number, acknowledged, .. } = serial;
+        let request = jangada_files::Request { session, serial: number, acknowledged, command };
+        let payload = match key {
+            Some(key) => request.encode_keyed(key, data.as_ref()),
+            None => request.encode(data.as_ref()),
+        };
+        // The payload has a copy.
+        drop(data);
+        let outcome = self.call(Request::Write(payload), permit).await;
+        if let Some(lost) = &self.chunk_lost {
+            lost.set(outcome.answered.as_ref().err().copied());
+        }
+        let maybe_applied = outcome.maybe_applied;
+        let result = outcome.into_response();
+        let Err(ClientError::Refused(refusal)) = &result else { return result };
+        let expired = matches!(refusal, jangada_files::Refusal::SessionExpired { .. });
+        if expired {
+            // The next command opens a new one.
+            self.shared.session.lock().await.take_if(|open| *open == session);
+        }
+        // The lost attempt may have been applied before the session expired, or may still be when
+        // the session has space for its answer.
+        let full = matches!(refusal, jangada_files::Refusal::TooManyUnacknowledged { .. });
+        if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
+    }
+
+    /// Returns the session's id, and opens the session first if there is none.
+    async fn session(&self) -> Result<u64, ClientError> {
+        if let Ok(session) = self.shared.session.try_lock() {
+            return self.open_session(session).await;
+        }
+        // Another request is opening the session. If that fails, this one has to, all within its
+        // timeout. However impatient it is, it waits as long as for a server.
+        let timeout =
+            self.shared.requester.timeout.get().min(self.attempts.patience.max(ATTEMPT_TIMEOUT));
+        let opening = async { self.open_session(self.shared.session.lock().await).await };
+        let opened = tokio::time::timeout(timeout, opening).await;
+        opened.unwrap_or(Err(ClientError::NotDone(NotDone::Timeout(timeout))))
+    }
+
+    async fn open_session(
+        &self,
+        mut session: MutexGuard<'_, Option<u64>>,
+    ) -> Result<u64, ClientError> {
+        if let Some(id) = *session {
+            return Ok(id);
+        }
+        // Opening a session twice is harmless, because an unused one expires. So the command that
+        // needed it has not happened, even if it is unknown whether the session is open.
+        let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
+        let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
+        let Answer::SessionOpened { session: id } = done.answer else {
+            return Err(jangada_files::Refusal::UnknownAnswer { bytes: 0 }.into());
+        };
+        *session = Some(id);
+        Ok(id)
+    }
+
+    /// Closes a session, whoever opened it, and discards its uploads.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    #[doc(hidden)]
+    pub async fn close_session(&self, session: u64) -> Result<ClientResponse, ClientError> {
+        self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
+    }
+
+    /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
+    /// accepts it, as it accepts deletions.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn check_writable(&self) -> Result<(), ClientError> {
+        match self.close_session(NO_SESSION).await {
+            Err(ClientError::Refused(jangada_files::Refusal::SessionExpired { .. })) => Ok(()),
+            touched => touched.map(|_| ()),
+        }
+    }
+
+    /// Whether the session may soon have no space for another answer, because many requests are
+    /// under way, or one for long. Every clone counts, because it may be about to send one.
+    #[doc(hidden)]
+    pub fn is_session_nearly_full(&self) -> bool {
+        let Serials { last, open } = &*self.shared.serials.borrow();
+        Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
+            || open.front().is_some_and(|first| last - first >= MAX_OPEN_REQUESTS)
+    }
+}
+
+impl<'a> Serial<'a> {
+    /// Assigns the next number.
+    fn begin(serials: &'a RefCell<Serials>) -> Self {
+        let Serials { last, open } = &mut *serials.borrow_mut();
+        *last += 1;
+        open.push_back(*last);
+        let acknowledged = open.front().copied().unwrap_or(*last);
+        Self { serials, number: *last, acknowledged }
+    }
+}
+
+impl Drop for Serial<'_> {
+    fn drop(&mut self) {
+        let open = &mut self.serials.borrow_mut().open;
+        if let Ok(place) = open.binary_search(&self.number) {
+            open.remove(place);
+        }
+    }
+}

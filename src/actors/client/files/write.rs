@@ -1,0 +1,131 @@
+//! Loads and appends contents: small ones in one command, large ones as an upload.
+
+use std::io;
+
+use bytes::Bytes;
+use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
+use uuid::Uuid;
+
+use super::{Client, ClientError, ClientResponse};
+
+/// Provides the content to load, chunk by chunk.
+pub trait Source {
+    /// Returns the next bytes, at most [`CHUNK_BYTES`]; `None` at the end.
+    fn next(&mut self) -> impl Future<Output = io::Result<Option<Bytes>>>;
+}
+
+/// Splits the bytes into chunks.
+impl Source for Bytes {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let length = self.len().min(CHUNK_BYTES);
+        Ok((length > 0).then(|| self.split_to(length)))
+    }
+}
+
+impl Client {
+    /// Loads `size` bytes as a new file, which appears all at once or not at all. If there are more
+    /// than [`CHUNK_BYTES`], `progress` is called with the number of bytes that the cluster has.
+    ///
+    /// # Errors
+    /// Refused if the name is taken (unless `replace`) or a limit is exceeded; else as
+    /// [`ClientError`] says.
+    pub async fn load(
+        &self,
+        name: &str,
+        size: u64,
+        mut source: impl Source,
+        replace: bool,
+        progress: impl FnMut(u64),
+    ) -> Result<ClientResponse, ClientError> {
+        let uuid = self.new_uuid();
+        let name = name.to_owned();
+        if size <= CHUNK_BYTES as u64 {
+            let data = read_all(&mut source, size).await?;
+            let command = Command::Create { uuid, name, size, upload: None, replace };
+            return self.change(command, &data).await;
+        }
+        let (upload, _) = self.stage(Some(size), None, source, progress).await?;
+        let command = Command::Create { uuid, name, size, upload: Some(upload), replace };
+        self.use_upload(upload, command).await
+    }
+
+    /// Loads bytes in memory as a new file; see [`load`](Self::load).
+    ///
+    /// # Errors
+    /// As [`ClientError`] says; refused if the name is taken.
+    pub async fn load_bytes(
+        &self,
+        name: &str,
+        content: impl Into<Bytes>,
+    ) -> Result<ClientResponse, ClientError> {
+        let content = content.into();
+        self.load(name, content.len() as u64, content, false, |_| {}).await
+    }
+
+    /// Appends `size` bytes to a file, all at once or not at all. `progress` is called as by
+    /// [`load`](Self::load).
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn append(
+        &self,
+        file: &str,
+        size: u64,
+        mut source: impl Source,
+        progress: impl FnMut(u64),
+    ) -> Result<ClientResponse, ClientError> {
+        let file = file.to_owned();
+        if size <= CHUNK_BYTES as u64 {
+            let data = read_all(&mut source, size).await?;
+            return self.change(Command::Append { file }, &data).await;
+        }
+        let onto = self.append_target(&file, self.key.is_some()).await?;
+        let (upload, _) = self.stage(Some(size), onto, source, progress).await?;
+        self.use_upload(upload, Command::AppendStaged { file, upload, size }).await
+    }
+
+    /// Appends bytes in memory to a file; see [`append`](Self::append).
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn append_bytes(
+        &self,
+        file: &str,
+        content: impl Into<Bytes>,
+    ) -> Result<ClientResponse, ClientError> {
+        let content = content.into();
+        if content.len() <= CHUNK_BYTES {
+            return self.change(Command::Append { file: file.to_owned() }, &content).await;
+        }
+        self.append(file, content.len() as u64, content, |_| {}).await
+    }
+
+    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
+    /// the file may be gone: it may have existed when the change was first made.
+    #[doc(hidden)]
+    pub async fn append_target(
+        &self,
+        file: &str,
+        keyed: bool,
+    ) -> Result<Option<Uuid>, ClientError> {
+        match self.query(Query::Stat { file: file.to_owned() }).await {
+            Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),
+            Ok(_) => Ok(None),
+            Err(ClientError::Refused(_)) if keyed => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Reads all of a small source, which must have `size` bytes.
+async fn read_all(source: &mut impl Source, size: u64) -> Result<Vec<u8>, ClientError> {
+    let mut data = Vec::with_capacity(size as usize);
+    while let Some(chunk) = source.next().await.map_err(ClientError::Source)? {
+        data.extend_from_slice(&chunk);
+        if data.len() as u64 > size {
+            break;
+        }
+    }
+    let found = data.len() as u64;
+    if found == size { Ok(data) } else { Err(ClientError::SizeChanged { expected: size, found }) }
+}

@@ -1,0 +1,216 @@
+//! A cluster in one process, controlled and observed through a [`Sandbox`].
+
+mod options;
+mod runtime;
+mod virtual_time;
+mod wait;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use actix::{Actor, Addr};
+use jangada_invariants::{Monitor, Violation};
+use jangada_raft::{Index, MAX_MEMBERS, ServerId};
+use jangada_storage::DiskKind;
+
+pub use options::{SandboxOptions, StartError};
+pub use runtime::{ClockKind, run};
+pub use virtual_time::VirtualTime;
+
+use super::call::Proposer;
+use super::client::{Client, Requester, StateMachineClient};
+use super::clock::Clock;
+use super::messages::End;
+use super::network::Network;
+use super::order::{Meant, Order, OrderError, Servers};
+use super::panic::install_panic_hook;
+use super::random::{RngStream, seeded_rng};
+use super::record::Recorder;
+use super::status::{ClusterStatus, LogLine};
+use super::supervisor::{ExecuteOrder, GetLog, GetStates, GetStatus, ServerOptions, Supervisor};
+use super::traffic::Traffic;
+
+/// A cluster in one process, with its supervisor. When it is dropped, its servers end.
+#[must_use = "the servers end when this is dropped"]
+pub struct Sandbox {
+    supervisor: Addr<Supervisor>,
+    network: Network,
+    recorder: Recorder,
+    clock: Clock,
+    seed: u64,
+    disks: DiskKind,
+    /// After how many entries servers take a snapshot, and how many entries stay in their logs.
+    snapshots: (u64, u64),
+    clients: Cell<u64>,
+}
+
+impl Sandbox {
+    /// Starts the servers. Call it inside [`run`].
+    ///
+    /// # Errors
+    /// If there are to be no servers, or too many, or if the timings are inconsistent.
+    ///
+    /// # Panics
+    /// Outside an actix system or a `LocalSet`.
+    pub fn start(mut options: SandboxOptions) -> Result<Self, StartError> {
+        options.raft.timing.check()?;
+        if !(1..=MAX_MEMBERS as u64).contains(&options.servers) {
+            return Err(StartError::Servers(options.servers));
+        }
+        let clock = Clock::start();
+        let servers = (1..=options.servers).map(ServerId);
+        // Panics are reported even without a monitor, and only the hook knows their messages.
+        install_panic_hook();
+        let monitor = options.monitor.then(|| Monitor::new(servers.clone()));
+        let trace = options.trace.take();
+        let recorder = Recorder::new(clock, options.record_commands, trace, monitor);
+        let (seed, disks) = (options.seed, options.disks);
+        let snapshots = (options.snapshots.entries, options.raft.limits.kept_entries);
+        let rng = seeded_rng(seed, &RngStream::Network);
+        let network = Network::new(servers, clock, rng, recorder.clone());
+        network.set_announces_exits(options.announces_exits);
+        let SandboxOptions { raft, snapshots: policy, machine, .. } = options;
+        let options = ServerOptions { seed, raft, disks, snapshots: policy, machine };
+        let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone()).start();
+        let clients = Cell::new(0);
+        Ok(Self { supervisor, network, recorder, clock, seed, disks, snapshots, clients })
+    }
+
+    /// Asks the supervisor to carry out an order, which it may do even if the future is dropped.
+    ///
+    /// # Errors
+    /// If the order cannot be carried out. Nothing was changed, unless the error is
+    /// [`OrderError::Unknown`].
+    pub async fn order(&self, order: Order) -> Result<(), OrderError> {
+        self.carry_out(order).await.map(drop)
+    }
+
+    /// As [`order`](Self::order), but returns the servers that were meant.
+    #[doc(hidden)]
+    pub async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
+        self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Returns the status of every server.
+    ///
+    /// # Errors
+    /// If the sandbox has ended.
+    pub async fn status(&self) -> Result<ClusterStatus, OrderError> {
+        self.supervisor.send(GetStatus).await.map_err(|_| OrderError::Ended)
+    }
+
+    /// Returns the entries of a server's log after `after`, up to and including `last`, but at most
+    /// 16 MiB of them.
+    ///
+    /// # Errors
+    /// If there is no such server.
+    pub async fn log(
+        &self,
+        server: ServerId,
+        after: Index,
+        last: Index,
+    ) -> Result<Vec<LogLine>, OrderError> {
+        let message = GetLog { server, after, last };
+        self.supervisor.send(message).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Returns the last applied index and the state digest of every running server.
+    ///
+    /// # Errors
+    /// If the sandbox has ended.
+    pub async fn states(&self) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
+        self.supervisor.send(GetStates).await.map_err(|_| OrderError::Ended)
+    }
+
+    /// Returns a new client of the file store, with its own session.
+    pub fn client(&self) -> Client {
+        Client::new(self.requester())
+    }
+
+    /// Returns a new client for a state machine other than the file store.
+    pub fn state_machine_client(&self) -> StateMachineClient {
+        StateMachineClient::new(self.requester())
+    }
+
+    fn requester(&self) -> Requester {
+        let number = self.clients.get();
+        self.clients.set(number + 1);
+        let rng = seeded_rng(self.seed, &RngStream::Client(number));
+        Requester::new(Rc::new(self.network.clone()), self.clock, rng)
+    }
+
+    /// Returns a way to send opaque commands to one server, if it is running. It works until that
+    /// server ends, and without the latency of a slow server.
+    pub fn proposer(&self, server: ServerId) -> Option<Proposer> {
+        let call_queue = self.network.running(server)?.call_queue;
+        Some(Proposer::new(move |call| call_queue.push([call])))
+    }
+
+    /// Returns the server that leads in the highest term, as far as the servers know.
+    pub fn leader(&self) -> Option<ServerId> {
+        self.network.leader()
+    }
+
+    /// Resolves a selection of servers as of now, whether they are running or not.
+    ///
+    /// # Errors
+    /// If a server does not exist, or if the leader is selected and there is none.
+    pub fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        self.network.resolve(servers)
+    }
+
+    /// Returns the running servers except the leader.
+    pub fn followers(&self) -> Vec<ServerId> {
+        self.network.resolve(&Servers::Followers).unwrap_or_default()
+    }
+
+    /// Returns the recorder of the events.
+    pub fn events(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    /// Returns the counts of the messages between servers so far. Without a monitor, deliveries are
+    /// not counted.
+    pub fn traffic(&self) -> Traffic {
+        self.network.traffic()
+    }
+
+    /// Returns the first violation of an invariant: of a property that the monitor checks, or a
+    /// panic of a server. Without a monitor, only panics are noticed.
+    pub fn violation(&self) -> Option<Violation> {
+        self.recorder.violation()
+    }
+
+    /// Returns the sandbox's clock.
+    pub fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// Returns the seed of all random numbers.
+    pub fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// Returns the kind of disks that the servers have.
+    pub fn disks(&self) -> DiskKind {
+        self.disks
+    }
+
+    /// Returns after how many entries servers take a snapshot by themselves, and how many entries
+    /// before its end stay in their logs.
+    pub fn snapshots(&self) -> (u64, u64) {
+        self.snapshots
+    }
+
+    /// Whether servers are notified when the process of another one ends.
+    #[doc(hidden)]
+    pub fn announces_exits(&self) -> bool {
+        self.network.announces_exits()
+    }
+
+    /// Stops every server gracefully.
+    pub async fn end(&self) {
+        // A supervisor that is gone has stopped them already.
+        let _ = self.supervisor.send(End).await;
+    }
+}

@@ -1,0 +1,79 @@
+//! What a sandbox is started with, and why that may be refused.
+
+use std::io::Write;
+use std::rc::Rc;
+
+use jangada_files::FileStore;
+use jangada_raft::{MAX_MEMBERS, TimingError};
+use jangada_storage::DiskKind;
+
+use crate::server::SnapshotPolicy;
+use crate::state_machine::{StateMachine, StateMachineFactory};
+
+/// What a [`Sandbox`](super::Sandbox) is started with.
+pub struct SandboxOptions {
+    /// How many servers, numbered from 1: at most 64.
+    pub servers: u64,
+    /// The seed of all random numbers.
+    pub seed: u64,
+    /// The options of the servers' Raft cores.
+    pub raft: jangada_raft::Options,
+    /// The kind of disks that they have.
+    pub disks: DiskKind,
+    /// When servers take snapshots by themselves.
+    pub snapshots: SnapshotPolicy,
+    /// Whether servers are notified when the process of another one ends, as in a cluster of
+    /// processes, where their connections to it are closed. Then nobody waits for an election
+    /// timeout.
+    pub announces_exits: bool,
+    /// Whether an event is recorded for every applied command.
+    pub record_commands: bool,
+    /// Where to write the trace, with one line for every message and event.
+    pub trace: Option<Box<dyn Write>>,
+    /// Whether every step of every server is checked against the invariants of Raft; see
+    /// [`Sandbox::violation`](super::Sandbox::violation). This takes time, and memory for every entry ever logged.
+    pub monitor: bool,
+    /// Builds an empty state machine for a server that is starting.
+    pub machine: StateMachineFactory,
+}
+
+impl Default for SandboxOptions {
+    /// Five servers with a file store each, and a monitor.
+    fn default() -> Self {
+        Self {
+            servers: 5,
+            seed: 0,
+            raft: jangada_raft::Options::default(),
+            disks: DiskKind::default(),
+            snapshots: SnapshotPolicy::default(),
+            announces_exits: false,
+            record_commands: true,
+            trace: None,
+            monitor: true,
+            machine: Rc::new(|| Box::new(FileStore::default())),
+        }
+    }
+}
+
+impl SandboxOptions {
+    /// Replicates this state machine in place of the file store.
+    pub fn with_state_machine<M: StateMachine>(
+        mut self,
+        machine: impl Fn() -> M + 'static,
+    ) -> Self {
+        self.machine = Rc::new(move || Box::new(machine()));
+        self
+    }
+}
+
+/// Why a [`Sandbox`](super::Sandbox) or a [`Replica`](crate::Replica) was not started.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The timings are inconsistent.
+    #[error(transparent)]
+    Timing(#[from] TimingError),
+    /// A sandbox cannot have this many servers.
+    #[error("a sandbox can have 1 to {most} servers, not {0}", most = MAX_MEMBERS)]
+    Servers(u64),
+}

@@ -1,0 +1,49 @@
+//! Waits until a sandbox has a leader, agrees, or meets some other condition.
+
+use std::time::Duration;
+
+use jangada_raft::{Index, ServerId};
+
+use super::Sandbox;
+use crate::status::ClusterStatus;
+
+impl Sandbox {
+    /// Waits until a server leads. Returns `None` if that takes longer than `timeout`.
+    pub async fn wait_for_leader(&self, timeout: Duration) -> Option<ServerId> {
+        self.poll(timeout, async || self.leader()).await
+    }
+
+    /// Waits until the status of the cluster meets `condition`, and returns it. Returns `None` if
+    /// that takes longer than `timeout`, or if the sandbox has ended.
+    pub async fn wait_until(
+        &self,
+        timeout: Duration,
+        condition: impl Fn(&ClusterStatus) -> bool,
+    ) -> Option<ClusterStatus> {
+        self.poll(timeout, async || self.status().await.ok().filter(&condition)).await
+    }
+
+    /// Waits until every running server has applied the same entries and has the same state.
+    /// Returns the index of the last entry, or `None` if that takes longer than `timeout`.
+    pub async fn wait_for_agreement(&self, timeout: Duration) -> Option<Index> {
+        let agreement = async || {
+            let states = self.states().await.ok()?;
+            let (_, index, digest) = *states.first()?;
+            states.iter().all(|state| (state.1, state.2) == (index, digest)).then_some(index)
+        };
+        self.poll(timeout, agreement).await
+    }
+
+    /// Calls `look` every millisecond until it returns something, or the timeout expires.
+    async fn poll<T>(&self, timeout: Duration, look: impl AsyncFn() -> Option<T>) -> Option<T> {
+        let waiting = async {
+            loop {
+                if let Some(seen) = look().await {
+                    return seen;
+                }
+                self.clock.sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(timeout, waiting).await.ok()
+    }
+}

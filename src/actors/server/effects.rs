@@ -1,0 +1,189 @@
+//! Performs the effects that the node asks for.
+
+use std::sync::Arc;
+
+use jangada_invariants::{EntryDigest, Fact};
+use jangada_museum::{Bug, enabled};
+use jangada_net::{Attachment, CallError};
+use jangada_raft::{
+    Configuration, Effect, Entries, Entry, Index, Payload, Position, Refusal, RoleKind, ServerId,
+    Term, Time,
+};
+use jangada_storage::WriteId;
+use smallvec::SmallVec;
+
+use super::{InputData, Server};
+use crate::call::answer;
+use crate::order::OrderError;
+use crate::record::EventKind;
+
+impl Server {
+    pub(super) fn perform(&mut self, effect: Effect, now: Time, data: &mut InputData<'_>) {
+        match effect {
+            Effect::SaveVote { term, voted_for } => self.save_vote(term, voted_for),
+            Effect::SaveRecovered => self.save_recovered(),
+            Effect::Append { first, entries } => {
+                let appended = match data {
+                    InputData::Message(Attachment::Entries(all)) => {
+                        all.slice(entries.start, entries.end)
+                    }
+                    InputData::Proposals { commands, .. } => {
+                        self.entries_of(commands.drain(entries))
+                    }
+                    InputData::Nothing | InputData::Message(_) => return,
+                };
+                self.append(first, appended);
+            }
+            Effect::AppendNoOp { position } => self.append_own(position, Payload::NoOp),
+            Effect::AppendConfiguration { position, configuration } => {
+                self.append_own(position, Payload::Configuration(configuration));
+            }
+            Effect::Send { to, message } => self.send(to, message),
+            Effect::Install(meta) => self.install(&meta),
+            Effect::Compact(to) => self.storage.compact(to),
+            Effect::SnapshotOffered { last_included } => self.snapshots.offered(last_included),
+            Effect::SnapshotPartArrived { part, .. } => {
+                if let InputData::Message(Attachment::SnapshotData(bytes)) = data {
+                    self.receive_snapshot_part(part, bytes, now);
+                }
+            }
+            Effect::ChangeAccepted(_) => self.admin_calls.answer(Ok(())),
+            Effect::ChangeRefused(refusal) => {
+                self.admin_calls.answer(Err(OrderError::Change(refusal)));
+            }
+            Effect::Configured { at, configuration } => {
+                let server = self.id;
+                self.network.update_configuration(at, configuration.clone());
+                self.recorder.record(EventKind::Configured { server, at, configuration });
+            }
+            Effect::HandingOver { to, why } => {
+                self.admin_calls.answer(Ok(()));
+                self.recorder.record(EventKind::HandingOver { server: self.id, to, why });
+            }
+            Effect::HandoverRefused(refusal) => self.admin_calls.refuse_handover(refusal),
+            Effect::HandoverAborted { to } => {
+                self.admin_calls.finish_step_down();
+                self.recorder.record(EventKind::HandoverAborted { server: self.id, to });
+            }
+            Effect::Commit(index) => self.commit(index),
+            Effect::Accepted { first, count } => {
+                if let InputData::Proposals { replies, .. } = data {
+                    self.await_commit(first, replies.drain(..count));
+                }
+            }
+            Effect::Refused(refusal) => {
+                if let InputData::Proposals { replies, .. } = data {
+                    for reply in replies.drain(..) {
+                        self.refuse(reply, refusal);
+                    }
+                }
+            }
+            Effect::ReadReady { ticket, index } => self.serve_read(ticket, index),
+            Effect::ReadRefused { ticket, reason } => {
+                self.recorder.report(&Fact::ReadEnded { server: self.id, ticket, index: None });
+                if let Some((_, reply)) = self.reads.remove(&ticket) {
+                    self.refuse(reply, reason);
+                }
+            }
+            Effect::Became { role, term, leader, why } => {
+                self.change_role(role, term);
+                let server = self.id;
+                self.recorder.record(EventKind::Became { server, role, term, leader, why });
+            }
+            Effect::RolledBack { peer, first, last } => {
+                let server = self.id;
+                self.recorder.record(EventKind::RolledBack { server, peer, first, last });
+            }
+        }
+    }
+
+    fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) {
+        let vote = self.storage.save_vote(term, voted_for);
+        let (server, write) = (self.id, vote.0);
+        self.recorder.report(&Fact::WroteVote { server, write, term, voted_for });
+        self.record_write(vote);
+        self.vote = Some(vote);
+    }
+
+    fn save_recovered(&mut self) {
+        let write = self.storage.save_recovered();
+        let server = self.id;
+        self.recorder.report(&Fact::WroteRecovered { server, write: write.0 });
+        self.record_write(write);
+        self.recorder.record(match self.node.has_bootstrapped() {
+            true => EventKind::Founded { server },
+            false => EventKind::Recovered { server },
+        });
+        self.vote = Some(write);
+    }
+
+    /// Appends an entry that no client has proposed.
+    fn append_own(&mut self, position: Position, payload: Payload) {
+        self.disk_space.allow_reserve_until(position.index);
+        self.append(position.index, vec![Entry { term: position.term, payload }].into());
+    }
+
+    fn append(&mut self, first: Index, entries: Entries) {
+        self.needs_sync = true;
+        if !self.recorder.has_monitor() {
+            let write = self.storage.append(first, entries);
+            return self.record_write(write);
+        }
+        let entry_digests: SmallVec<[EntryDigest; 4]> =
+            entries.iter().map(EntryDigest::of).collect();
+        let configurations: SmallVec<[_; 1]> = configurations(first, &entries).collect();
+        let write = self.storage.append(first, entries);
+        self.record_write(write);
+        let (server, write, entries) = (self.id, write.0, &entry_digests);
+        self.recorder.report(&Fact::WroteEntries { server, write, first, entries });
+        for (at, configuration) in configurations {
+            let configuration = &configuration;
+            self.recorder.report(&Fact::AppendedConfiguration { server, at, configuration });
+        }
+    }
+
+    fn commit(&mut self, index: Index) {
+        self.recorder.report(&Fact::Committed { server: self.id, index });
+        self.recorder.trace(format_args!("{} commit_index {index}", self.id));
+        if !self.may_defer_apply(index) {
+            self.apply_committed();
+        }
+    }
+
+    fn change_role(&mut self, role: RoleKind, term: Term) {
+        self.shared.set_role(role, term);
+        // The next leader may commit what this one has accepted, or may not.
+        let (mut lost, mut outcome) = (self.pending.len(), CallError::Unknown);
+        if enabled(Bug::LostLeaderSaysFailed) {
+            outcome = CallError::Refused(Refusal::ElectionRunning);
+        }
+        if enabled(Bug::AnswersForAnotherCommand) {
+            lost = 0;
+        }
+        for (_, reply) in self.pending.drain(..lost) {
+            answer(reply, Err(outcome));
+        }
+        if role != RoleKind::Leader {
+            self.admin_calls.finish_step_down();
+        }
+        self.recorder.report(&Fact::Became { server: self.id, role, term });
+    }
+
+    /// Records a write of the node in the black box.
+    pub(super) fn record_write(&mut self, write: WriteId) {
+        if let Some(black_box) = &mut self.black_box {
+            black_box.wrote(write.0);
+        }
+    }
+}
+
+/// Returns the configurations among these entries, with their indexes.
+fn configurations(
+    first: Index,
+    entries: &Entries,
+) -> impl Iterator<Item = (Index, Arc<Configuration>)> {
+    (first.0..).map(Index).zip(entries.iter()).filter_map(|(at, entry)| match &entry.payload {
+        Payload::Configuration(configuration) => Some((at, configuration.clone())),
+        Payload::NoOp | Payload::Command(_) => None,
+    })
+}

@@ -1,0 +1,22 @@
+//! What a server needs of the network.
+
+use std::sync::Arc;
+
+use jangada_net::{Attachment, Audit};
+use jangada_raft::{Configuration, Index, Message, ServerId};
+use jangada_storage::StorageError;
+
+/// A server's way to the others. No method may block.
+pub(crate) trait Links {
+    /// Sends a Raft message from one server to another. It may be lost.
+    fn send(&self, from: ServerId, to: ServerId, message: Message, attachment: Attachment);
+
+    /// Sends a message about a server's state or disk, which may be lost.
+    fn audit(&self, from: ServerId, to: ServerId, audit: Audit);
+
+    /// Records a committed configuration, and its index.
+    fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);
+
+    /// Disconnects a server that has failed.
+    fn fail(&self, id: ServerId, error: StorageError);
+}

@@ -1,0 +1,74 @@
+//! The orders of the supervisor, or of the process that runs the server. Those that only a leader
+//! can carry out are in `admin.rs`.
+
+use actix::prelude::{AsyncContext, Context, Handler, MessageResult};
+use jangada_raft::Input;
+
+use super::{InputData, Server};
+use crate::messages::{
+    CallsQueued, Campaign, End, Observation, Observe, SetTiming, TakeSnapshot, Wake,
+};
+
+impl Handler<Campaign> for Server {
+    type Result = ();
+
+    fn handle(&mut self, _: Campaign, ctx: &mut Context<Self>) {
+        self.step(Input::Campaign, InputData::Nothing, ctx);
+    }
+}
+
+impl Handler<SetTiming> for Server {
+    type Result = ();
+
+    fn handle(&mut self, SetTiming(timing): SetTiming, ctx: &mut Context<Self>) {
+        if !self.shared.has_ended() {
+            // Only steps the node: a paused server must not report what its disk did meanwhile.
+            self.step_once(self.clock.now(), Input::SetTiming(timing), InputData::Nothing);
+            self.finish_turn(ctx);
+        }
+    }
+}
+
+impl Handler<TakeSnapshot> for Server {
+    type Result = ();
+
+    fn handle(&mut self, _: TakeSnapshot, _: &mut Context<Self>) {
+        if !self.shared.has_ended() {
+            self.stop_waiting_for_replacement();
+            self.take_snapshot_now();
+        }
+    }
+}
+
+impl Handler<Wake> for Server {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
+        self.machine.do_send(Wake);
+        self.on_timer(ctx);
+        if !self.shared.has_ended() {
+            // Calls may have been queued meanwhile.
+            ctx.notify(CallsQueued);
+        }
+    }
+}
+
+impl Handler<Observe> for Server {
+    type Result = MessageResult<Observe>;
+
+    fn handle(&mut self, _: Observe, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(Observation {
+            raft: self.node.status(self.local.at(self.clock.now())),
+            applied: self.shared.applied(),
+            catching_up: self.snapshots.is_catching_up() || self.repairs.state_needs_restore,
+        })
+    }
+}
+
+impl Handler<End> for Server {
+    type Result = ();
+
+    fn handle(&mut self, _: End, ctx: &mut Context<Self>) {
+        self.end(ctx);
+    }
+}

@@ -1,0 +1,156 @@
+//! What a server receives from other servers, and sends to them. There is a handler for each of the
+//! two RPCs of figure 2 and for each reply; the node decides what follows from them.
+
+use actix::prelude::{Addr, AsyncContext, Context, Handler};
+use jangada_invariants::Fact;
+use jangada_net::Attachment;
+use jangada_raft::{
+    AppendEntries, AppendEntriesReply, Input, Message, RequestVote, RequestVoteReply, ServerId,
+};
+
+use super::{InputData, Server};
+use crate::messages::{PeerGone, Rpc, TakeOver};
+
+/// A candidate asks for this server's vote (section 5.2).
+impl Handler<Rpc<RequestVote>> for Server {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<RequestVote>, ctx: &mut Context<Self>) {
+        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+    }
+}
+
+/// A voter grants its vote to this server, or refuses it.
+impl Handler<Rpc<RequestVoteReply>> for Server {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<RequestVoteReply>, ctx: &mut Context<Self>) {
+        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+    }
+}
+
+/// A leader sends entries, or a heartbeat (section 5.3).
+impl Handler<Rpc<AppendEntries>> for Server {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<AppendEntries>, ctx: &mut Context<Self>) {
+        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+    }
+}
+
+/// A follower tells this server how far their logs match.
+impl Handler<Rpc<AppendEntriesReply>> for Server {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<AppendEntriesReply>, ctx: &mut Context<Self>) {
+        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+    }
+}
+
+/// The rarer messages: those for reads, snapshots, handovers and rejoining.
+impl Handler<Rpc<Message>> for Server {
+    type Result = ();
+
+    fn handle(&mut self, rpc: Rpc<Message>, ctx: &mut Context<Self>) {
+        let Rpc { from, message, attachment } = rpc;
+        debug_assert!(
+            !matches!(
+                message,
+                Message::RequestVote(_)
+                    | Message::RequestVoteReply(_)
+                    | Message::AppendEntries(_)
+                    | Message::AppendEntriesReply(_)
+            ),
+            "invariant: {message} goes to a handler of its own"
+        );
+        match message {
+            // An actor handles what it notifies itself of once its mailbox is empty.
+            Message::TimeoutNow(order) => ctx.notify(TakeOver { from, order }),
+            message => self.receive(from, message, &attachment, ctx),
+        }
+    }
+}
+
+impl Handler<TakeOver> for Server {
+    type Result = ();
+
+    fn handle(&mut self, TakeOver { from, order }: TakeOver, ctx: &mut Context<Self>) {
+        self.receive(from, order.into(), &Attachment::Empty, ctx);
+    }
+}
+
+impl Handler<PeerGone> for Server {
+    type Result = ();
+
+    fn handle(&mut self, PeerGone(server): PeerGone, ctx: &mut Context<Self>) {
+        if !self.shared.is_paused() {
+            self.step(Input::PeerGone(server), InputData::Nothing, ctx);
+        }
+    }
+}
+
+/// Puts a Raft message into a server's mailbox, as the type that its handler takes. All types share
+/// the one mailbox, so messages are handled in the order of their delivery.
+pub(crate) fn deliver_rpc(
+    server: &Addr<Server>,
+    from: ServerId,
+    message: Message,
+    attachment: Attachment,
+) {
+    match message {
+        Message::RequestVote(message) => server.do_send(Rpc { from, message, attachment }),
+        Message::RequestVoteReply(message) => server.do_send(Rpc { from, message, attachment }),
+        Message::AppendEntries(message) => server.do_send(Rpc { from, message, attachment }),
+        Message::AppendEntriesReply(message) => server.do_send(Rpc { from, message, attachment }),
+        message => server.do_send(Rpc { from, message, attachment }),
+    }
+}
+
+/// Most messages held back until a vote is durable.
+const MAX_OUTBOX: usize = 1024;
+
+impl Server {
+    fn receive(
+        &mut self,
+        from: ServerId,
+        message: Message,
+        attachment: &Attachment,
+        ctx: &mut Context<Self>,
+    ) {
+        let mut metas = std::mem::take(&mut self.scratch.metas);
+        metas.clear();
+        if let Attachment::Entries(entries) = attachment {
+            entries.iter().for_each(|entry| metas.push(entry.meta()));
+        }
+        let input = Input::Message { from, message, entries: &metas };
+        self.step(input, InputData::Message(attachment), ctx);
+        self.scratch.metas = metas;
+    }
+
+    /// Sends a message, or holds it back until the vote that was written before it is durable.
+    pub(super) fn send(&mut self, to: ServerId, message: Message) {
+        if self.vote_barrier.is_some() {
+            if self.outbox.len() == MAX_OUTBOX {
+                self.outbox.pop_front();
+            }
+            self.outbox.push_back((to, message));
+            self.report_usage("messages behind a vote", self.outbox.len(), MAX_OUTBOX);
+            return;
+        }
+        self.recorder.report(&Fact::Sent { server: self.id, to, message });
+        let attachment = match &message {
+            Message::AppendEntries(append) => {
+                let (after, last) = (append.prev_log.index, append.last);
+                let entries = self.storage.read(after, last, u64::MAX);
+                if (entries.len() as u64) < last - after {
+                    // The disk cannot return them, and the server is about to end.
+                    return;
+                }
+                Attachment::Entries(entries)
+            }
+            Message::InstallSnapshot(install) => self.read_snapshot_part(install),
+            _ => Attachment::Empty,
+        };
+        self.network.send(self.id, to, message, attachment);
+    }
+}

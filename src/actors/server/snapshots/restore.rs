@@ -1,0 +1,70 @@
+//! Installs a snapshot, and feeds its chunks to the state machine.
+
+use std::sync::Arc;
+
+use jangada_invariants::Fact;
+use jangada_raft::SnapshotMeta;
+use jangada_storage::Snapshot;
+
+use crate::messages::SnapshotRequest;
+use crate::record::EventKind;
+use crate::server::Server;
+
+impl Server {
+    /// Replaces the log and the state with the snapshot that was fetched.
+    pub(in crate::server) fn install(&mut self, meta: &SnapshotMeta) {
+        let Some(fetching) = self.snapshots.fetching.take() else { return };
+        let Some(snapshot) = fetching.fetch.complete() else { return };
+        let write = self.storage.save_snapshot(snapshot.clone(), false);
+        self.record_write(write);
+        self.needs_sync = true;
+        let (server, write, last_included) = (self.id, write.0, meta.last_included);
+        let configuration = (meta.configured_at, &meta.configuration);
+        self.recorder.report(&Fact::WroteSnapshot { server, write, last_included, configuration });
+        let chunks = fetching.fetch.counts();
+        self.recorder.record(EventKind::Installed { server, last_included, chunks });
+        (self.snapshots.taking, self.snapshots.saving) = (None, None);
+        self.snapshots.saved(snapshot.clone());
+        self.restore(snapshot);
+    }
+
+    /// Restores the state from the latest snapshot on the disk, if there is one.
+    pub(in crate::server) fn restore_latest(&mut self) {
+        if let Some(snapshot) = self.snapshots.newest().cloned() {
+            self.restore(snapshot);
+        }
+    }
+
+    fn restore(&mut self, snapshot: Snapshot) {
+        let (index, chunks) = (snapshot.meta.last_included.index, Arc::clone(&snapshot.chunks));
+        if self.shared.applied() > index {
+            self.shared.set_applied(index);
+            self.recorder.report(&Fact::Reset { server: self.id, index });
+        }
+        (self.snapshots.taking, self.snapshots.replacement) = (None, None);
+        self.repairs.start_over();
+        // These writes will not be applied here. A reply that is dropped says that the outcome is
+        // unknown.
+        let covered = self.pending.partition_point(|(written, _)| *written <= index);
+        self.pending.drain(..covered);
+        self.applying = index;
+        self.snapshots.restoring = Some(snapshot);
+        self.snapshots.state_bytes = 0;
+        self.machine.do_send(SnapshotRequest::Restore(index, chunks));
+    }
+
+    /// Sends the state machine the chunk with this number of the snapshot that it restores.
+    pub(super) fn feed_chunk(&mut self, number: usize) {
+        let Some(restoring) = &self.snapshots.restoring else { return };
+        let Some(&id) = restoring.chunks.get(number) else {
+            return self.machine.do_send(SnapshotRequest::Feed(None));
+        };
+        match self.storage.chunk(&id) {
+            Some(bytes) => {
+                self.snapshots.state_bytes += bytes.len() as u64;
+                self.machine.do_send(SnapshotRequest::Feed(Some((id, bytes))));
+            }
+            None => self.repair_state(id),
+        }
+    }
+}

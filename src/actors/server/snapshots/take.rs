@@ -1,0 +1,141 @@
+//! Decides when to take a snapshot, and saves the state machine's chunks.
+
+use std::sync::Arc;
+
+use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
+use jangada_storage::Snapshot;
+
+use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
+use crate::messages::SnapshotRequest;
+use crate::record::EventKind;
+use crate::server::{InputData, Server, SnapshotPolicy};
+
+impl Server {
+    /// Takes a snapshot when the log has grown enough. An idle server needs less growth, and one
+    /// whose full disk would get rid of deleted data needs none. While another server is being sent
+    /// a snapshot, the log is kept for it until it has grown four times as much as the policy
+    /// allows. If its disk is full, a new snapshot may be all that helps it.
+    pub(super) fn maybe_take_snapshot(&mut self, now: Time) {
+        let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
+        let applied = self.shared.applied();
+        let nothing_new = *looked_at == applied;
+        let quiet = nothing_new && now.since(*when) >= IDLE_AFTER;
+        let clears = self.disk_space.cleared();
+        let frees = clears <= applied && !self.snapshots.all_cover(clears)
+            || self.may_help_full_peer(applied, now);
+        if *unsupported || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
+            return;
+        }
+        let (entries, bytes) = self.node.log_since_snapshot(applied);
+        let reaches = |growth: &SnapshotPolicy, times: u64| {
+            entries >= growth.entries.saturating_mul(times)
+                || bytes >= growth.bytes.saturating_mul(times)
+        };
+        // What is left of a full disk is reserved for deletions.
+        let due = match quiet && !self.is_out_of_space() {
+            true => self.snapshots.due_when_idle(),
+            false => self.snapshots.due(),
+        };
+        if !reaches(&due, 1) && !frees {
+            self.snapshots.last_check = (applied, now);
+            return;
+        }
+        // A server that rejoins may not know the members yet.
+        let known = self.node.snapshot_at(applied).is_some();
+        let has_space = |peer| !self.disk_space.is_full(peer);
+        let local = self.local.at(now);
+        if known && (reaches(policy, 4) || !self.node.sends_snapshot_to(has_space, local)) {
+            self.take_snapshot();
+        }
+    }
+
+    /// Whether a server whose disk is full needs a snapshot, and one that covers `applied` may be
+    /// smaller than the latest.
+    fn may_help_full_peer(&self, applied: Index, now: Time) -> bool {
+        let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
+        applied > latest.unwrap_or_default()
+            && now.since(self.snapshots.saved_at) >= FULL_PEER_INTERVAL
+            && self.full_peer_needs_snapshot(now)
+    }
+
+    fn full_peer_needs_snapshot(&self, now: Time) -> bool {
+        let is_full = |peer| self.disk_space.is_full(peer);
+        self.node.withholds_log_from(is_full, self.local.at(now))
+    }
+
+    /// Takes a snapshot that includes the committed entries whose application was deferred.
+    pub(in crate::server) fn take_snapshot_now(&mut self) {
+        self.apply_committed();
+        self.take_snapshot();
+    }
+
+    fn take_snapshot(&mut self) {
+        if !self.snapshots.is_busy() {
+            (self.snapshots.taking, self.snapshots.state_bytes) = (Some(BuildState::default()), 0);
+            self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
+        }
+    }
+
+    /// Requests the next chunk if the disk keeps up, and saves the snapshot when it is complete.
+    pub(super) fn poll_taking(&mut self, now: Time) {
+        let left = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
+        let (cleared, applied) = (self.disk_space.cleared(), self.shared.applied());
+        if self.snapshots.is_too_large(cleared, applied, self.storage.is_full(), now) {
+            return self.abort();
+        }
+        let Some(taking) = &mut self.snapshots.taking else { return };
+        let Some(index) = taking.index else { return };
+        if !taking.complete {
+            if !taking.awaits_chunk && left < MAX_UNSYNCED {
+                taking.awaits_chunk = true;
+                self.machine.do_send(SnapshotRequest::Next);
+            }
+            return;
+        }
+        if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
+            return;
+        }
+        let chunks = std::mem::take(&mut taking.chunks).into();
+        self.snapshots.taking = None;
+        self.save_snapshot(index, chunks, None);
+    }
+
+    /// Saves a snapshot that ends with the entry at `index`, and was taken by `source` if not by
+    /// this server. The log stays.
+    pub(super) fn save_snapshot(
+        &mut self,
+        index: Index,
+        chunks: Arc<[ChunkId]>,
+        source: Option<ServerId>,
+    ) {
+        // The log is gone if a later snapshot was installed meanwhile.
+        let Some(meta) = self.node.snapshot_at(index) else { return };
+        let snapshot = Snapshot { meta, chunks };
+        let write = self.storage.save_snapshot(snapshot.clone(), true);
+        self.needs_sync = true;
+        self.snapshots.saving = Some(SaveState { write, snapshot, source });
+    }
+
+    /// Reports that a snapshot is durable, so that the log before it can be compacted.
+    pub(super) fn poll_saving(&mut self, now: Time) {
+        let durable = self.durable.write;
+        let saved = self.snapshots.saving.take_if(|saving| saving.write <= durable);
+        let Some(SaveState { snapshot, source, .. }) = saved else { return };
+        let meta = snapshot.meta.clone();
+        self.snapshots.saved(snapshot);
+        self.snapshots.saved_at = now;
+        let (server, last_included) = (self.id, meta.last_included);
+        self.recorder.record(match source {
+            None => EventKind::Snapshotted { server, last_included },
+            Some(from) => EventKind::Replaced { server, last_included, from },
+        });
+        let previous = self.snapshots.previous.as_ref();
+        let outdated = previous.map(|previous| previous.meta.last_included.index);
+        self.machine.do_send(SnapshotRequest::Saved { outdated });
+        self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
+        if self.full_peer_needs_snapshot(now) {
+            // It had no space for the previous one, or for the log.
+            self.snapshots.retire_previous();
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Fetches a snapshot from the leader, and reads the parts that a follower asks for.
+
+use bytes::Bytes;
+use jangada_net::Attachment;
+use jangada_raft::{ChunkId, Input, InstallSnapshot, SnapshotPart, Time};
+use jangada_storage::Snapshot;
+
+use super::MAX_UNSYNCED;
+use crate::server::{InputData, Server};
+use crate::snapshot_transfer::{ReceivedPart, encode_page};
+
+impl Server {
+    /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or
+    /// replaces the latest snapshot.
+    pub(super) fn poll_fetching(&mut self, now: Time) {
+        let Some(fetching) = &mut self.snapshots.fetching else { return };
+        let local = self.local.at(now);
+        let (last_included, source) = (fetching.fetch.last_included(), fetching.source);
+        if source.is_none() && last_included.index <= self.node.commit_index() {
+            return self.abort();
+        }
+        let keeps_up = self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
+        let wants = fetching.fetch.next_requests(local, keeps_up);
+        if let Some(peer) = source {
+            self.request_parts(peer, last_included.index, &wants);
+        } else if std::mem::take(&mut fetching.offered) || !wants.is_empty() {
+            let have = fetching.fetch.progress();
+            let input = Input::SnapshotFetching { last_included, want: &wants, have };
+            self.step_once(now, input, InputData::Nothing);
+        }
+        let Some(fetching) = &self.snapshots.fetching else { return };
+        if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
+            return;
+        }
+        if let Some(peer) = source {
+            return self.replace_latest(peer);
+        }
+        let Some(snapshot) = fetching.fetch.complete() else { return };
+        self.step_once(now, Input::SnapshotFetched(&snapshot.meta), InputData::Nothing);
+        if self.snapshots.fetching.is_some() {
+            self.abort();
+        }
+    }
+
+    /// Handles a part of another server's snapshot.
+    pub(in crate::server) fn receive_snapshot_part(
+        &mut self,
+        part: SnapshotPart,
+        bytes: &Bytes,
+        now: Time,
+    ) {
+        let (local, lost) = (self.local.at(now), self.snapshots.lost_chunk());
+        let Some(fetching) = &mut self.snapshots.fetching else { return };
+        match fetching.fetch.receive(part, bytes, local) {
+            ReceivedPart::Ignored => {}
+            ReceivedPart::List(ids) => {
+                // These chunks are kept, whatever happens to this server's own snapshots.
+                self.storage.discard_chunks(ids.clone());
+                // The storage may still have the one that is lost, but cannot read it.
+                let has = |id: &ChunkId| Some(*id) != lost && self.storage.has_chunk(id);
+                fetching.fetch.set_missing(ids.into_iter().filter(|id| !has(id)));
+            }
+            ReceivedPart::Chunk(id, bytes) => {
+                let size = bytes.len();
+                let write = self.storage.replace_chunk(id, bytes);
+                self.snapshots.unsynced.put(write, size, now);
+                self.needs_sync = true;
+            }
+        }
+    }
+
+    /// Returns the part of a snapshot that a message names, or nothing if it cannot be read. Then
+    /// the latest snapshot is repaired, and the part will be requested again; the previous one is
+    /// retired.
+    pub(in crate::server) fn read_snapshot_part(
+        &mut self,
+        install: &InstallSnapshot,
+    ) -> Attachment {
+        let bytes = match install.part {
+            None => return Attachment::Empty,
+            Some(SnapshotPart::List(number)) => self
+                .snapshots
+                .ending_with(install.last_included)
+                .and_then(|snapshot| encode_page(snapshot, number)),
+            Some(SnapshotPart::Chunk(id)) => {
+                let bytes = self.storage.chunk(&id);
+                let needs = |it: &Snapshot| bytes.is_none() && it.chunks.contains(&id);
+                if self.snapshots.latest.as_ref().is_some_and(needs) {
+                    // It is asked for again.
+                    self.repair(id);
+                } else if self.snapshots.previous.as_ref().is_some_and(needs) {
+                    self.snapshots.retire_previous();
+                }
+                bytes
+            }
+        };
+        bytes.map_or(Attachment::Empty, Attachment::SnapshotData)
+    }
+}

@@ -1,0 +1,61 @@
+//! The one timer of a server: for elections, heartbeats and the disk.
+
+use actix::prelude::{AsyncContext, Context, Handler};
+use jangada_raft::{Input, Time};
+
+use super::{InputData, Server};
+use crate::messages::Tick;
+
+impl Handler<Tick> for Server {
+    type Result = ();
+
+    fn handle(&mut self, _: Tick, ctx: &mut Context<Self>) {
+        self.on_timer(ctx);
+    }
+}
+
+impl Server {
+    /// Sets the timer to the next deadline of the node or the disk. If it is set to an earlier
+    /// time, it is left alone until it fires, because heartbeats postpone the deadline far more
+    /// often than it is reached. The timer is a task of its own: one in the actor's context would
+    /// be polled with every message.
+    pub(super) fn set_timer(&mut self, ctx: &mut Context<Self>) {
+        let node = self.local.when(self.node.deadline());
+        let deadlines = [self.storage.deadline(), self.next_scrub()];
+        let due = deadlines.into_iter().flatten().fold(node, Time::min);
+        if let Some((armed, task)) = &self.timer {
+            if *armed <= due {
+                return;
+            }
+            task.abort();
+        }
+        let (clock, server) = (self.clock, ctx.address().downgrade());
+        let task = actix_rt::spawn(async move {
+            clock.sleep_until(due).await;
+            if let Some(server) = server.upgrade() {
+                server.do_send(Tick);
+            }
+        });
+        self.timer = Some((due, task));
+    }
+
+    pub(super) fn on_timer(&mut self, ctx: &mut Context<Self>) {
+        if let Some((_, task)) = self.timer.take() {
+            task.abort();
+        }
+        if self.shared.has_ended() || self.shared.is_paused() {
+            return;
+        }
+        let now = self.clock.now();
+        self.disk_space.expire(now);
+        self.poll_repairs(now);
+        self.scrub(now);
+        // The node checks whether its deadline has passed: its clock may have been set back.
+        self.step(Input::Deadline, InputData::Nothing, ctx);
+        self.audit();
+        if self.node.leader().is_none() {
+            // Deferred entries were to wait for a message that may not come.
+            self.apply_committed();
+        }
+    }
+}

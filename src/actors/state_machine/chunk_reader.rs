@@ -1,0 +1,38 @@
+//! Notices when a state machine cannot read a chunk of its state.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_raft::ChunkId;
+use jangada_storage::ChunkReader;
+
+/// The chunk reader of the state machine. It remembers that it was used, and a chunk that could
+/// not be read.
+pub(super) struct TrackingChunkReader {
+    pub(super) chunks: Box<dyn ChunkReader>,
+    pub(super) lost: Rc<Cell<Option<ChunkId>>>,
+    pub(super) has_read: Rc<Cell<bool>>,
+}
+
+impl ChunkReader for TrackingChunkReader {
+    fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.has_read.set(true);
+        let bytes = self.chunks.chunk(id);
+        if bytes.is_none() {
+            self.lost.set(Some(*id));
+        }
+        bytes
+    }
+
+    fn chunk_range(&self, id: &ChunkId, place: Range<usize>) -> Option<Bytes> {
+        self.has_read.set(true);
+        // This is no loss: without the range, the whole chunk is read.
+        self.chunks.chunk_range(id, place)
+    }
+
+    fn has_chunk(&self, id: &ChunkId) -> bool {
+        self.chunks.has_chunk(id)
+    }
+}

@@ -1,0 +1,104 @@
+//! Faults short of a crash: pauses, and slow or wrong disks, clocks and state machines.
+
+use std::time::Duration;
+
+use jangada_invariants::Fact;
+use jangada_raft::Time;
+use jangada_storage::{DiskFault, ServerDiskError};
+
+use super::Supervisor;
+use super::hosts::Host;
+use crate::messages::{SetApplyDelay, Wake};
+use crate::order::{OrderError, Servers};
+
+impl Supervisor {
+    pub(super) fn pause(&self, servers: &Servers) -> Result<(), OrderError> {
+        for (id, _) in self.resolve_running(servers)? {
+            self.recorder.trace(format_args!("{id} paused"));
+            self.network.set_paused(id, true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn resume(&self, servers: &Servers) -> Result<(), OrderError> {
+        for (id, server) in self.resolve_running(servers)? {
+            if server.shared.is_paused() {
+                self.recorder.trace(format_args!("{id} resumed"));
+            }
+            self.network.set_paused(id, false);
+            server.address.do_send(Wake);
+        }
+        Ok(())
+    }
+
+    /// Changes the disks or clocks of servers, and wakes the servers to rearm their timers.
+    pub(super) fn change_hosts(
+        &self,
+        servers: &Servers,
+        change: impl Fn(&Host, Time),
+    ) -> Result<(), OrderError> {
+        for id in self.network.resolve(servers)? {
+            if let Some(host) = self.hosts.get(&id) {
+                change(host, self.clock.now());
+            }
+            if let Some(server) = self.network.running(id) {
+                server.address.do_send(Wake);
+            }
+        }
+        Ok(())
+    }
+
+    /// Injects a fault into disks. Fails if a named server cannot have it, or if no server can.
+    pub(super) fn inject_disk_fault(
+        &mut self,
+        servers: &Servers,
+        fault: DiskFault,
+    ) -> Result<(), OrderError> {
+        let named = matches!(servers, Servers::Only(_));
+        let error = |id, why| match why {
+            ServerDiskError::Memory => OrderError::MemoryDisk(id),
+            ServerDiskError::NothingToCorrupt => OrderError::NothingToHarm(id),
+            ServerDiskError::Running => OrderError::MustBeDown(id),
+            ServerDiskError::Sound => OrderError::NotLost(id),
+        };
+        let (mut meant, mut refused) = (Vec::new(), None);
+        for id in self.network.resolve(servers)? {
+            let running = self.network.running(id);
+            let Some(host) = self.hosts.get(&id) else { continue };
+            match host.disk.can_inject_fault(fault, running.is_some()) {
+                Ok(()) => meant.push((id, running)),
+                Err(why) => refused = refused.or(Some(error(id, why))),
+            }
+        }
+        if let Some(error) = refused.filter(|_| named || meant.is_empty()) {
+            return Err(error);
+        }
+        for (id, running) in meant {
+            let Some(host) = self.hosts.get_mut(&id) else { continue };
+            if fault.harms() {
+                self.recorder.report(&Fact::DiskHarmed { server: id });
+            }
+            host.disk.inject_fault(fault, running.is_some()).map_err(|why| error(id, why))?;
+            if let Some(server) = running {
+                server.address.do_send(Wake);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_apply_delay(
+        &mut self,
+        servers: &Servers,
+        apply_delay: Option<Duration>,
+    ) -> Result<(), OrderError> {
+        for id in self.network.resolve(servers)? {
+            if let Some(host) = self.hosts.get_mut(&id) {
+                host.apply_delay = apply_delay;
+            }
+            if let Some(server) = self.network.running(id) {
+                server.machine.do_send(SetApplyDelay(apply_delay));
+            }
+        }
+        Ok(())
+    }
+}

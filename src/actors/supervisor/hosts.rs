@@ -1,0 +1,192 @@
+//! The life of a server: created, started from its disk, ended, and started again.
+
+use std::time::Duration;
+
+use jangada_invariants::Fact;
+use jangada_raft::{PersistentState, ServerId};
+use jangada_storage::{Identity, SalvageError, ServerDisk, StorageError};
+use uuid::Uuid;
+
+use super::Supervisor;
+use crate::clock::LocalClock;
+use crate::messages::End;
+use crate::order::{Order, OrderError, Servers};
+use crate::random::{RngStream, seeded_rng};
+use crate::record::EventKind;
+use crate::server::{Launch, launch};
+use crate::status::Condition;
+
+/// What outlives a server when it ends.
+pub(super) struct Host {
+    pub(super) disk: ServerDisk,
+    /// The server's clock, which may be wrong.
+    pub(super) clock: LocalClock,
+    /// How long the state machine takes to apply a batch; `None` while it is stalled.
+    pub(super) apply_delay: Option<Duration>,
+    /// How the server has ended, if it is down.
+    pub(super) ended: Condition,
+    /// Why it has failed, if it has.
+    pub(super) failure: Option<StorageError>,
+}
+
+impl Host {
+    fn fail(&mut self, error: StorageError) {
+        (self.ended, self.failure) = (Condition::Failed, Some(error));
+    }
+}
+
+impl Supervisor {
+    /// Creates a server whose disk holds `kept`, and starts it.
+    pub(super) fn create(&mut self, id: ServerId, kept: &PersistentState) {
+        let identity = Identity { cluster: self.cluster, server: id };
+        let rng = seeded_rng(self.options.seed, &RngStream::Disk(id));
+        let host = Host {
+            disk: ServerDisk::new(self.options.disks, identity, kept.clone(), rng),
+            clock: LocalClock::new(),
+            apply_delay: Some(Duration::ZERO),
+            ended: Condition::Stopped,
+            failure: None,
+        };
+        self.hosts.insert(id, host);
+        self.network.set_cluster(id, self.cluster);
+        self.start_or_fail(id);
+    }
+
+    /// Creates a server that is going to join the cluster, unless it exists.
+    fn create_joining(&mut self, id: ServerId) {
+        if !self.hosts.contains_key(&id) {
+            self.network.add(id);
+            self.create(id, &PersistentState::joining());
+        }
+    }
+
+    /// Creates the servers that an order names as members, unless they exist.
+    pub(super) fn create_missing(&mut self, order: &Order) {
+        match order {
+            Order::Add { server, .. } => self.create_joining(*server),
+            Order::Members(voters) => voters.iter().for_each(|id| self.create_joining(*id)),
+            _ => {}
+        }
+    }
+
+    /// Starts servers that are down. `all` starts those that can; otherwise, every server must be
+    /// able to.
+    pub(super) fn start(&mut self, servers: &Servers) -> Result<(), OrderError> {
+        let down = self.resolve_down(servers)?;
+        if *servers != Servers::All {
+            for id in &down {
+                let Some(host) = self.hosts.get(id) else { continue };
+                host.disk.storage().map_err(|error| OrderError::Failed(*id, error))?;
+            }
+        }
+        for id in down {
+            self.start_or_fail(id);
+        }
+        Ok(())
+    }
+
+    /// Starts a server from what its disk holds, and from nothing else; or records why it cannot
+    /// start.
+    fn start_or_fail(&mut self, id: ServerId) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        let storage = match host.disk.storage() {
+            Ok(storage) => storage,
+            Err(error) => {
+                self.recorder.record(EventKind::Failed { server: id, error: error.clone() });
+                return host.fail(error);
+            }
+        };
+        let incarnation = self.network.incarnation(id);
+        let running = launch(Launch {
+            id,
+            options: self.options.raft.clone(),
+            policy: self.options.snapshots,
+            scrub_period: None,
+            storage,
+            network: Box::new(self.network.clone()),
+            recorder: self.recorder.clone(),
+            clock: self.clock,
+            local: host.clock.clone(),
+            rng: seeded_rng(self.options.seed, &RngStream::Server { id, incarnation }),
+            machine: (self.options.machine)(),
+            apply_delay: host.apply_delay,
+            black_box: None,
+        });
+        host.failure = None;
+        self.network.attach(id, running);
+    }
+
+    /// Records the servers that have failed by themselves.
+    pub(super) fn collect_failures(&mut self) {
+        for (id, error) in self.network.take_failed() {
+            if let Some(host) = self.hosts.get_mut(&id) {
+                host.disk.server_stopped(false, self.clock.now());
+                host.fail(error);
+            }
+        }
+    }
+
+    pub(super) fn end_running(
+        &mut self,
+        servers: &Servers,
+        condition: Condition,
+    ) -> Result<(), OrderError> {
+        for (id, _) in self.resolve_running(servers)? {
+            self.end(id, condition);
+        }
+        Ok(())
+    }
+
+    /// Ends a server. Messages in flight to it are lost. Unless it is stopped gracefully, so is
+    /// everything that its disk has not synced.
+    pub(super) fn end(&mut self, id: ServerId, condition: Condition) {
+        let Some(running) = self.network.detach(id) else { return };
+        running.address.do_send(End);
+        let orderly = condition == Condition::Stopped;
+        if let Some(host) = self.hosts.get_mut(&id) {
+            host.disk.server_stopped(orderly, self.clock.now());
+            host.ended = condition;
+        }
+        self.recorder.report(&Fact::Ended { server: id });
+        self.recorder.record(EventKind::Ended { server: id, orderly });
+    }
+
+    /// Formats the disks of servers that cannot start from them, or belong to another cluster, and
+    /// starts the servers. Fails if a named server need not rejoin, or if none need.
+    pub(super) fn rejoin(&mut self, servers: &Servers) -> Result<(), OrderError> {
+        let is_usable = |id: &ServerId| {
+            self.hosts.get(id).is_some_and(|host| host.disk.is_usable_in(self.cluster))
+        };
+        let (usable, lost): (Vec<_>, Vec<_>) =
+            self.resolve_down(servers)?.into_iter().partition(is_usable);
+        if let Some(id) = usable.first()
+            && (*servers != Servers::All || lost.is_empty())
+        {
+            return Err(OrderError::NotLost(*id));
+        }
+        for id in lost {
+            let Some(host) = self.hosts.get_mut(&id) else { continue };
+            let formatted = host.disk.reformat(self.cluster, false);
+            formatted.map_err(|_| OrderError::NotLost(id))?;
+            self.network.set_cluster(id, self.cluster);
+            self.start_or_fail(id);
+        }
+        Ok(())
+    }
+
+    pub(super) fn salvage(&mut self, id: ServerId) -> Result<(), OrderError> {
+        let running = self.network.running(self.network.check_exists(id)?).is_some();
+        let cluster = Uuid::from_u64_pair(1 + self.network.incarnation(id), self.options.seed);
+        let Some(host) = self.hosts.get_mut(&id) else { return Err(OrderError::Down(id)) };
+        let salvage = host.disk.salvage(cluster, running).map_err(|why| match why {
+            SalvageError::Running => OrderError::MustBeDown(id),
+            why => OrderError::Unsalvaged(id, why.to_string()),
+        })?;
+        self.cluster = cluster;
+        self.network.found_cluster(id, cluster);
+        self.recorder.report(&Fact::Salvaged { server: id });
+        self.recorder.record(EventKind::Salvaged { server: id, salvage });
+        self.start_or_fail(id);
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! Orders that the leader has to agree to: about the members, and about who leads.
+
+use jangada_raft::{Change, ChangeRequest, ServerId};
+use tokio::sync::oneshot;
+
+use super::Supervisor;
+use crate::messages::{AdminCall, AdminRequest};
+use crate::order::{Order, OrderError};
+
+/// Receives the leader's answer to an [`AdminRequest`].
+type Answer = oneshot::Receiver<Result<(), OrderError>>;
+
+impl Supervisor {
+    /// Returns the request to the leader that an order requires, if any.
+    pub(super) fn admin_request(&self, order: &Order) -> Result<Option<AdminRequest>, OrderError> {
+        let change = |change| Some(AdminRequest::Change(ChangeRequest { change, expected: None }));
+        let number = |id: ServerId| ServerId::from_number(id.0).ok_or(OrderError::Number);
+        Ok(match order {
+            Order::Add { server, learner: false } => change(Change::Add(number(*server)?)),
+            Order::Add { server, learner: true } => change(Change::AddLearner(number(*server)?)),
+            Order::Remove(servers) => change(Change::Remove(self.single_server(servers)?)),
+            Order::Members(voters) => {
+                voters.iter().try_for_each(|id| number(*id).map(drop))?;
+                change(Change::Voters(voters.clone()))
+            }
+            Order::Priority { servers, priority } => {
+                change(Change::Priority(self.single_server(servers)?, *priority))
+            }
+            Order::Transfer(to) => {
+                to.map_or(Ok(()), |to| self.network.check_exists(to).map(drop))?;
+                Some(AdminRequest::HandOver(*to))
+            }
+            _ => None,
+        })
+    }
+
+    /// Sends a request to the leader.
+    pub(super) fn ask(&self, request: AdminRequest) -> Result<Answer, OrderError> {
+        let leader = self.network.leader().ok_or(OrderError::NoLeader)?;
+        let running = self.network.running(leader).ok_or(OrderError::NoLeader)?;
+        if running.shared.is_paused() {
+            return Err(OrderError::Paused(leader));
+        }
+        let (reply, answer) = oneshot::channel();
+        running.address.do_send(AdminCall { request, reply });
+        Ok(answer)
+    }
+
+    /// Asks a leader that is about to stop to hand over first, if another server keeps running.
+    pub(super) fn step_down_before_stop(&self, order: &Order) -> Option<Answer> {
+        let Order::Stop(servers) = order else { return None };
+        let stopping = self.network.resolve(servers).ok()?;
+        let leader = self.network.leader().filter(|leader| stopping.contains(leader))?;
+        let stays = |id: &ServerId| !stopping.contains(id) && self.network.running(*id).is_some();
+        let paused = self.network.running(leader)?.shared.is_paused();
+        let others = self.network.servers().iter().any(stays);
+        if paused || !others { None } else { self.ask(AdminRequest::StepDown).ok() }
+    }
+}

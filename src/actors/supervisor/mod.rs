@@ -1,0 +1,237 @@
+//! The supervisor of a sandbox: creates the servers, and slows, pauses, isolates, crashes and
+//! restarts them as ordered.
+
+mod faults;
+mod hosts;
+mod leader;
+mod reports;
+mod selection;
+
+use std::collections::BTreeMap;
+
+use actix::prelude::fut::ready;
+use actix::prelude::{
+    Actor, ActorContext, ActorFutureExt, Context, Handler, Message as ActixMessage,
+    ResponseActFuture, WrapFuture,
+};
+use jangada_raft::{Configuration, Options, PersistentState, ServerId, Timing};
+use jangada_storage::{DiskKind, DiskSpeed};
+use uuid::Uuid;
+
+use hosts::Host;
+pub(crate) use reports::{GetLog, GetStates, GetStatus};
+
+use super::clock::{Clock, LocalClock};
+use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
+use super::network::Network;
+use super::order::{Meant, Order, OrderError, Servers};
+use super::record::{EventKind, Recorder};
+use super::server::SnapshotPolicy;
+use super::state_machine::{StateMachineFactory, restorable_snapshot};
+use super::status::Condition;
+
+/// The actor that creates the [`Server`](crate::Server)s of a sandbox, and carries out each
+/// [`Order`]: it slows, pauses, isolates, crashes and restarts them.
+///
+/// [`Sandbox::start`](crate::Sandbox::start) starts it, and
+/// [`Sandbox::order`](crate::Sandbox::order) gives it an order.
+pub struct Supervisor {
+    options: ServerOptions,
+    /// The cluster that new servers belong to: the original one, or the one that was salvaged last.
+    cluster: Uuid,
+    clock: Clock,
+    network: Network,
+    recorder: Recorder,
+    /// Every server, running or not.
+    hosts: BTreeMap<ServerId, Host>,
+}
+
+/// What the servers of a sandbox are created with.
+pub(crate) struct ServerOptions {
+    pub(crate) seed: u64,
+    pub(crate) raft: Options,
+    pub(crate) disks: DiskKind,
+    pub(crate) snapshots: SnapshotPolicy,
+    pub(crate) machine: StateMachineFactory,
+}
+
+/// Asks the supervisor to carry out an order. Always answered.
+#[derive(ActixMessage)]
+#[rtype(result = "Result<Meant, OrderError>")]
+pub(crate) struct ExecuteOrder(pub(crate) Order);
+
+impl Handler<ExecuteOrder> for Supervisor {
+    type Result = ResponseActFuture<Self, Result<Meant, OrderError>>;
+
+    fn handle(
+        &mut self,
+        ExecuteOrder(mut order): ExecuteOrder,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.collect_failures();
+        // Recorded first, so that the events it causes come after it.
+        self.recorder.record(EventKind::OrderIssued(order.clone()));
+        let meant = Meant::by(&order, |servers| self.network.resolve(servers));
+        // Once it has handed over, `leader` would mean its successor.
+        if let Order::Stop(servers) = &mut order
+            && *servers == Servers::Leader
+            && let Some(leader) = self.network.leader()
+        {
+            *servers = leader.into();
+        }
+        let request = self
+            .admin_request(&order)
+            .and_then(|request| request.map(|it| self.ask(it)).transpose());
+        match request.map(|request| request.or_else(|| self.step_down_before_stop(&order))) {
+            Ok(Some(answer)) => Box::pin(answer.into_actor(self).map(move |answer, this, _| {
+                // A leader that is told to stop does so even if it could not hand over.
+                let stops = matches!(order, Order::Stop(_));
+                let answer = answer.unwrap_or(Err(OrderError::Unknown));
+                this.finish(&order, if stops { Ok(()) } else { answer }).map(|()| meant)
+            })),
+            request => Box::pin(ready(self.finish(&order, request.map(drop)).map(|()| meant))),
+        }
+    }
+}
+
+impl Handler<End> for Supervisor {
+    type Result = ();
+
+    fn handle(&mut self, _: End, ctx: &mut Context<Self>) {
+        ctx.stop();
+    }
+}
+
+impl Actor for Supervisor {
+    type Context = Context<Self>;
+
+    /// Stops the servers, whether the sandbox was ended or dropped.
+    fn stopped(&mut self, _: &mut Context<Self>) {
+        for id in self.network.servers() {
+            self.end(id, Condition::Stopped);
+        }
+    }
+}
+
+impl Supervisor {
+    /// Creates a supervisor, and starts the initial members of the cluster.
+    pub(crate) fn new(
+        options: ServerOptions,
+        clock: Clock,
+        network: Network,
+        recorder: Recorder,
+    ) -> Self {
+        let (servers, cluster) = (network.servers(), Uuid::from_u64_pair(0, options.seed));
+        let hosts = BTreeMap::new();
+        let mut supervisor = Self { options, cluster, clock, network, recorder, hosts };
+        let founding = PersistentState::founding(Configuration::new(servers.iter().copied()));
+        // Servers start here, not when the actor does, so that a client that calls at once finds
+        // them up.
+        for id in servers {
+            supervisor.create(id, &founding);
+        }
+        supervisor
+    }
+
+    /// Carries out an order, unless the leader had to be asked and refused.
+    fn finish(&mut self, order: &Order, agreed: Result<(), OrderError>) -> Result<(), OrderError> {
+        let result = agreed.and_then(|()| {
+            self.create_missing(order);
+            self.execute(order)
+        });
+        if let Err(error) = &result {
+            self.recorder.record(EventKind::OrderRefused(error.clone()));
+        }
+        result
+    }
+
+    fn execute(&mut self, order: &Order) -> Result<(), OrderError> {
+        match order {
+            Order::Speed { servers, latency } => {
+                for id in self.network.resolve(servers)? {
+                    self.network.set_latency(id, *latency);
+                }
+            }
+            Order::Crash(servers) => self.end_running(servers, Condition::Crashed)?,
+            Order::Stop(servers) => self.end_running(servers, Condition::Stopped)?,
+            Order::Recover(servers) | Order::Start(servers) => self.start(servers)?,
+            Order::Pause(servers) => self.pause(servers)?,
+            Order::Resume(servers) => self.resume(servers)?,
+            Order::Partition(_)
+            | Order::Cut { .. }
+            | Order::Delay { .. }
+            | Order::Loss { .. }
+            | Order::Duplicate { .. }
+            | Order::Reorder { .. }
+            | Order::Heal
+            | Order::HealLinks { .. } => {
+                let (network, senders) = (&self.network, self.network.servers());
+                network.change_links(order, &senders, |servers| network.resolve(servers))?;
+            }
+            Order::Timeout(servers) => self.campaign(servers)?,
+            Order::DiskLatency { servers, latency } => {
+                let speed = DiskSpeed::Latency(*latency);
+                self.change_hosts(servers, |host, _| host.disk.set_speed(speed))?;
+            }
+            Order::DiskStall(servers) => {
+                self.change_hosts(servers, |host, _| host.disk.set_speed(DiskSpeed::Stalled))?;
+            }
+            Order::DiskFault { servers, fault } => self.inject_disk_fault(servers, *fault)?,
+            Order::ApplyLatency { servers, latency } => {
+                self.set_apply_delay(servers, Some(*latency))?;
+            }
+            Order::ApplyStall(servers) => self.set_apply_delay(servers, None)?,
+            Order::ClockRate { servers, rate } => {
+                let (slowest, fastest) = LocalClock::RATES;
+                if !(slowest..=fastest).contains(rate) {
+                    return Err(OrderError::ClockRate);
+                }
+                self.change_hosts(servers, |host, now| host.clock.set_rate(now, *rate))?;
+            }
+            Order::ClockJump { servers, by, back } => {
+                self.change_hosts(servers, |host, now| host.clock.jump(now, *by, *back))?;
+            }
+            Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
+                self.set_timing(order.change_timing(self.options.raft.timing)?);
+            }
+            Order::Snapshot(servers) => self.take_snapshots(servers)?,
+            Order::Rejoin(servers) => self.rejoin(servers)?,
+            Order::Salvage(id) => self.salvage(*id)?,
+            // The leader carries these out; see `admin_request`.
+            Order::Add { .. }
+            | Order::Remove(_)
+            | Order::Members(_)
+            | Order::Priority { .. }
+            | Order::Transfer(_) => {}
+        }
+        Ok(())
+    }
+
+    fn campaign(&self, servers: &Servers) -> Result<(), OrderError> {
+        let awake = self.resolve_awake(servers)?;
+        self.network.check_eligible(&self.network.resolve(servers)?)?;
+        for server in awake {
+            server.address.do_send(Campaign);
+        }
+        Ok(())
+    }
+
+    fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
+        for server in self.resolve_awake(servers)? {
+            if restorable_snapshot(&*(self.options.machine)()).is_none() {
+                return Err(OrderError::NoSnapshots);
+            }
+            server.address.do_send(TakeSnapshot);
+        }
+        Ok(())
+    }
+
+    fn set_timing(&mut self, timing: Timing) {
+        self.options.raft.timing = timing;
+        for id in self.network.servers() {
+            if let Some(server) = self.network.running(id) {
+                server.address.do_send(SetTiming(timing));
+            }
+        }
+    }
+}

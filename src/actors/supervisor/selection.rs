@@ -1,0 +1,48 @@
+//! Which servers an order means, and whether they are in a condition to take it.
+
+use jangada_raft::ServerId;
+
+use super::Supervisor;
+use crate::order::{OrderError, Servers};
+use crate::server::RunningServer;
+
+impl Supervisor {
+    /// Resolves `servers` to running ones. A named server that is down is an error; `all` skips it.
+    pub(super) fn resolve_running(
+        &self,
+        servers: &Servers,
+    ) -> Result<Vec<(ServerId, RunningServer)>, OrderError> {
+        let running = |id| Some((id, self.network.running(id)?));
+        servers.select(self.network.resolve(servers)?, running, OrderError::Down)
+    }
+
+    /// Resolves `servers` to running ones that are not paused. A named server that is paused is an
+    /// error; `all` and `followers` skip it.
+    pub(super) fn resolve_awake(
+        &self,
+        servers: &Servers,
+    ) -> Result<Vec<RunningServer>, OrderError> {
+        let named = matches!(servers, Servers::Leader | Servers::Only(_));
+        let mut awake = Vec::new();
+        for (id, server) in self.resolve_running(servers)? {
+            match server.shared.is_paused() {
+                false => awake.push(server),
+                true if named => return Err(OrderError::Paused(id)),
+                true => {}
+            }
+        }
+        Ok(awake)
+    }
+
+    pub(super) fn resolve_down(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        let down = |id| self.network.running(id).is_none().then_some(id);
+        servers.select(self.network.resolve(servers)?, down, OrderError::Running)
+    }
+
+    pub(super) fn single_server(&self, servers: &Servers) -> Result<ServerId, OrderError> {
+        match self.network.resolve(servers)?[..] {
+            [one] => Ok(one),
+            _ => Err(OrderError::OneAtATime),
+        }
+    }
+}
