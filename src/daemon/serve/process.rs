@@ -1,0 +1,247 @@
+//! A running server with its disk, its connections and its HTTP API: started, reloaded and stopped.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_actors::Replica;
+use jangada_net::tls::Tls;
+use jangada_net::{Peers, Role};
+use jangada_storage::DataDir;
+use prometheus_client::registry::Registry;
+use sd_notify::NotifyState;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::listeners::{
+    advertised_http, http_addresses, listen_error, peers_config, read_tokens, start_http,
+    warn_of_certificate_mismatch,
+};
+use super::replica::{open_directory, start_server, watch_failures};
+use super::system::notify;
+use super::unexpected_end;
+use crate::admin::{AdminService, Links};
+use crate::config::{ConfigError, Settings};
+use crate::error::ServerError;
+use crate::health::HealthMonitor;
+use crate::http::{self, Http, Tokens};
+use crate::jobs::{self, Job, run_jobs};
+use crate::metrics::StateCollector;
+use crate::why::initial_members;
+use crate::{idle_uploads, logging, stale_peers};
+
+/// A running server, with everything that belongs to it.
+pub(crate) struct Process {
+    pub(super) settings: Settings,
+    directory: DataDir,
+    pub(crate) server: Replica,
+    pub(crate) links: Links,
+    http: Http,
+    tls: Option<Arc<Tls>>,
+    tokens: Option<Arc<Tokens>>,
+    health: HealthMonitor,
+    stopping: watch::Sender<bool>,
+}
+
+/// The channels to the server's thread.
+pub(crate) struct Receivers {
+    /// Receives the error with which the server fails.
+    failed: oneshot::Receiver<ServerError>,
+    jobs: mpsc::Receiver<Job>,
+}
+
+/// The part of the shutdown timeout that is reserved for the steps after the leadership transfer.
+pub(super) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
+/// The part of that which is reserved for the disk.
+pub(super) const DISK_RESERVE: Duration = Duration::from_millis(1000);
+
+impl Process {
+    /// Starts the server, its connections and the HTTP API.
+    pub(crate) async fn start(settings: Settings) -> Result<(Self, Receivers), ServerError> {
+        let began = Instant::now();
+        let seed = Uuid::new_v4().as_u64_pair().0;
+        let directory = open_directory(&settings, seed)?;
+        let (id, cluster) = (settings.id, directory.identity().cluster);
+        let tls = settings.tls.clone();
+        let tls = tls.map(|files| Tls::load(files, cluster, Role::Server(id))).transpose()?;
+        let mut registry = Registry::with_prefix("jangada");
+        let server = start_server(&settings, &directory, seed, &mut registry)?;
+        let failed = watch_failures(server.events(), &directory);
+        let handle = server.handle();
+        directory.on_progress(move || handle.wake());
+        let initial = server.handle().observe().await;
+
+        let tokens = settings.tokens.as_deref().map(read_tokens).transpose()?.map(Arc::new);
+        let mut listeners = Vec::new();
+        for address in http_addresses(&settings, tokens.is_some())? {
+            let listener = http::listen(address, settings.http_settings.limits.silence);
+            listeners.push(listener.map_err(|error| listen_error(address, error))?);
+        }
+        let own_http = advertised_http(&settings, listeners[0].0);
+        warn_of_certificate_mismatch(&settings, tls.as_deref(), &own_http);
+        let mut config = peers_config(&settings, &directory, tls.clone(), tokens.clone());
+        config.advertise.http = Some(own_http.clone());
+        config.seed = seed;
+        let inbound = server.handle();
+        let peers = Peers::start(config, move |delivery| inbound.deliver(delivery)).await?;
+        server.connect(Arc::new(peers.clone()));
+        let own_peer = peers.local_address().map(|address| address.to_string());
+        let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
+        let links = Links { peers, http: own_http, peer: own_peer };
+
+        let health = HealthMonitor::default();
+        registry.register_collector(Box::new(StateCollector {
+            health: health.clone(),
+            peers: links.peers.clone(),
+            tls: tls.clone(),
+        }));
+        let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
+        let (stopping, stops) = watch::channel(false);
+        let control = AdminService {
+            cluster,
+            handle: server.handle(),
+            registry,
+            links: links.clone(),
+            health: health.clone(),
+            began,
+            chaos: settings.chaos,
+            jobs: job_sender,
+            initial_members: initial.map(|seen| initial_members(&seen.raft)),
+            stopping: stops,
+        };
+        let http = start_http(&settings, listeners, tls.clone(), tokens.clone(), control);
+        let http = http.map_err(|error| listen_error(&settings.http, error))?;
+        let process =
+            Self { settings, directory, server, links, http, tls, tokens, health, stopping };
+        Ok((process, Receivers { failed, jobs }))
+    }
+
+    /// Announces that the server is ready: to systemd, and with a line of JSON on standard output.
+    pub(super) fn announce(&self) {
+        let id = self.settings.id;
+        let (peers, http) = (&self.links.peer, &self.links.http);
+        log::info!(server = id.0, peers, http; "{id} serves");
+        let line = serde_json::json!({
+            "event": "serving",
+            "id": id.0,
+            "cluster": self.directory.identity().cluster.to_string(),
+            "peers": self.links.peers.local_address().map(|address| address.to_string()),
+            "http": self.http.addresses().iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "pid": std::process::id(),
+        });
+        // Standard output may be closed.
+        let mut out = io::stdout().lock();
+        let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+        notify(&[NotifyState::Ready]);
+    }
+
+    /// Runs the background tasks of the server until it fails, and returns the error. Calls
+    /// `on_sample` whenever the server has shown that it is alive.
+    pub(crate) async fn run_until_failure(
+        &self,
+        receivers: Receivers,
+        on_sample: impl Fn(),
+    ) -> ServerError {
+        let Receivers { failed, jobs } = receivers;
+        let (handle, peers) = (self.server.handle(), &self.links.peers);
+        let failure = tokio::select! {
+            // First, because it has the reason: the others only notice that the actors ended.
+            biased;
+            failure = failed => failure.ok(),
+            () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
+            () = run_jobs(&self.server, jobs) => None,
+            () = idle_uploads::drop_abandoned(handle.clone()) => None,
+            () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
+            () = watch_certificate_expiry(self.tls.as_deref()) => None,
+        };
+        failure.unwrap_or_else(unexpected_end)
+    }
+
+    /// Reads the log filter, the certificates and the tokens again. Each that cannot be read stays
+    /// as it was.
+    pub(super) fn reload(&self, read: impl Fn() -> Result<Settings, ConfigError>) {
+        match read() {
+            Ok(settings) => {
+                logging::set_filter(&settings.log, self.settings.log_format);
+                if settings != (Settings { log: settings.log.clone(), ..self.settings.clone() }) {
+                    log::warn!("other settings have changed: restart the server to apply them");
+                }
+            }
+            Err(error) => log::error!("the log filter was not changed: {error}"),
+        }
+        match self.tls.as_deref().map(Tls::reload) {
+            Some(Err(error)) => log::error!("the certificates were not reloaded: {error}"),
+            _ => {
+                warn_of_certificate_mismatch(&self.settings, self.tls.as_deref(), &self.links.http);
+            }
+        }
+        let (Some(tokens), Some(path)) = (&self.tokens, &self.settings.tokens) else { return };
+        match read_tokens(path) {
+            Ok(read) => {
+                tokens.replace(&read);
+                log::info!(file:% = path.display(); "tokens reloaded");
+            }
+            Err(error) => log::error!("the tokens were not reloaded: {error}"),
+        }
+    }
+
+    /// Stops the server gracefully, within the configured shutdown timeout.
+    pub(crate) async fn stop(self) -> Result<(), ServerError> {
+        // Ends open watches.
+        self.stopping.send_replace(true);
+        let patience = self.settings.shutdown_timeout;
+        self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
+        let rest = patience.min(SHUTDOWN_RESERVE).saturating_sub(DISK_RESERVE);
+        if tokio::time::timeout(rest, self.http.stop()).await.is_err() {
+            log::warn!("some HTTP requests were not answered in time");
+        }
+        self.server.end(DISK_RESERVE).await;
+        drop(self.server);
+        self.directory.close()?;
+        Ok(())
+    }
+
+    /// Drops a server that has failed. Returns when nothing uses its disk any more, which may take
+    /// for ever if that hangs.
+    pub(super) async fn abandon(self) {
+        self.server.end(Duration::ZERO).await;
+    }
+}
+
+/// Warns daily when the certificate expires soon: the process may run for years.
+async fn watch_certificate_expiry(tls: Option<&Tls>) {
+    const DAY: Duration = Duration::from_secs(86_400);
+    loop {
+        tokio::time::sleep(DAY).await;
+        if let Some(tls) = tls {
+            tls.warn_if_expiring();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bootstrap;
+    use crate::serve::run_in_system;
+    use jangada_raft::ServerId;
+    use jangada_storage::Identity;
+
+    /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
+    #[test]
+    fn a_failed_server_releases_its_disk_before_the_process_ends() {
+        let folder = tempfile::tempdir().unwrap();
+        let (id, data) = (ServerId(1), folder.path().join("S1"));
+        bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
+        let mut settings = Settings::new(id, &data, None).unwrap();
+        (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+        let ended = run_in_system(async move {
+            let (process, _receivers) = Process::start(settings).await?;
+            process.abandon().await;
+            DataDir::open(&data, ExpectedIdentity::default())?;
+            Ok(())
+        });
+        ended.unwrap();
+    }
+}

@@ -1,0 +1,102 @@
+//! Starts the actors of a server from its disk, and watches for their failure.
+
+use std::rc::Rc;
+
+use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
+use jangada_files::{FileStore, HistoryLimits};
+use jangada_invariants::blackbox::{self, BlackBox};
+use jangada_raft::{Limits, Options};
+use jangada_storage::{DataDir, ExpectedIdentity};
+use prometheus_client::registry::Registry;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use crate::config::{ConfigError, Settings};
+use crate::error::ServerError;
+use crate::logging;
+use crate::metrics::Metrics;
+
+/// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
+const HISTORY: HistoryLimits =
+    HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
+
+pub(super) fn open_directory(settings: &Settings, seed: u64) -> Result<DataDir, ServerError> {
+    let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
+    let (id, data) = (settings.id, settings.data.display().to_string());
+    // This may take minutes, in which the server answers nobody.
+    log::info!(server = id.0, data; "{id} reads its disk");
+    let directory = DataDir::open(&settings.data, expected)?;
+    let cluster = directory.identity().cluster;
+    log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
+    if let Some(tail) = directory.torn() {
+        log::warn!(server = id.0; "{id} truncated {tail}");
+    }
+    Ok(directory)
+}
+
+/// Starts the actors, without connections yet.
+pub(super) fn start_server(
+    settings: &Settings,
+    directory: &DataDir,
+    seed: u64,
+    registry: &mut Registry,
+) -> Result<Replica, ServerError> {
+    let cluster = directory.identity().cluster;
+    let black_box = start_recording(settings, cluster, seed);
+    let recording = black_box.as_ref().map(BlackBox::metrics);
+    let counts = Metrics::new(registry, directory.metrics(), recording);
+    let server = Replica::start(ReplicaOptions {
+        id: settings.id,
+        cluster,
+        seed,
+        raft: Options {
+            timing: settings.timing,
+            leases: settings.leases,
+            limits: Limits { kept_entries: settings.kept_entries, ..Limits::default() },
+            ..Options::default()
+        },
+        snapshots: settings.snapshots,
+        scrub_period: settings.scrub_period,
+        storage: directory.storage(),
+        machine: Rc::new(|| Box::new(FileStore::default().with_history(HISTORY))),
+        metrics: Some(Rc::new(counts.clone())),
+        black_box,
+    });
+    let server = server.map_err(|error| ConfigError(error.to_string()))?;
+    logging::log_events(server.events());
+    counts.count_events(server.events());
+    Ok(server)
+}
+
+/// Begins to record the inputs of the Raft core. If that fails, the server runs all the same.
+fn start_recording(settings: &Settings, cluster: Uuid, seed: u64) -> Option<BlackBox> {
+    let folder = settings.data.join(blackbox::FOLDER);
+    let opened = BlackBox::open(&folder, cluster, seed, settings.black_box?);
+    let failed = |error| log::warn!("cannot record in {}: {error}", folder.display());
+    opened.map_err(failed).ok()
+}
+
+/// Watches the events of a server for those after which it must stop.
+pub(super) fn watch_failures(
+    recorder: &Recorder,
+    directory: &DataDir,
+) -> oneshot::Receiver<ServerError> {
+    let (fail, failed) = oneshot::channel();
+    let mut fail = Some(fail);
+    let (data, identity) = (directory.path().to_owned(), directory.identity());
+    recorder.watch(move |event| {
+        let failure = match &event.kind {
+            EventKind::Failed { error, .. } => {
+                let (data, error) = (data.clone(), Box::new(error.clone()));
+                ServerError::Storage { data, identity, error }
+            }
+            EventKind::Violated(violation) => ServerError::Assertion(violation.to_string()),
+            _ => return,
+        };
+        if let Some(fail) = fail.take() {
+            // Fails if the server is stopping already.
+            let _ = fail.send(failure);
+        }
+    });
+    failed
+}
