@@ -226,7 +226,7 @@ mod tests {
     use crate::bootstrap;
     use crate::serve::run_in_system;
     use jangada_raft::ServerId;
-    use jangada_storage::Identity;
+    use jangada_storage::{ExpectedIdentity, Identity};
 
     /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
     #[test]
