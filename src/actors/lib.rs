@@ -37,6 +37,7 @@ mod snapshot_transfer;
 mod state_machine;
 mod status;
 mod supervisor;
+mod trace;
 mod traffic;
 
 pub use call::Proposer;
@@ -62,6 +63,7 @@ pub use state_machine::{
 };
 pub use status::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 pub use supervisor::Supervisor;
+pub use trace::{ParseTraceError, TraceEvent, TraceKind};
 pub use traffic::Traffic;
 
 pub use jangada_net::{CallError, Consistency, Response};

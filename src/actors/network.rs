@@ -26,6 +26,7 @@ use super::peer_transport::PeerTransport;
 use super::record::Recorder;
 use super::server::{Links, RunningServer, deliver_rpc};
 use super::traffic::Traffic;
+use crate::TraceKind;
 
 /// A handle to the network of one sandbox.
 #[derive(Clone)]
@@ -358,7 +359,7 @@ impl Links for Network {
         let number = if inner.recorder.has_trace() {
             inner.traced += 1;
             let number = inner.traced;
-            inner.recorder.trace(format_args!("{from} -> {to} #{number} {message}"));
+            inner.recorder.trace(|| TraceKind::Sent { from, to, number, message });
             number
         } else {
             0
@@ -606,7 +607,7 @@ impl Inner {
             return;
         };
         if number > 0 {
-            self.recorder.trace(format_args!("{to} <- {from} #{number}"));
+            self.recorder.trace(|| TraceKind::Delivered { to, from, number });
         }
         if self.recorder.has_monitor() {
             let role = running.shared.role().map(|(role, _)| role);
@@ -627,7 +628,12 @@ impl Inner {
         if let Envelope::Peer(from, PeerMessage::Raft { number, .. }) = envelope
             && *number > 0
         {
-            self.recorder.trace(format_args!("{from} -x {to} #{number} {why}"));
+            self.recorder.trace(|| TraceKind::Lost {
+                from: *from,
+                to,
+                number: *number,
+                why: why.to_owned(),
+            });
         }
     }
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use jangada_invariants::{Fact, Monitor, Property, Violation};
 use jangada_raft::{
-    ChunkId, Configuration, HandoverReason, Index, Position, RequestVoteReply, RoleChangeReason,
-    RoleKind, Seconds, ServerId, Term, Time,
+    ChunkId, Configuration, HandoverReason, Index, Message, Position, RequestVoteReply,
+    RoleChangeReason, RoleKind, ServerId, Term, Time,
 };
 use jangada_storage::{Salvage, StorageError, TornTail};
 
 use super::clock::Clock;
 use super::panic::last_panic_message;
-use super::{MetricsSink, Order, OrderError};
+use super::{MetricsSink, Order, OrderError, TraceEvent, TraceKind};
 
 /// Something that happened, and when.
 #[derive(Clone, PartialEq, Debug)]
@@ -190,17 +190,18 @@ pub struct Recorder {
     metrics: Option<Rc<dyn MetricsSink>>,
 }
 
-type Watcher = Box<dyn FnMut(&Event)>;
+type Watcher<T> = Box<dyn FnMut(&T)>;
 
 struct Record {
     clock: Clock,
     events: VecDeque<Event>,
-    watchers: Vec<Watcher>,
+    watchers: Vec<Watcher<Event>>,
     trace: Option<Box<dyn Write>>,
+    trace_watchers: Vec<Watcher<TraceEvent>>,
     /// Whether applied commands are recorded, and votes.
     commands: bool,
-    /// The latest votes and refusals, as lines of a trace.
-    votes: VecDeque<String>,
+    /// The latest votes and refusals.
+    votes: VecDeque<TraceEvent>,
     violation: Option<Violation>,
 }
 
@@ -221,8 +222,16 @@ impl Recorder {
         trace: Option<Box<dyn Write>>,
         monitor: Option<Monitor>,
     ) -> Self {
-        let (events, watchers, votes) = (VecDeque::new(), Vec::new(), VecDeque::new());
-        let record = Record { clock, events, watchers, trace, commands, votes, violation: None };
+        let record = Record {
+            clock,
+            events: VecDeque::new(),
+            watchers: Vec::new(),
+            trace,
+            trace_watchers: Vec::new(),
+            commands,
+            votes: VecDeque::new(),
+            violation: None,
+        };
         Self {
             record: Rc::new(RefCell::new(record)),
             monitor: monitor.map(|monitor| Rc::new(RefCell::new(monitor))),
@@ -255,6 +264,14 @@ impl Recorder {
         self.record.borrow_mut().watchers.push(Box::new(watcher));
     }
 
+    /// Calls `watcher` with every line of the trace from now on, whether or not it is written.
+    ///
+    /// # Panics
+    /// As [`watch`](Self::watch).
+    pub fn watch_trace(&self, watcher: impl FnMut(&TraceEvent) + 'static) {
+        self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
+    }
+
     /// Returns the clock that times the events.
     #[doc(hidden)]
     pub fn clock(&self) -> Clock {
@@ -271,9 +288,9 @@ impl Recorder {
         }
     }
 
-    /// Returns the latest votes and refusals as lines of a trace, oldest first.
+    /// Returns the latest votes and refusals, oldest first.
     #[doc(hidden)]
-    pub fn votes(&self) -> Vec<String> {
+    pub fn votes(&self) -> Vec<TraceEvent> {
         self.record.borrow().votes.iter().cloned().collect()
     }
 
@@ -287,9 +304,9 @@ impl Recorder {
         if record.votes.len() == MAX_EVENTS {
             record.votes.pop_front();
         }
-        let now = Seconds(record.clock.now());
         // A message has a number in a trace. No other line refers to this one.
-        record.votes.push_back(format!("{now} {from} -> {to} #0 {reply}"));
+        let sent = TraceKind::Sent { from, to, number: 0, message: Message::from(*reply) };
+        record.votes.push_back(TraceEvent::new(record.clock.now(), sent));
     }
 
     pub(crate) fn has_monitor(&self) -> bool {
@@ -343,17 +360,17 @@ impl Recorder {
     }
 
     pub(crate) fn has_trace(&self) -> bool {
-        self.record.borrow().trace.is_some()
+        self.record.borrow().has_trace()
     }
 
     /// Adds a line to the trace, if there is one.
     #[inline]
-    pub(crate) fn trace(&self, line: fmt::Arguments<'_>) {
+    pub(crate) fn trace(&self, line: impl FnOnce() -> TraceKind) {
         let record = &mut *self.record.borrow_mut();
         // Reading the clock takes longer than everything else here.
-        if record.trace.is_some() {
+        if record.has_trace() {
             let now = record.clock.now();
-            record.write_trace(now, line);
+            record.trace(&TraceEvent::new(now, line()));
         }
     }
 }
@@ -361,7 +378,9 @@ impl Recorder {
 impl Record {
     fn add(&mut self, kind: EventKind) {
         let event = Event { at: self.clock.now(), kind };
-        self.write_trace(event.at, format_args!("{}", event.kind));
+        if self.has_trace() {
+            self.trace(&TraceEvent::from(&event));
+        }
         for watcher in &mut self.watchers {
             watcher(&event);
         }
@@ -394,9 +413,16 @@ impl Record {
         }
     }
 
-    fn write_trace(&mut self, at: Time, line: fmt::Arguments<'_>) {
+    fn has_trace(&self) -> bool {
+        self.trace.is_some() || !self.trace_watchers.is_empty()
+    }
+
+    fn trace(&mut self, event: &TraceEvent) {
+        for watcher in &mut self.trace_watchers {
+            watcher(event);
+        }
         if let Some(trace) = &mut self.trace
-            && let Err(error) = writeln!(trace, "{} {line}", Seconds(at))
+            && let Err(error) = writeln!(trace, "{event}")
         {
             log::error!("the trace ends here: it cannot be written: {error}");
             self.trace = None;
@@ -433,14 +459,6 @@ impl EventKind {
     }
 }
 
-impl Event {
-    /// Formats the event as a line of the trace.
-    #[doc(hidden)]
-    pub fn trace_line(&self) -> String {
-        format!("{} {}", Seconds(self.at), self.kind)
-    }
-}
-
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>8} s  {}", self.at, self.kind)
@@ -449,63 +467,7 @@ impl fmt::Display for Event {
 
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EventKind::OrderIssued(order) => write!(f, "order: {order}"),
-            EventKind::OrderRefused(error) => write!(f, "order refused: {error}"),
-            EventKind::Started(server) => write!(f, "{server} started"),
-            EventKind::Ended { server, orderly: true } => write!(f, "{server} stopped"),
-            EventKind::Ended { server, orderly: false } => write!(f, "{server} crashed"),
-            EventKind::Failed { server, error } => write!(f, "{server} failed: {error}"),
-            EventKind::Torn { server, tail } => write!(f, "{server} truncated {tail}"),
-            EventKind::Became { server, role, term, leader, why } => match leader {
-                Some(leader) if leader != server => {
-                    write!(f, "{server} follows {leader} (term {term}): {why}")
-                }
-                _ => write!(f, "{server} is {role} (term {term}): {why}"),
-            },
-            EventKind::Configured { server, at, configuration } => {
-                write!(f, "{server} knows the members as of entry {at}: {configuration}")
-            }
-            EventKind::HandingOver { server, to, why } => {
-                write!(f, "{server} hands over to {to}: {why}")
-            }
-            EventKind::HandoverAborted { server, to } => {
-                write!(f, "{server} leads on: {to} did not take over")
-            }
-            EventKind::Snapshotted { server, last_included } => {
-                write!(f, "{server} took a snapshot up to {last_included}")
-            }
-            EventKind::Repaired { server, chunk, from } => {
-                write!(f, "{server} got chunk {chunk} from {from}: its disk had lost it")
-            }
-            EventKind::Replaced { server, last_included, from } => write!(
-                f,
-                "{server} got the snapshot of {from} up to {last_included}: its disk had lost part \
-                 of its own"
-            ),
-            EventKind::Installed { server, last_included, chunks: (sent, all) } => {
-                write!(f, "{server} installed a snapshot up to {last_included}: ")?;
-                write!(f, "{sent} of {all} chunks were sent")
-            }
-            EventKind::Founded { server } => write!(f, "{server} founds a new cluster"),
-            EventKind::Recovered { server } => write!(f, "{server} recovered from a quorum"),
-            EventKind::RolledBack { server, peer, first, last } => write!(
-                f,
-                "{server} found that {peer} lacks entries {first}..{last}, which it had \
-                 acknowledged: its disk went back to an older copy, or loses writes. It is sent \
-                 them again. If this happens to a majority, acknowledged writes are gone: do not \
-                 restore an old copy of a server's data; let the server join again with an empty \
-                 disk"
-            ),
-            EventKind::Salvaged { server, salvage } => write!(f, "{server} {salvage}"),
-            EventKind::Diverged { server, index } => {
-                write!(f, "{server} is out of service: its state differs from {index} on")
-            }
-            EventKind::Applied { server, index, command } => {
-                write!(f, "{server} applied {index}: {command}")
-            }
-            EventKind::Violated(violation) => violation.fmt(f),
-        }
+        TraceKind::of(self).fmt(f)
     }
 }
 

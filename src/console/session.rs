@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{Client, ClockKind, Event, Sandbox, SandboxOptions, Servers};
+use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, Servers, TraceEvent};
 use jangada_files::{Answer, Query, escape_control};
 use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
 use jangada_lab::why::LiveRun;
@@ -267,7 +267,7 @@ impl Explain for Sandbox {
         let live = LiveRun {
             settings: (runner.founders(), sandbox.seed(), sandbox.disks()),
             lines: runner.recorded_lines(),
-            events: sandbox.events().latest(usize::MAX).iter().map(Event::trace_line).collect(),
+            events: sandbox.events().latest(usize::MAX).iter().map(TraceEvent::from).collect(),
             votes: sandbox.events().votes(),
             status,
         };

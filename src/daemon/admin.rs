@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Observation, Order, OrderError, Replica, ReplicaHandle};
+use jangada_actors::{Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent};
 use jangada_client::api::{ChangeMembers, Member, Membership, Progress, Status};
 use jangada_net::Peers;
 use jangada_raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
@@ -31,7 +31,7 @@ pub(super) struct AdminService {
     /// For what only the server's thread can do.
     pub(super) jobs: mpsc::Sender<Job>,
     /// The members that the server knew when it started, as a line of its trace.
-    pub(super) initial_members: Option<String>,
+    pub(super) initial_members: Option<TraceEvent>,
     /// Becomes true when the server begins to stop.
     pub(super) stopping: watch::Receiver<bool>,
 }
@@ -166,7 +166,7 @@ impl Admin for AdminService {
 
     fn why(&self, question: String) -> AdminFuture<'_, String> {
         Box::pin(async move {
-            let members = self.initial_members.as_deref();
+            let members = self.initial_members.as_ref();
             why::answer(&self.jobs, &self.handle, members, &question).await
         })
     }

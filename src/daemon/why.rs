@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jangada_actors::{Event, EventKind, Replica, ReplicaHandle};
+use jangada_actors::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
 use jangada_script::{Inquiry, Question};
 use jangada_why::explain_events;
@@ -19,7 +19,7 @@ use crate::http::{Code, Problem};
 pub(super) async fn answer(
     jobs: &mpsc::Sender<Job>,
     handle: &ReplicaHandle,
-    members: Option<&str>,
+    members: Option<&TraceEvent>,
     question: &str,
 ) -> Result<String, Problem> {
     let inquiry = parse_inquiry(question)?;
@@ -48,10 +48,10 @@ pub(super) async fn answer(
     }
     let history = |server: &Replica| {
         let events = server.events().latest(usize::MAX);
-        (events.iter().map(Event::trace_line).collect::<Vec<_>>(), server.timing())
+        (events.iter().map(TraceEvent::from).collect::<Vec<_>>(), server.timing())
     };
     let (events, timing) = run_job(jobs, history).await.ok_or_else(unanswered)?;
-    let events: Vec<_> = members.map(str::to_owned).into_iter().chain(events).collect();
+    let events: Vec<_> = members.cloned().into_iter().chain(events).collect();
     let answer = explain_events(&events, timing, &inquiry);
     Ok(format!("{answer}(All times count from when {} started.)\n", handle.id()))
 }
@@ -97,10 +97,10 @@ fn parse_inquiry(question: &str) -> Result<Inquiry, Problem> {
 
 /// The members that a server knows when it starts, as a line of its trace. There is no event for a
 /// configuration from a snapshot or from the founding of the cluster.
-pub(super) fn initial_members(raft: &Status) -> String {
+pub(super) fn initial_members(raft: &Status) -> TraceEvent {
     let configuration = Arc::new(raft.configuration.clone());
     let kind = EventKind::Configured { server: raft.id, at: raft.configured_at, configuration };
-    Event { at: Time::default(), kind }.trace_line()
+    TraceEvent::from(&Event { at: Time::default(), kind })
 }
 
 #[cfg(test)]

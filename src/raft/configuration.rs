@@ -253,6 +253,32 @@ fn reached_by_majority<T: Ord + Copy + Default>(
 }
 
 /// `voters S1 S2 S3`, followed by `from`, `learners`, `to` and `priority` where they apply.
+impl Configuration {
+    /// Parses what is displayed, such as `voters S1 S2 learners S3`.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (mut parsed, mut list) = (Self::default(), "");
+        let mut words = text.split_whitespace();
+        while let Some(word) = words.next() {
+            match (ServerId::parse(word), list) {
+                (None, _) => list = word,
+                (Some(id), "voters") => parsed.voters.push(id),
+                (Some(id), "from") => parsed.outgoing.push(id),
+                (Some(id), "learners") => parsed.learners.push(id),
+                (Some(id), "to") => parsed.target.push(id),
+                (Some(id), "priority") => parsed.priorities.push((id, words.next()?.parse().ok()?)),
+                (Some(_), _) => return None,
+            }
+        }
+        for list in
+            [&mut parsed.voters, &mut parsed.outgoing, &mut parsed.learners, &mut parsed.target]
+        {
+            *list = sorted(list.drain(..));
+        }
+        Some(parsed)
+    }
+}
+
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut list = |word: &str, servers: &[ServerId]| {

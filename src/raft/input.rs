@@ -252,7 +252,7 @@ pub enum Effect {
 }
 
 /// Why a server changed its role, its term or its leader.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum RoleChangeReason {
     /// It heard from no leader for an election timeout.
     ElectionTimeout,

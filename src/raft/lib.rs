@@ -155,4 +155,4 @@ pub use status::{PeerStatus, Status};
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use configuration::majority;
 pub use membership::MAX_MEMBERS;
-pub use trace::{MessageLine, Seconds};
+pub use trace::Seconds;

@@ -9,7 +9,6 @@
 mod answer;
 mod chain;
 mod leadership;
-mod message;
 mod phrase;
 mod recorded;
 mod run_log;

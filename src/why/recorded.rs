@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jangada_actors::TraceEvent;
 use jangada_raft::{Time, Timing};
 use jangada_script::{Inquiry, Question};
 
@@ -10,10 +11,10 @@ use super::chain;
 use super::run_log::RunLog;
 use super::symptom::{Observation, Symptom};
 
-/// Answers a question about the events that a single server has recorded. `events` are lines of a
-/// trace, and `timing` is the server's own.
+/// Answers a question about the events that a single server has recorded. `timing` is the
+/// server's own.
 #[doc(hidden)]
-pub fn explain_events(events: &[String], timing: Timing, inquiry: &Inquiry) -> Answer {
+pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &Inquiry) -> Answer {
     let until = Time::default() + inquiry.at.unwrap_or(Duration::MAX);
     from_trace_alone(RunLog::of(events, until), timing, inquiry)
 }

@@ -1,23 +1,20 @@
-//! The events and messages of a run, parsed from its trace.
+//! The events and messages of a run, from its trace.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jangada_actors::{Order, Servers};
+use jangada_actors::{Order, Servers, TraceEvent, TraceKind};
 use jangada_raft::{
-    Configuration, HandoverReason, Index, Message, MessageLine, RoleChangeReason, RoleKind,
-    Seconds, ServerId, Term, Time,
+    Configuration, HandoverReason, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time,
 };
 use jangada_script::{Statement, Variables};
 
-use super::message;
-
 /// What a run reports while it goes on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub enum TraceItem<'a> {
     /// This step of the timeline begins.
     Step(usize),
-    Line(&'a str),
+    Line(&'a TraceEvent),
 }
 
 /// Everything that was recorded, in order. At most [`RunLog::MAX`] events and as many messages are
@@ -145,14 +142,10 @@ impl RunLog {
         Self { thorough, ..Self::default() }
     }
 
-    /// Parses these lines of a trace, up to this moment.
-    pub fn of(lines: &[String], until: Time) -> Self {
+    /// Records these lines of a trace, up to this moment.
+    pub fn of(lines: &[TraceEvent], until: Time) -> Self {
         let mut run_log = Self::new(true);
-        for line in lines {
-            if Self::parse_time(line).is_none_or(|at| at <= until) {
-                run_log.record(TraceItem::Line(line));
-            }
-        }
+        lines.iter().filter(|line| line.at <= until).for_each(|line| run_log.line(line));
         run_log
     }
 
@@ -162,10 +155,7 @@ impl RunLog {
                 let at = self.latest().unwrap_or_default();
                 self.add_event(at, Event::Step(step));
             }
-            TraceItem::Line(line) => {
-                // Lines that do not parse are of no interest here.
-                let _ = self.line(line);
-            }
+            TraceItem::Line(line) => self.line(line),
         }
     }
 
@@ -269,61 +259,90 @@ impl RunLog {
         event.max(self.messages.back().map(|message| message.at))
     }
 
-    pub fn parse_time(line: &str) -> Option<Time> {
-        Seconds::parse(line.split_once(' ')?.0)
-    }
-
-    fn line(&mut self, line: &str) -> Option<()> {
-        let (at, text) = line.split_once(' ')?;
-        let at = Seconds::parse(at)?;
-        if let Some(line) = MessageLine::parse(text) {
-            return self.message(at, line);
-        }
-        if let Some(order) = text.strip_prefix("order: ") {
-            return self.order(at, order);
-        }
-        if text.starts_with("order refused: ") {
-            self.lacks_server |= text.starts_with("order refused: there is no S");
-            // The order is the event before this.
-            if let Event::Ordered { refused, .. } = &mut self.events.back_mut()?.what {
-                *refused = true;
-            }
-            return Some(());
-        }
-        let (server, event) = text.split_once(' ')?;
-        self.server(at, ServerId::parse(server)?, event)
-    }
-
-    fn message(&mut self, at: Time, line: MessageLine<'_>) -> Option<()> {
-        let MessageLine { kind, from, to, number, text } = line;
-        let status = match kind {
-            "->" => {
-                if !self.thorough && !text.starts_with("Request") {
-                    return Some(());
+    fn line(&mut self, &TraceEvent { at, ref kind, .. }: &TraceEvent) {
+        let event = match *kind {
+            TraceKind::Sent { from, to, number, message, .. } => {
+                let is_vote =
+                    matches!(message, Message::RequestVote(_) | Message::RequestVoteReply(_));
+                if self.thorough || is_vote {
+                    self.sent.insert(number, message);
+                    if self.sent.len() > Self::MAX {
+                        self.sent.pop_first();
+                    }
+                    self.add_message(at, number, from, to, MessageStatus::Sent);
                 }
-                self.sent.insert(number, message::read(text)?);
-                if self.sent.len() > Self::MAX {
-                    self.sent.pop_first();
-                }
-                MessageStatus::Sent
+                return;
             }
-            "<-" => MessageStatus::Delivered,
-            _ => MessageStatus::Lost(text.to_owned()),
+            TraceKind::Delivered { from, to, number, .. } => {
+                return self.add_message(at, number, from, to, MessageStatus::Delivered);
+            }
+            TraceKind::Lost { from, to, number, ref why, .. } => {
+                return self.add_message(at, number, from, to, MessageStatus::Lost(why.clone()));
+            }
+            TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
+            TraceKind::OrderRefused { ref why, .. } => return self.refusal(why),
+            TraceKind::Applied { index, .. } => return self.applied = self.applied.max(index),
+            TraceKind::Started { server, .. } => {
+                self.roles.insert(server, (RoleKind::Follower, Term(0)));
+                Event::Started(server)
+            }
+            TraceKind::Crashed { server, .. } => self.ended(server, "crashed"),
+            TraceKind::Stopped { server, .. } => self.ended(server, "stopped"),
+            TraceKind::Failed { server, ref why, .. } => {
+                self.ended(server, &format!("failed: {why}"))
+            }
+            TraceKind::Became { server, role, term, why, .. } => {
+                let leader = (role == RoleKind::Leader).then_some(server);
+                Event::Became { server, role, term, leader, why }
+            }
+            TraceKind::Follows { server, leader, term, why, .. } => {
+                Event::Became { server, role: RoleKind::Follower, term, leader: Some(leader), why }
+            }
+            TraceKind::Configured { index, ref configuration, .. } => {
+                Event::Configured { at: index, configuration: Configuration::clone(configuration) }
+            }
+            TraceKind::HandingOver { server, to, why, .. } => {
+                Event::HandingOver { server, to, why }
+            }
+            TraceKind::HandoverAborted { server, to, .. } => Event::HandoverAborted { server, to },
+            TraceKind::Recovered { server, .. } => Event::Recovered(server),
+            _ => return,
         };
-        let Some(message) = self.sent.get(&number).copied() else { return Some(()) };
+        if let Event::Became { server, role, term, .. } = event {
+            self.roles.insert(server, (role, term));
+        }
+        self.add_event(at, event);
+    }
+
+    fn add_message(
+        &mut self,
+        at: Time,
+        number: u64,
+        from: ServerId,
+        to: ServerId,
+        status: MessageStatus,
+    ) {
+        let Some(message) = self.sent.get(&number).copied() else { return };
         let what = MessageEvent { number, from, to, message, status };
         self.last_seq += 1;
         self.messages.push_back(Record { at, seq: self.last_seq, what });
         if self.messages.len() > Self::MAX {
             self.messages.pop_front();
         }
-        Some(())
     }
 
-    fn order(&mut self, at: Time, text: &str) -> Option<()> {
+    fn refusal(&mut self, why: &str) {
+        self.lacks_server |= why.starts_with("there is no S");
+        // The order is the event before this.
+        if let Some(Record { what: Event::Ordered { refused, .. }, .. }) = self.events.back_mut() {
+            *refused = true;
+        }
+    }
+
+    fn order(&mut self, at: Time, text: &str) {
         let Ok(Some(Statement::Order(mut order))) = jangada_script::parse(text, &Variables::new())
         else {
-            return None;
+            return;
         };
         // For a disk fault, a group means only the servers whose disks can have it.
         if !matches!(order, Order::DiskFault { .. }) {
@@ -332,7 +351,6 @@ impl RunLog {
             }
         }
         self.add_event(at, Event::Ordered { order, refused: false });
-        Some(())
     }
 
     fn resolve(&self, servers: &mut Servers) {
@@ -353,56 +371,6 @@ impl RunLog {
         }
     }
 
-    /// Parses events of a server, such as `S1 started`.
-    fn server(&mut self, at: Time, server: ServerId, text: &str) -> Option<()> {
-        let event = match text.split_once(' ') {
-            None if text == "started" => {
-                self.roles.insert(server, (RoleKind::Follower, Term(0)));
-                Event::Started(server)
-            }
-            None if matches!(text, "crashed" | "stopped") => self.ended(server, text),
-            Some(("failed:", _)) => self.ended(server, text),
-            Some((verb @ ("is" | "follows"), rest)) => {
-                let (subject, rest) = rest.split_once(" (term ")?;
-                let (term, why) = rest.split_once("): ")?;
-                let term = Term(term.parse().ok()?);
-                let (role, leader) = match verb {
-                    "follows" => (RoleKind::Follower, Some(ServerId::parse(subject)?)),
-                    _ => {
-                        let role = RoleKind::parse(subject)?;
-                        (role, (role == RoleKind::Leader).then_some(server))
-                    }
-                };
-                self.roles.insert(server, (role, term));
-                Event::Became { server, role, term, leader, why: reason(why)? }
-            }
-            Some(("applied", rest)) => {
-                let index = rest.split_once(':')?.0.parse().ok()?;
-                self.applied = self.applied.max(Index(index));
-                return Some(());
-            }
-            Some(("knows", rest)) => {
-                let (at, members) =
-                    rest.strip_prefix("the members as of entry ")?.split_once(": ")?;
-                let (at, configuration) = (Index(at.parse().ok()?), configuration(members));
-                Event::Configured { at, configuration }
-            }
-            Some(("hands", rest)) => {
-                let (to, why) = rest.strip_prefix("over to ")?.split_once(": ")?;
-                Event::HandingOver { server, to: ServerId::parse(to)?, why: handover(why)? }
-            }
-            Some(("leads", rest)) => {
-                let to = rest.strip_prefix("on: ")?.split_once(' ')?.0;
-                Event::HandoverAborted { server, to: ServerId::parse(to)? }
-            }
-            Some(("recovered", _)) => Event::Recovered(server),
-            // Other events are of no interest here.
-            _ => return Some(()),
-        };
-        self.add_event(at, event);
-        Some(())
-    }
-
     fn ended(&mut self, server: ServerId, how: &str) -> Event {
         self.roles.remove(&server);
         // The advice after the first sentence is not part of what happened.
@@ -419,102 +387,20 @@ impl RunLog {
     }
 }
 
-/// Parses what [`RoleChangeReason`] displays.
-fn reason(text: &str) -> Option<RoleChangeReason> {
-    let plain = [
-        RoleChangeReason::ElectionTimeout,
-        RoleChangeReason::LeaderEnded,
-        RoleChangeReason::Forced,
-        RoleChangeReason::PreVotesWon,
-        RoleChangeReason::VotesWon,
-        RoleChangeReason::HeardLeader,
-        RoleChangeReason::QuorumLost,
-        RoleChangeReason::Removed,
-    ];
-    if let Some(why) = plain.into_iter().find(|why| why.to_string() == text) {
-        return Some(why);
-    }
-    if let Some(candidate) = text.strip_prefix("voted for ") {
-        return ServerId::parse(candidate).map(RoleChangeReason::Voted);
-    }
-    if let Some(candidate) = text.strip_prefix("made way for ") {
-        return ServerId::parse(candidate).map(RoleChangeReason::MadeWay);
-    }
-    if let Some(leader) = text.strip_suffix(" handed over to it") {
-        return ServerId::parse(leader).map(RoleChangeReason::HandedOver);
-    }
-    if let Some(reason) = text.strip_suffix(", and nobody took over") {
-        return handover(reason).map(RoleChangeReason::Stalled);
-    }
-    ServerId::parse(text.strip_suffix(" has a higher term")?).map(RoleChangeReason::HigherTerm)
-}
-
-/// Parses what [`HandoverReason`] displays.
-fn handover(text: &str) -> Option<HandoverReason> {
-    let all = [
-        HandoverReason::Ordered,
-        HandoverReason::Priority,
-        HandoverReason::Removed,
-        HandoverReason::DiskStalled,
-        HandoverReason::ApplyStalled,
-    ];
-    all.into_iter().find(|reason| reason.to_string() == text)
-}
-
-/// Parses the voters and the learners from what [`Configuration`] displays.
-fn configuration(text: &str) -> Configuration {
-    let (mut voters, mut outgoing, mut learners) = (Vec::new(), Vec::new(), Vec::new());
-    let mut list = "";
-    for word in text.split(' ') {
-        match (ServerId::parse(word), list) {
-            (Some(server), "voters") => voters.push(server),
-            (Some(server), "from") => outgoing.push(server),
-            (Some(server), "learners") => learners.push(server),
-            (Some(_), _) => {}
-            (None, _) => list = word,
-        }
-    }
-    Configuration::joint(outgoing, voters, learners)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn parses_reasons_of_role_changes() {
-        for reason in [
-            HandoverReason::Ordered,
-            HandoverReason::Priority,
-            HandoverReason::Removed,
-            HandoverReason::DiskStalled,
-            HandoverReason::ApplyStalled,
-        ] {
-            assert_eq!(handover(&reason.to_string()), Some(reason));
-            let why = RoleChangeReason::Stalled(reason);
-            assert_eq!(super::reason(&why.to_string()), Some(why));
-        }
-        for why in [
-            RoleChangeReason::Removed,
-            RoleChangeReason::HandedOver(ServerId(3)),
-            RoleChangeReason::HigherTerm(ServerId(2)),
-            RoleChangeReason::MadeWay(ServerId(1)),
-        ] {
-            assert_eq!(reason(&why.to_string()), Some(why));
-        }
-    }
-
-    #[test]
-    fn parses_membership_events() {
+    fn records_membership_events() {
         let mut run_log = RunLog::new(true);
         for line in [
-            "0.000001 S1 knows the members as of entry 4: voters S1 S2 S3 from S1 S2 learners S7 to S1 \
-             priority S2 9",
+            "0.000001 S1 knows the members as of entry 4: voters S1 S2 S3 from S1 S2 learners S7",
             "0.000002 S1 hands over to S3: its disk has stalled",
             "0.000003 S1 leads on: S3 did not take over",
             "0.000004 S2 recovered from a quorum",
         ] {
-            run_log.record(TraceItem::Line(line));
+            run_log.record(TraceItem::Line(&line.parse().unwrap()));
         }
         let (one, three) = (ServerId(1), ServerId(3));
         let configuration =

@@ -201,7 +201,9 @@ mod tests {
             let mut run_log = RunLog::new(true);
             for (seq, order) in orders.iter().enumerate() {
                 run_log.record(TraceItem::Step(seq / 2));
-                run_log.record(TraceItem::Line(&format!("0.00000{seq} order: {order}")));
+                run_log.record(TraceItem::Line(
+                    &format!("0.00000{seq} order: {order}").parse().unwrap(),
+                ));
             }
             let (suspects, _) = suspects(&run_log, u64::MAX);
             suspects[0].undone.iter().all(Option::is_some)

@@ -13,6 +13,7 @@ use jangada_storage::WriteId;
 use smallvec::SmallVec;
 
 use super::{InputData, Server};
+use crate::TraceKind;
 use crate::call::answer;
 use crate::order::OrderError;
 use crate::record::EventKind;
@@ -144,7 +145,7 @@ impl Server {
 
     fn commit(&mut self, index: Index) {
         self.recorder.report(&Fact::Committed { server: self.id, index });
-        self.recorder.trace(format_args!("{} commit_index {index}", self.id));
+        self.recorder.trace(|| TraceKind::Committed { server: self.id, index });
         if !self.may_defer_apply(index) {
             self.apply_committed();
         }

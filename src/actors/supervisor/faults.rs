@@ -8,13 +8,14 @@ use jangada_storage::{DiskFault, ServerDiskError};
 
 use super::Supervisor;
 use super::hosts::Host;
+use crate::TraceKind;
 use crate::messages::{SetApplyDelay, Wake};
 use crate::order::{OrderError, Servers};
 
 impl Supervisor {
     pub(super) fn pause(&self, servers: &Servers) -> Result<(), OrderError> {
         for (id, _) in self.resolve_running(servers)? {
-            self.recorder.trace(format_args!("{id} paused"));
+            self.recorder.trace(|| TraceKind::Paused { server: id });
             self.network.set_paused(id, true);
         }
         Ok(())
@@ -23,7 +24,7 @@ impl Supervisor {
     pub(super) fn resume(&self, servers: &Servers) -> Result<(), OrderError> {
         for (id, server) in self.resolve_running(servers)? {
             if server.shared.is_paused() {
-                self.recorder.trace(format_args!("{id} resumed"));
+                self.recorder.trace(|| TraceKind::Resumed { server: id });
             }
             self.network.set_paused(id, false);
             server.address.do_send(Wake);

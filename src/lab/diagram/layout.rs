@@ -7,7 +7,7 @@ use jangada_raft::{RoleKind, ServerId, Term, Time};
 
 use super::View;
 use super::timeline::{FoldedActivity, Moment, State, Step, Timeline, Transmission, span};
-use super::trace::{Event, VIOLATED};
+use super::trace::Event;
 
 /// Everything to draw, from back to front.
 #[derive(Default)]
@@ -358,7 +358,11 @@ impl<'s> Layout<'s> {
             }
             Step::Server { id, event } => self.event(*id, event),
             Step::Order(text) => self.note(text, TextKind::Order, Some(RuleKind::Order)),
-            Step::Alarm(text) => self.note(text, TextKind::Alarm, Some(RuleKind::Alarm)),
+            Step::Refusal(text) => self.note(text, TextKind::Alarm, Some(RuleKind::Alarm)),
+            // Reasons for refusals are short; violations must be shown in full.
+            Step::Violation(text) => {
+                self.long_note(text, 9, TextKind::Alarm, Some(RuleKind::Alarm))
+            }
             Step::Note(text) => self.note(text, TextKind::Note, None),
         }
     }
@@ -542,8 +546,16 @@ impl<'s> Layout<'s> {
 
     /// Adds a text on the left, with a line across all columns if it concerns everyone.
     fn note(&mut self, text: &str, kind: TextKind, rule: Option<RuleKind>) -> i32 {
-        // Reasons for refusals are short; violations must be shown in full.
-        let most_lines = if text.contains(VIOLATED) { 9 } else { 3 };
+        self.long_note(text, 3, kind, rule)
+    }
+
+    fn long_note(
+        &mut self,
+        text: &str,
+        most_lines: usize,
+        kind: TextKind,
+        rule: Option<RuleKind>,
+    ) -> i32 {
         let lines = wrapped(text, NOTES_CHARS, most_lines);
         let last = self.skyline.len() - 1;
         let columns = if rule.is_some() { 0..=last } else { 0..=0 };

@@ -6,7 +6,7 @@
 //! not to scale: pauses, redundant heartbeats and repeatedly failing pre-votes are folded into a
 //! single row with their duration and count.
 //!
-//! `trace` parses the lines, `redundancy` finds those to fold, `timeline` groups the events,
+//! `trace` reads the lines, `redundancy` finds those to fold, `timeline` groups the events,
 //! `layout` positions them, `svg` writes the result.
 
 mod layout;
@@ -90,7 +90,7 @@ mod tests {
         "S2 truncated 12 bytes",
         "order: partition 1,2 | 3",
         "order refused: S2 is down",
-        "log matching is violated: told in a text that has a good many words and is broken",
+        "log_matching is violated: told in a text that has a good many words and is broken",
         "anything",
     ];
 
@@ -144,7 +144,7 @@ mod tests {
             "S2 truncated 12 bytes",
             "partition 1,2 | 3",
             "order refused: S2 is down",
-            "log matching is violated: told",
+            "log_matching is violated: told",
             "ReadIndex",
             ">1.500<",
         ] {
@@ -154,8 +154,25 @@ mod tests {
     }
 
     #[test]
+    fn text_of_users_is_no_alarm() {
+        let alarms = |line| {
+            let svg = drawn(&at_one_moment(["S1 started", line]), &View::default());
+            svg.matches("<text class=\"alarm").count()
+        };
+        for line in [
+            "scenario 4 append a.txt \"rule 7 is violated: see the log\"",
+            "scenario file state_hash is violated: a.jangada",
+            "S1 applied 2: create state_hash is violated: a",
+            "S1 truncated what is violated: a",
+        ] {
+            assert_eq!(alarms(line), 0, "{line}");
+        }
+        assert_eq!(alarms("state_hash is violated: a"), 1);
+    }
+
+    #[test]
     fn idle_heartbeats_are_folded() {
-        let mut trace = String::from("0.000000 S1 is leader (term 1): elected\n");
+        let mut trace = String::from("0.000000 S1 is leader (term 1): a majority voted for it\n");
         for round in 1..=20 {
             let at = format!("{}.{:06}", round / 20, round % 20 * 50_000);
             let commit = u64::from(round > 10);
@@ -174,7 +191,8 @@ mod tests {
         let mut trace = String::new();
         for attempt in 1..=5 {
             trace.push_str(&format!(
-                "{attempt}.000000 S1 is pre-candidate (term 3): heard no leader\n\
+                "{attempt}.000000 S1 is pre-candidate (term 3): heard no leader for an election \
+                 timeout\n\
                  {attempt}.000000 S1 -> S2 #{attempt} RequestPreVote term=4 last=1@1\n\
                  {attempt}.000000 S1 -x S2 #{attempt} the server is down\n"
             ));
@@ -202,7 +220,9 @@ mod tests {
         }
         for from in 2..=5 {
             let number = from + 10;
-            trace.push_str(&format!("1.000000 S{from} is follower (term 1): S1 has more\n"));
+            trace.push_str(&format!(
+                "1.000000 S{from} is follower (term 1): S1 has a higher term\n"
+            ));
             trace.push_str(&format!(
                 "1.000000 S{from} -> S1 #{number} RequestVoteReply term=1 granted\n"
             ));
@@ -216,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_view_shows_a_part() {
-        let trace = "0.000000 S1 started\n0.000000 S2 started\n1.000000 S1 is leader (term 7): so\n\
+        let trace = "0.000000 S1 started\n0.000000 S2 started\n\
+                     1.000000 S1 is leader (term 7): a majority voted for it\n\
                      2.000000 order: crash 1\n3.000000 S1 crashed\n";
         let part = |from: u64, to: Option<u64>, servers: &[u64]| {
             let servers = servers.iter().copied().map(ServerId).collect();

@@ -38,7 +38,9 @@ impl Redundant {
                 self.messages.contains(number)
             }
             Content::Server { .. } => self.lines.contains(&place),
-            Content::Order(_) | Content::Alarm(_) | Content::Note(_) => false,
+            Content::Order(_) | Content::Refusal(_) | Content::Violation(_) | Content::Note(_) => {
+                false
+            }
         }
     }
 }

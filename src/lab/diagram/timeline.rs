@@ -82,7 +82,8 @@ pub(super) enum Step {
         event: Event,
     },
     Order(String),
-    Alarm(String),
+    Refusal(String),
+    Violation(String),
     Note(String),
 }
 
@@ -136,11 +137,8 @@ impl Timeline {
         let mut known = BTreeSet::new();
         let (mut initial, mut visible) = (InitialState::default(), Vec::new());
         let (mut rest, mut end) = (None, Time::default());
-        while let Some((at, text)) = lines.next()? {
-            let line = Line::parse(at, text);
-            if line.is_quote() {
-                continue;
-            }
+        while let Some(line) = lines.next()? {
+            let Some(line) = Line::new(line) else { continue };
             known.extend(servers_of(&line.content));
             if to.is_some_and(|to| line.at > to) || visible.len() == MAX_LINES {
                 rest = Some(line.at);
@@ -239,7 +237,9 @@ impl Timeline {
                 shown(from) && shown(to) && self.messages.contains_key(number)
             }
             Content::Server { id, .. } => shown(id),
-            Content::Order(_) | Content::Alarm(_) | Content::Note(_) => true,
+            Content::Order(_) | Content::Refusal(_) | Content::Violation(_) | Content::Note(_) => {
+                true
+            }
         }
     }
 
@@ -287,7 +287,8 @@ impl Timeline {
                 Content::Ended { number, lost, .. } => Step::Ends { number, lost },
                 Content::Server { id, event } => Step::Server { id, event },
                 Content::Order(text) => Step::Order(text),
-                Content::Alarm(text) => Step::Alarm(text),
+                Content::Refusal(text) => Step::Refusal(text),
+                Content::Violation(text) => Step::Violation(text),
                 Content::Note(text) => Step::Note(text),
             };
             placed.insert(at, step);
@@ -402,7 +403,11 @@ fn actor(line: &Content) -> Option<ServerId> {
         Content::Sent { from, .. } => Some(*from),
         Content::Ended { to, lost: None, .. } => Some(*to),
         Content::Server { id, .. } => Some(*id),
-        Content::Ended { .. } | Content::Order(_) | Content::Alarm(_) | Content::Note(_) => None,
+        Content::Ended { .. }
+        | Content::Order(_)
+        | Content::Refusal(_)
+        | Content::Violation(_)
+        | Content::Note(_) => None,
     }
 }
 
@@ -412,7 +417,9 @@ fn servers_of(content: &Content) -> impl Iterator<Item = ServerId> + use<> {
             (Some(*from), Some(*to))
         }
         Content::Server { id, .. } => (Some(*id), None),
-        Content::Order(_) | Content::Alarm(_) | Content::Note(_) => (None, None),
+        Content::Order(_) | Content::Refusal(_) | Content::Violation(_) | Content::Note(_) => {
+            (None, None)
+        }
     };
     one.into_iter().chain(other)
 }

@@ -1,8 +1,9 @@
-//! Parses the lines of a trace.
+//! Reads a trace, and picks from its lines what a diagram shows.
 
 use std::io::{self, BufRead, Read};
 
-use jangada_raft::{Index, MessageLine, RoleKind, Seconds, ServerId, Term, Time};
+use jangada_actors::{TraceEvent, TraceKind};
+use jangada_raft::{AppendOutcome, Index, Message as Raft, RoleKind, ServerId, Term, Time};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Line {
@@ -30,8 +31,10 @@ pub(super) enum Content {
         event: Event,
     },
     Order(String),
-    /// A refused order, or a violated property.
-    Alarm(String),
+    /// A refused order.
+    Refusal(String),
+    /// A violated property.
+    Violation(String),
     /// Anything else.
     Note(String),
 }
@@ -78,8 +81,6 @@ pub(super) struct Message {
     pub(super) is_heartbeat: bool,
 }
 
-/// Marks a line that reports a violated property.
-pub(super) const VIOLATED: &str = " is violated: ";
 /// The maximum length of a line in bytes. A line may quote one of the scenario.
 const MAX_LINE: usize = 128 << 10;
 
@@ -96,8 +97,8 @@ impl<R: BufRead> TraceLines<R> {
         Self { input, text: String::new(), number: 0, latest: Time::default() }
     }
 
-    /// Returns the next line without its newline, and its time.
-    pub(crate) fn next(&mut self) -> io::Result<Option<(Time, &str)>> {
+    /// Returns the next line.
+    pub(crate) fn next(&mut self) -> io::Result<Option<TraceEvent>> {
         self.text.clear();
         self.number += 1;
         let number = self.number;
@@ -107,147 +108,117 @@ impl<R: BufRead> TraceLines<R> {
         if read.map_err(|error| failed(format!("cannot be read: {error}")))? == 0 {
             return Ok(None);
         }
-        let line = self.text.trim_end_matches('\n');
-        let Some(at) = line.split_once(' ').and_then(|(at, _)| Seconds::parse(at)) else {
+        let line = match self.text.trim_end_matches(['\n', '\r']).parse::<TraceEvent>() {
+            Ok(line) => line,
             // A run that was killed may have left an incomplete line.
-            if number > 1 && !self.text.ends_with('\n') {
-                return Ok(None);
-            }
-            let text: String = line.trim_end().chars().take(60).collect();
-            return Err(failed(format!(
-                "{text:?} is not a line of a trace; `jangada run --trace FILE` writes one, with \
-                 lines such as `0.253000 S5 started`"
-            )));
+            Err(_) if number > 1 && !self.text.ends_with('\n') => return Ok(None),
+            Err(error) => return Err(failed(error.to_string())),
         };
-        if at < self.latest {
+        if line.at < self.latest {
             let why = "the time goes back here; a trace must have a single scenario";
             return Err(failed(why.to_owned()));
         }
-        self.latest = at;
-        Ok(Some((at, line)))
+        self.latest = line.at;
+        Ok(Some(line))
     }
 }
 
 impl Line {
-    /// Parses a line with this time.
-    pub(super) fn parse(at: Time, text: &str) -> Self {
-        let (_, text) = text.trim_end().split_once(' ').unwrap_or_default();
-        let content = message_line(text).or_else(|| server_line(text));
-        let content = content.unwrap_or_else(|| match text.split_once(": ") {
-            Some(("order", order)) => Content::Order(order.to_owned()),
-            Some(("order refused", _)) => Content::Alarm(text.to_owned()),
-            _ if text.contains(VIOLATED) => Content::Alarm(text.to_owned()),
-            _ => Content::Note(text.to_owned()),
-        });
-        Self { at, content }
+    /// Returns `None` for a line that quotes the scenario, and is no event.
+    pub(super) fn new(line: TraceEvent) -> Option<Self> {
+        let of = |id, event| Content::Server { id, event };
+        let content = match line.kind {
+            TraceKind::Scenario { .. } => return None,
+            TraceKind::Sent { number, from, to, message, .. } => {
+                Content::Sent { number, from, to, message: Message::new(&message) }
+            }
+            TraceKind::Delivered { number, from, to, .. } => {
+                Content::Ended { number, from, to, lost: None }
+            }
+            TraceKind::Lost { number, from, to, why, .. } => {
+                Content::Ended { number, from, to, lost: Some(why) }
+            }
+            TraceKind::Started { server, .. } => of(server, Event::Started),
+            TraceKind::Crashed { server, .. } => of(server, Event::Crashed),
+            TraceKind::Stopped { server, .. } => of(server, Event::Stopped),
+            TraceKind::Failed { server, why, .. } => of(server, Event::Failed(why)),
+            TraceKind::Paused { server, .. } => of(server, Event::Paused),
+            TraceKind::Resumed { server, .. } => of(server, Event::Resumed),
+            TraceKind::Became { server, role, term, why, .. } => {
+                of(server, Event::Became { role, term, why: why.to_string() })
+            }
+            TraceKind::Follows { server, term, why, .. } => {
+                of(server, Event::Became { role: RoleKind::Follower, term, why: why.to_string() })
+            }
+            TraceKind::Committed { server, index, .. } => of(server, Event::Commit(index)),
+            TraceKind::Applied { server, index, command, .. } => {
+                of(server, Event::Applied { index, command })
+            }
+            TraceKind::OrderIssued { order, .. } => Content::Order(order),
+            kind @ TraceKind::OrderRefused { .. } => Content::Refusal(kind.to_string()),
+            kind @ TraceKind::Violated { .. } => Content::Violation(kind.to_string()),
+            kind => Content::Note(kind.to_string()),
+        };
+        Some(Self { at: line.at, content })
     }
-
-    /// Whether it quotes the scenario, and is no event.
-    pub(super) fn is_quote(&self) -> bool {
-        matches!(&self.content, Content::Note(note) if note.starts_with("scenario "))
-    }
-}
-
-/// `S1 -> S2 #7 MESSAGE`, `S2 <- S1 #7` or `S1 -x S2 #7 WHY`.
-fn message_line(text: &str) -> Option<Content> {
-    let MessageLine { kind, from, to, number, text } = MessageLine::parse(text)?;
-    Some(match kind {
-        "->" => Content::Sent { number, from, to, message: Message::new(text) },
-        "<-" => Content::Ended { number, from, to, lost: None },
-        _ => Content::Ended { number, from, to, lost: Some(text.to_owned()) },
-    })
-}
-
-/// A line about a server, such as `S1 started`.
-fn server_line(text: &str) -> Option<Content> {
-    let (id, text) = text.split_once(' ')?;
-    let id = ServerId::parse(id)?;
-    let event = match text.split_once(' ') {
-        None => match text {
-            "started" => Event::Started,
-            "crashed" => Event::Crashed,
-            "stopped" => Event::Stopped,
-            "paused" => Event::Paused,
-            "resumed" => Event::Resumed,
-            _ => return None,
-        },
-        Some(("failed:", why)) => Event::Failed(why.to_owned()),
-        Some(("commit_index", index)) => Event::Commit(Index(index.parse().ok()?)),
-        Some(("applied", rest)) => {
-            let (index, command) = rest.split_once(": ")?;
-            Event::Applied { index: Index(index.parse().ok()?), command: command.to_owned() }
-        }
-        Some((verb @ ("is" | "follows"), rest)) => {
-            let (subject, rest) = rest.split_once(" (term ")?;
-            let (term, why) = rest.split_once("): ")?;
-            let role = match verb {
-                "follows" => RoleKind::Follower,
-                _ => RoleKind::parse(subject)?,
-            };
-            Event::Became { role, term: Term(term.parse().ok()?), why: why.to_owned() }
-        }
-        Some(_) => return None,
-    };
-    Some(Content::Server { id, event })
 }
 
 impl Message {
-    /// Parses a message such as `AppendEntries term=1 prev=3@1 entries=4..4 commit=3 round=2`. The
-    /// label of an unknown message has everything except the term and internal numbers.
-    fn new(text: &str) -> Self {
-        let name = text.split(' ').next().unwrap_or_default();
-        let value =
-            |key: &str| text.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
-        let number = |key: &str| value(key).and_then(|value| value.parse().ok());
-        let refusal = text.split_once("refused: ").map(|(_, why)| why);
-        let refused =
-            refusal.is_some() || text.ends_with(" refused") || value("rejected").is_some();
-        let entries = value("entries").map(|range| match range.split_once("..") {
-            Some((first, last)) if first == last => first.to_owned(),
-            Some((first, last)) => format!("{first}–{last}"),
-            None => range.to_owned(),
-        });
-        let vote = |kind: &str| match refusal {
-            Some(why) => format!("{kind} refused: {why}"),
-            None => format!("{kind} granted"),
-        };
-        let label = match name {
-            "AppendEntries" => {
-                let entries = entries.as_deref().map_or(String::new(), |it| format!(" {it}"));
-                format!("AppendEntries{entries}, commit {}", value("commit").unwrap_or("?"))
-            }
-            "RequestVote" | "RequestPreVote" => {
-                format!("{name}, term {}", value("term").unwrap_or("?"))
-            }
-            "RequestVoteReply" => vote("vote"),
-            "RequestPreVoteReply" => vote("pre-vote"),
-            "AppendEntriesReply" => match (value("matched"), value("rejected"), value("hint")) {
-                (Some(index), ..) => format!("matched {index}"),
-                (_, Some(prev), Some(hint)) => format!("rejected {prev}, hint {hint}"),
-                _ => name.to_owned(),
+    fn new(message: &Raft) -> Self {
+        let (reported_index, is_heartbeat) = match message {
+            Raft::AppendEntries(it) => (Some(it.leader_commit), it.last <= it.prev_log.index),
+            Raft::AppendEntriesReply(reply) => match reply.outcome {
+                AppendOutcome::Matched(index) => (Some(index), true),
+                AppendOutcome::Rejected { .. } => (None, false),
             },
-            _ => {
-                let is_shown = |word: &&str| {
-                    !["term=", "round=", "read=", "life="].iter().any(|key| word.starts_with(key))
-                };
-                let words: Vec<_> = text.split(' ').filter(is_shown).collect();
-                words.join(" ").replace('=', " ")
+            _ => (None, false),
+        };
+        let (is_reply, is_pre_vote, is_refusal) = match message {
+            Raft::RequestVote(request) => (false, request.pre_vote, false),
+            Raft::RequestVoteReply(reply) => (true, reply.pre_vote, reply.vote.is_err()),
+            Raft::AppendEntriesReply(_) => (true, false, reported_index.is_none()),
+            Raft::ReadIndexReply(reply) => (true, false, reply.index.is_none()),
+            Raft::InstallSnapshotReply(_) | Raft::RejoinReply(_) => (true, false, false),
+            _ => (false, false, false),
+        };
+        let (text, label, term) = (message.to_string(), label(message), message.term());
+        Self { text, label, term, is_reply, is_pre_vote, is_refusal, reported_index, is_heartbeat }
+    }
+}
+
+fn label(message: &Raft) -> String {
+    match message {
+        Raft::RequestVote(request) => {
+            let name = if request.pre_vote { "RequestPreVote" } else { "RequestVote" };
+            format!("{name}, term {}", request.term)
+        }
+        Raft::RequestVoteReply(reply) => {
+            let kind = if reply.pre_vote { "pre-vote" } else { "vote" };
+            match reply.vote {
+                Ok(()) => format!("{kind} granted"),
+                Err(why) => format!("{kind} refused: {why}"),
             }
-        };
-        let reported_index = match name {
-            "AppendEntries" => number("commit").map(Index),
-            "AppendEntriesReply" => number("matched").map(Index),
-            _ => None,
-        };
-        Self {
-            label,
-            term: Term(number("term").unwrap_or(0)),
-            is_reply: name.ends_with("Reply"),
-            is_pre_vote: name.starts_with("RequestPreVote"),
-            is_refusal: refused,
-            reported_index,
-            is_heartbeat: reported_index.is_some() && entries.is_none(),
-            text: text.to_owned(),
+        }
+        Raft::AppendEntries(request) => {
+            let (prev, last, commit) =
+                (request.prev_log.index, request.last, request.leader_commit);
+            match last.0.saturating_sub(prev.0) {
+                0 => format!("AppendEntries, commit {commit}"),
+                1 => format!("AppendEntries {last}, commit {commit}"),
+                _ => format!("AppendEntries {}–{last}, commit {commit}", prev.next()),
+            }
+        }
+        Raft::AppendEntriesReply(reply) => match reply.outcome {
+            AppendOutcome::Matched(index) => format!("matched {index}"),
+            AppendOutcome::Rejected { prev, hint } => format!("rejected {prev}, hint {hint}"),
+        },
+        // Everything except the term and internal numbers.
+        _ => {
+            let is_shown = |word: &&str| {
+                !["term=", "round=", "read=", "life="].iter().any(|key| word.starts_with(key))
+            };
+            let text = message.to_string();
+            text.split(' ').filter(is_shown).collect::<Vec<_>>().join(" ").replace('=', " ")
         }
     }
 }
@@ -265,8 +236,12 @@ mod tests {
         Ok(count)
     }
 
-    fn label(text: &str) -> String {
-        Message::new(text).label
+    fn message(text: &str) -> Message {
+        let line = Line::new(format!("0.000000 S1 -> S2 #1 {text}").parse().unwrap());
+        let Some(Line { content: Content::Sent { message, .. }, .. }) = line else {
+            panic!("{text}")
+        };
+        message
     }
 
     #[test]
@@ -299,16 +274,15 @@ mod tests {
             ("TimeoutNow term=2 last=12@1 round=9", "TimeoutNow last 12@1"),
             ("Rejoin term=2 life=12854206894772625101", "Rejoin"),
             ("RejoinReply term=2 life=7 entry=13@2", "RejoinReply entry 13@2"),
-            ("Something term=1 new=7 round=2", "Something new 7"),
         ] {
-            assert_eq!(label(text), expected);
+            assert_eq!(message(text).label, expected);
         }
-        let heartbeat = Message::new("AppendEntries term=4 prev=3@1 commit=3 round=9");
+        let heartbeat = message("AppendEntries term=4 prev=3@1 commit=3 round=9");
         assert_eq!((heartbeat.is_heartbeat, heartbeat.reported_index), (true, Some(Index(3))));
         assert_eq!(heartbeat.term, Term(4));
-        let entries = Message::new("AppendEntries term=1 prev=3@1 entries=4..4 commit=3 round=9");
+        let entries = message("AppendEntries term=1 prev=3@1 entries=4..4 commit=3 round=9");
         assert_eq!((entries.is_heartbeat, entries.reported_index), (false, Some(Index(3))));
-        assert!(Message::new("AppendEntriesReply term=1 rejected=5 hint=3@1 round=9").is_refusal);
+        assert!(message("AppendEntriesReply term=1 rejected=5 hint=3@1 round=9").is_refusal);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use jangada_actors::{TraceEvent, TraceKind};
 use jangada_script::{Scenario, Setting, Statement, Variables};
 
 use super::timeline::Timeline;
@@ -9,7 +10,7 @@ use super::timeline::Timeline;
 /// Returns the lines at the top of the trace of a scenario that was read from `path`, each with its
 /// newline. The scenario must contain all settings that it was run with.
 pub fn header(scenario: &Scenario, path: &Path) -> String {
-    let line = |what: std::fmt::Arguments<'_>| format!("{BEGINNING}{what}\n");
+    let line = |what: std::fmt::Arguments<'_>| format!("0.000000 scenario {what}\n");
     let mut text = line(format_args!("file {}", path.display()));
     for setting in scenario.settings() {
         text.push_str(&line(format_args!("0 {setting}")));
@@ -19,9 +20,6 @@ pub fn header(scenario: &Scenario, path: &Path) -> String {
     }
     text
 }
-
-/// The beginning of each of these lines.
-const BEGINNING: &str = "0.000000 scenario ";
 
 /// The header of a trace, as far as it was read.
 #[derive(Default)]
@@ -33,12 +31,9 @@ pub(crate) struct Header {
 
 impl Header {
     /// Adds a line, if it belongs to a header. Returns whether it does.
-    pub(crate) fn take(&mut self, line: &str) -> bool {
-        let Some((number, text)) =
-            line.strip_prefix(BEGINNING).and_then(|line| line.split_once(' '))
-        else {
-            return false;
-        };
+    pub(crate) fn take(&mut self, line: &TraceEvent) -> bool {
+        let TraceKind::Scenario { text, .. } = &line.kind else { return false };
+        let Some((number, text)) = text.split_once(' ') else { return false };
         match (number.parse(), jangada_script::parse(text, &Variables::new())) {
             (Ok(0_usize), Ok(Some(Statement::Setting(setting)))) => self.settings.push(setting),
             (Ok(number), _) => {

@@ -108,9 +108,10 @@ impl Replayer {
         options.monitor = listener.is_none();
         let trace_sink = TraceSink::new(checkpoints, listener);
         let replay_screen = Rc::new(ReplayScreen::new(screen, trace_sink.clone()));
-        options.trace = Some(Box::new(trace_sink.clone()));
         let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;
         let clock = sandbox.clock();
+        let sink = trace_sink.clone();
+        sandbox.events().watch_trace(move |line| sink.add(line));
         let watched = replay_screen.clone();
         sandbox.events().watch(move |event| watch(event, watched.shows_events()));
         let runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions, VirtualTime};
+use jangada_actors::{
+    ClockKind, Event, EventKind, Sandbox, SandboxOptions, TraceEvent, TraceKind, VirtualTime,
+};
 use jangada_invariants::Fact;
 use jangada_raft::{ServerId, Time};
 use jangada_script::{Scenario, parse};
 use jangada_storage::DiskKind;
 
-use super::trace_sink::TraceSink;
 use super::*;
 use crate::run::{NoScreen, Runner};
 
@@ -92,11 +93,39 @@ fn give(debugger: &mut Debugger, text: &str) -> Submitted {
 }
 
 #[test]
+fn every_line_of_the_examples_is_parsed_as_what_it_was() {
+    let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
+    let paths = std::fs::read_dir(examples).unwrap().map(|entry| entry.unwrap().path());
+    let mut checked = 0;
+    for path in paths.filter(|path| path.extension().is_some_and(|it| it == "jangada")) {
+        let scenario = Scenario::parse(&std::fs::read(&path).unwrap()[..]).unwrap();
+        let timeline = Timeline::new(&scenario, &path);
+        let lines = Rc::new(std::cell::RefCell::new(Vec::new()));
+        let mut replayer = timeline.replayer(Some(Box::new(|_| {}))).unwrap();
+        let seen = lines.clone();
+        replayer.sandbox().events().watch_trace(move |line| seen.borrow_mut().push(line.clone()));
+        let until = Until { finished: true, ..Until::time(Time::from_nanos(u64::MAX / 2)) };
+        replayer.follow_past_failures(timeline.steps(), &BTreeSet::new(), until);
+        for line in lines.take() {
+            let parsed: TraceEvent = line.to_string().parse().unwrap();
+            assert_eq!(parsed.to_string(), line.to_string());
+            match (&parsed.kind, &line.kind) {
+                // The line of a message leaves out some of it.
+                (TraceKind::Sent { .. }, TraceKind::Sent { .. }) => {}
+                _ => assert_eq!(parsed, line),
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 10_000, "{checked}");
+}
+
+#[test]
 fn stops_do_not_change_the_trace() {
     let folder = Folder::new();
     let scenario = Scenario::parse(SCENARIO.as_bytes()).unwrap();
-    let trace_sink = TraceSink::new(None, None);
-    let trace = trace_sink.clone();
+    let written = tempfile::NamedTempFile::new().unwrap();
+    let trace = std::io::LineWriter::new(written.reopen().unwrap());
     let time = VirtualTime::start().unwrap();
     time.block_on(async {
         let options =
@@ -107,7 +136,9 @@ fn stops_do_not_change_the_trace() {
         runner.run_scenario(&scenario, &folder.path()).await.unwrap();
         time.until_idle().await;
     });
-    let expected = trace_sink.fingerprint();
+    let mut expected = Fingerprint::default();
+    let trace = std::fs::read_to_string(written).unwrap();
+    trace.lines().for_each(|line| expected.add(line.as_bytes()));
     assert!(expected.lines > 500, "{expected:?}");
 
     let mut whole = folder.debugger(SCENARIO);

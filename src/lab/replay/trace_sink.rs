@@ -1,12 +1,13 @@
-//! Processes the trace of a run while it is written: for its fingerprint, and for stepping through
+//! Processes the trace of a run while it goes on: for its fingerprint, and for stepping through
 //! it message by message.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Write};
+use std::fmt::Write;
 use std::rc::Rc;
 
-use jangada_raft::{MessageLine, Seconds};
+use jangada_actors::{TraceEvent, TraceKind};
+use jangada_raft::Message;
 use jangada_why::TraceItem;
 
 use super::fingerprint::{Fingerprint, TraceCheckpoints};
@@ -18,12 +19,13 @@ pub(super) struct TraceSink(Rc<RefCell<SinkState>>);
 
 #[derive(Default)]
 struct SinkState {
-    line: Vec<u8>,
+    /// The text of the latest line, which is kept for its memory.
+    line: String,
     trace: Fingerprint,
     /// The checkpoints that the trace is compared with.
     checkpoints: Option<Rc<RefCell<TraceCheckpoints>>>,
-    /// The texts of sent messages by their numbers; the oldest are dropped.
-    sent: BTreeMap<u64, String>,
+    /// The sent messages by their numbers; the oldest are dropped.
+    sent: BTreeMap<u64, Message>,
     /// The output that was not taken yet, while someone steps through the run.
     queue: Option<VecDeque<ReplayOutput>>,
     /// Called at once with everything.
@@ -47,7 +49,7 @@ pub enum ReplayOutput {
     Screen(Show),
 }
 
-/// The most messages whose texts are kept.
+/// The most sent messages that are kept.
 const MAX_SENT: usize = 16_384;
 /// The most items in the queue; further ones are dropped.
 const MAX_QUEUED: usize = 1 << 20;
@@ -58,6 +60,10 @@ impl TraceSink {
         listener: Option<TraceListener>,
     ) -> Self {
         Self(Rc::new(RefCell::new(SinkState { checkpoints, listener, ..SinkState::default() })))
+    }
+
+    pub(super) fn add(&self, line: &TraceEvent) {
+        self.0.borrow_mut().add(line);
     }
 
     /// Tells the listener that this step begins.
@@ -99,42 +105,40 @@ impl TraceSink {
 }
 
 impl SinkState {
-    fn end_line(&mut self) {
-        self.trace.add(&self.line);
+    fn add(&mut self, line: &TraceEvent) {
+        self.line.clear();
+        write!(self.line, "{line}").expect("invariant: a string takes any text");
+        self.trace.add(self.line.as_bytes());
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.borrow_mut().pass(self.trace);
         }
-        // Nobody steps through a run that is done for its outcome alone.
-        if self.listener.is_none() && self.checkpoints.is_none() && self.queue.is_none() {
-            return self.line.clear();
-        }
-        let line = String::from_utf8_lossy(&self.line).into_owned();
-        self.line.clear();
         if let Some(listener) = &mut self.listener {
-            return listener(TraceItem::Line(&line));
+            return listener(TraceItem::Line(line));
         }
-        let Some((at, rest)) = line.split_once(' ') else { return };
-        let Some(at) = Seconds::parse(at) else { return };
-        match MessageLine::parse(rest) {
-            Some(MessageLine { kind: "->", number, text, .. }) => {
-                self.sent.insert(number, text.to_owned());
+        let at = line.at;
+        let sent = |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
+        let output = match &line.kind {
+            // Nobody steps through a run that is done for its outcome alone.
+            _ if self.checkpoints.is_none() && self.queue.is_none() => return,
+            TraceKind::Sent { number, message, .. } => {
+                self.sent.insert(*number, *message);
                 if self.sent.len() > MAX_SENT {
                     self.sent.pop_first();
                 }
+                return;
             }
-            Some(MessageLine { kind: "<-", from, to, number, .. }) => {
-                let text = self.sent.get(&number).map_or("again", String::as_str);
-                let line = format!("{at:>8} s  {from} -> {to}  {text}");
-                self.push(ReplayOutput::Delivered(line));
+            _ if self.queue.is_none() => return,
+            TraceKind::OrderIssued { .. } | TraceKind::OrderRefused { .. } => return,
+            TraceKind::Delivered { from, to, number, .. } => {
+                ReplayOutput::Delivered(format!("{at:>8} s  {from} -> {to}  {}", sent(number)))
             }
-            Some(MessageLine { from, to, number, text: why, .. }) => {
-                let text = self.sent.get(&number).map_or("again", String::as_str);
-                let line = format!("{at:>8} s  {from} -x {to}  {text}: lost, {why}");
-                self.push(ReplayOutput::Lost(line));
+            TraceKind::Lost { from, to, number, why, .. } => {
+                let text = sent(number);
+                ReplayOutput::Lost(format!("{at:>8} s  {from} -x {to}  {text}: lost, {why}"))
             }
-            None if rest.starts_with("order") => {}
-            None => self.push(ReplayOutput::Event(format!("{at:>8} s  {rest}"))),
-        }
+            kind => ReplayOutput::Event(format!("{at:>8} s  {kind}")),
+        };
+        self.push(output);
     }
 
     fn push(&mut self, line: ReplayOutput) {
@@ -146,45 +150,23 @@ impl SinkState {
     }
 }
 
-impl Write for TraceSink {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let state = &mut *self.0.borrow_mut();
-        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            match part.split_last() {
-                Some((b'\n', end)) => {
-                    state.line.extend_from_slice(end);
-                    state.end_line();
-                }
-                _ => state.line.extend_from_slice(part),
-            }
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn shows_message_when_it_arrives() {
-        let mut trace_sink = TraceSink::new(None, None);
+        let trace_sink = TraceSink::new(None, None);
         trace_sink.replace_queue(Some(VecDeque::new()));
-        let trace = "0.150000 S1 -> S2 #1 RequestVote term=1\n\
+        let trace = "0.150000 S1 -> S2 #1 RequestVote term=1 last=0@0\n\
                      0.150000 S1 -x S3 #2 cut\n\
                      0.151000 S2 <- S1 #1\n\
                      0.152000 order: crash 1\n\
                      0.152000 S1 crashed\n";
-        for byte in trace.bytes() {
-            trace_sink.write_all(&[byte]).unwrap();
-        }
+        trace.lines().for_each(|line| trace_sink.add(&line.parse().unwrap()));
         let lost = "   0.150 s  S1 -x S3  again: lost, cut";
         assert!(matches!(trace_sink.take(), Some(ReplayOutput::Lost(line)) if line == lost));
-        let arrived = "   0.151 s  S1 -> S2  RequestVote term=1";
+        let arrived = "   0.151 s  S1 -> S2  RequestVote term=1 last=0@0";
         assert!(
             matches!(trace_sink.take(), Some(ReplayOutput::Delivered(line)) if line == arrived)
         );

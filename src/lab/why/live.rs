@@ -4,7 +4,7 @@ use std::io;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use jangada_actors::{ClusterStatus, Order};
+use jangada_actors::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
 use jangada_script::{Inquiry, Question, Statement, Variables};
 use jangada_storage::DiskKind;
@@ -23,10 +23,10 @@ pub struct LiveRun {
     pub settings: (u64, u64, DiskKind),
     /// The statements that were executed, and when, if all of them are known.
     pub lines: Option<Vec<(Time, String)>>,
-    /// The latest events, as lines of a trace.
-    pub events: Vec<String>,
-    /// The latest votes and refusals, as lines of a trace. Other messages are not recorded.
-    pub votes: Vec<String>,
+    /// The latest events.
+    pub events: Vec<TraceEvent>,
+    /// The latest votes and refusals. Other messages are not recorded.
+    pub votes: Vec<TraceEvent>,
     pub status: ClusterStatus,
 }
 
@@ -54,7 +54,7 @@ pub fn explain_live(
     // Other explanations count messages, and would take those that are not recorded for lost.
     if let Question::RefusedVote(_) = inquiry.question {
         events.extend(votes);
-        events.sort_by_key(|line| RunLog::parse_time(line));
+        events.sort_by_key(|event| event.at);
     }
     let run_log = RunLog::of(&events, at);
     let mut observation = Observation { run_log, statuses: vec![status], servers: settings.0 };
@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
     use crate::run::{NoScreen, Runner};
-    use jangada_actors::{ClockKind, Event, Sandbox, SandboxOptions};
+    use jangada_actors::{ClockKind, Sandbox, SandboxOptions};
     use jangada_raft::{Index, ServerId};
 
     /// Executes these lines, and returns what is known at the end.
@@ -167,7 +167,7 @@ mod tests {
             LiveRun {
                 settings: (3, seed, DiskKind::default()),
                 lines: runner.recorded_lines(),
-                events: sandbox.events().latest(99).iter().map(Event::trace_line).collect(),
+                events: sandbox.events().latest(99).iter().map(TraceEvent::from).collect(),
                 votes: sandbox.events().votes(),
                 status: sandbox.status().await.unwrap(),
             }
@@ -279,7 +279,8 @@ mod tests {
         ];
         let last_leader_is = |server: &str, seed| {
             let events = live(seed, &lines[..8]).events;
-            let elected = events.iter().rfind(|event| event.contains("is leader"));
+            let elected =
+                events.iter().map(ToString::to_string).rfind(|it| it.contains("is leader"));
             elected.is_some_and(|event| event.contains(server))
         };
         let seed = |server| (1..).find(|seed| last_leader_is(server, *seed)).unwrap();
@@ -313,7 +314,8 @@ mod tests {
             "4.000000 S3 is leader (term 2): a majority voted for it",
             "5.000000 order: crash leader",
         ];
-        let run_log = RunLog::of(&events.map(str::to_owned), Time::default() + Duration::MAX);
+        let run_log =
+            RunLog::of(&events.map(|line| line.parse().unwrap()), Time::default() + Duration::MAX);
         let lines = [
             (1, "try crash leader"),
             (2, "pause leader"),

@@ -58,17 +58,18 @@ impl ParsedTrace {
         let (mut header, mut run_log) = (Header::default(), RunLog::new(true));
         let (mut latest, mut settled) = (Time::default(), None);
         let (mut whole, mut lines) = (Fingerprint::default(), TraceLines::new(trace));
-        while let Some((at, line)) = lines.next()? {
-            if header.take(line) {
+        while let Some(line) = lines.next()? {
+            let at = line.at;
+            if header.take(&line) {
                 continue;
             }
             if at > latest && whole.lines > 0 {
                 settled = Some((latest, whole));
             }
             latest = at;
-            whole.add(line.as_bytes());
+            whole.add(line.to_string().as_bytes());
             if inquiry.at.is_none_or(|asked| at <= Time::default() + asked) {
-                run_log.record(TraceItem::Line(line));
+                run_log.record(TraceItem::Line(&line));
             }
         }
         Ok(Self { header, run_log, latest, settled })
@@ -107,7 +108,8 @@ mod tests {
         let timing =
             Timing { election_timeout_max: Duration::from_millis(600), ..Timing::default() };
         let inquiry = Inquiry { question: Question::LostLeadership(ServerId(1)), at: None };
-        let text = explain_events(&events.map(str::to_owned), timing, &inquiry).to_string();
+        let text =
+            explain_events(&events.map(|line| line.parse().unwrap()), timing, &inquiry).to_string();
         assert!(text.contains("of the last 600ms") && text.contains("it takes 2 of 3"), "{text}");
     }
 

@@ -1,0 +1,99 @@
+//! The lines of a trace as values. Only this module parses them.
+//!
+//! `kind` has the text of every kind of line, from which it is both printed and parsed; `field` and
+//! `message` parse the values in it.
+
+mod field;
+mod kind;
+mod message;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::{self, Write};
+use std::str::FromStr;
+
+use jangada_raft::{Seconds, Time};
+use serde::{Deserialize, Serialize};
+
+pub use self::kind::TraceKind;
+use crate::Event;
+
+/// A line of a trace, such as `jangada run --trace` writes: a message, an order or an [`Event`].
+///
+/// `Display` writes the line without its newline, and `FromStr` parses it. With serde it is one
+/// object: `at` in nanoseconds, `kind` in snake case, and the fields of the kind.
+///
+/// The line leaves out what a reader does not need: all but four bytes of a chunk's id, and the
+/// applied index in an `AppendEntriesReply`. It has `\n` for a line break in a text, so that no
+/// text can begin a line of its own.
+///
+/// ```
+/// use jangada_actors::{TraceEvent, TraceKind};
+///
+/// let event: TraceEvent = "0.253000 S5 commit_index 7".parse()?;
+/// assert!(matches!(event.kind, TraceKind::Committed { index, .. } if index.0 == 7));
+/// assert_eq!(event.to_string(), "0.253000 S5 commit_index 7");
+/// # Ok::<(), jangada_actors::ParseTraceError>(())
+/// ```
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TraceEvent {
+    /// The time since the start of the run, in whole microseconds.
+    pub at: Time,
+    /// What happened.
+    #[serde(flatten)]
+    pub kind: TraceKind,
+}
+
+/// A text is no [`TraceEvent`]: it does not begin with a time, or has several lines.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "{beginning:?} is not a line of a trace; `jangada run --trace FILE` writes one, with lines \
+     such as `0.253000 S5 started`"
+)]
+pub struct ParseTraceError {
+    beginning: String,
+}
+
+impl TraceEvent {
+    /// Cuts the time as the line does, so that a run and its trace give the same answers.
+    pub(crate) fn new(at: Time, kind: TraceKind) -> Self {
+        Self { at: Time::from_nanos(at.as_nanos() / 1_000 * 1_000), kind }
+    }
+}
+
+impl From<&Event> for TraceEvent {
+    fn from(event: &Event) -> Self {
+        Self::new(event.at, TraceKind::of(&event.kind))
+    }
+}
+
+impl fmt::Display for TraceEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(OneLine(f), "{} {}", Seconds(self.at), self.kind)
+    }
+}
+
+impl FromStr for TraceEvent {
+    type Err = ParseTraceError;
+
+    fn from_str(line: &str) -> Result<Self, Self::Err> {
+        let parsed =
+            line.split_once(' ').filter(|_| !line.contains('\n')).and_then(|(at, text)| {
+                Some(Self { at: Seconds::parse(at)?, kind: TraceKind::parse(text) })
+            });
+        parsed.ok_or_else(|| ParseTraceError { beginning: line.chars().take(60).collect() })
+    }
+}
+
+/// Writes `\n` in place of a line break.
+struct OneLine<W>(W);
+
+impl<W: Write> Write for OneLine<W> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        match text.contains('\n') {
+            true => self.0.write_str(&text.replace('\n', "\\n")),
+            false => self.0.write_str(text),
+        }
+    }
+}
