@@ -93,9 +93,9 @@ impl ReplicaOptions {
 /// A server in its own process. It runs on the thread and in the actor system in which it was
 /// started; other threads reach it through its [`ReplicaHandle`].
 ///
-/// `examples/own_servers.rs` builds one from its disk, a [`DataDir`](jangada_storage::DataDir), and
-/// its connections, [`Peers`](jangada_net::Peers). [`daemon::Server`](jangada_daemon::Server) is a
-/// complete file server, with HTTP and metrics.
+/// `examples/own_servers.rs` builds one from its disk, a `storage::DataDir`, and its connections,
+/// [`Peers`](jangada_net::Peers). `daemon::Server` is a complete file server, with HTTP and
+/// metrics.
 ///
 /// It runs until it is [ended](Self::end), even if this value is dropped, or until its actor system
 /// ends. A server that has failed ends by itself, and its [events](Self::events) say why:

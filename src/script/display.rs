@@ -1,5 +1,5 @@
 //! Canonical text of statements, which parses back to the same value. That of orders is in
-//! `actors/text.rs`.
+//! `actors/order/text.rs`.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Parsers of durations, probabilities, counts and servers. `actors/text.rs` formats them.
+//! Parsers of durations, probabilities, counts and servers. `actors/order/text.rs` formats them.
 
 use std::str::FromStr;
 use std::time::Duration;

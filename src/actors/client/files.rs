@@ -19,6 +19,7 @@ use tokio::sync::SemaphorePermit;
 use uuid::Uuid;
 
 use session::Serials;
+#[cfg(feature = "tcp")]
 pub(crate) use upload::WINDOW;
 pub use write::Source;
 

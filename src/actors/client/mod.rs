@@ -20,6 +20,7 @@ use tokio::sync::{SemaphorePermit, oneshot};
 
 #[cfg(feature = "tcp")]
 pub use connection::Connection;
+#[cfg(feature = "tcp")]
 pub(crate) use files::WINDOW;
 pub use files::{Client, ClientError, ClientResponse, Source};
 pub use state_machine::StateMachineClient;
