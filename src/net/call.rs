@@ -59,6 +59,7 @@ pub enum CallError {
 impl Request {
     /// The size of the command or query, in bytes.
     #[doc(hidden)]
+    #[expect(clippy::len_without_is_empty, reason = "a size, for the limits of queues")]
     pub fn len(&self) -> usize {
         match self {
             Request::Write(bytes) | Request::Read(bytes, _) => bytes.len(),

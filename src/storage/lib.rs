@@ -54,7 +54,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
 use jangada_raft::{ChunkId, Entries, Index, PersistentState, ServerId, Term, Time};
 
 use disk::DiskFiles;

@@ -280,11 +280,10 @@ impl Problem {
             ClientError::Damaged { .. } => Code::Damaged,
             _ => unreachable!("invariant: the lint finds a variant that is not listed"),
         };
-        let detail = match error {
-            ClientError::Refused(refusal) => refusal_detail(refusal),
-            _ => error.to_string(),
-        };
-        Self::new(code, detail)
+        if let ClientError::Refused(refusal) = error {
+            return Self::new(code, refusal_detail(refusal));
+        }
+        Self::new(code, error.to_string())
     }
 
     fn status(&self) -> StatusCode {

@@ -162,11 +162,11 @@ impl CallHistory {
     pub(super) fn record_names(&mut self, answer: &jangada_files::Answer) {
         match answer {
             jangada_files::Answer::Created { file, .. } => {
-                self.record_name(file.uuid, file.name.as_str())
+                self.record_name(file.uuid, file.name.as_str());
             }
             jangada_files::Answer::Appended { uuid, name, .. }
             | jangada_files::Answer::Renamed { uuid, name, .. } => {
-                self.record_name(*uuid, name.as_str())
+                self.record_name(*uuid, name.as_str());
             }
             _ => {}
         }
@@ -306,16 +306,16 @@ impl CallHistory {
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn outcome_of(error: &ClientError) -> Outcome {
     match error {
-        ClientError::Refused(refusal) => match refusal {
-            Refusal::NoSuchFile { .. } => Outcome::NoSuchFile,
-            Refusal::NameExists { .. } => Outcome::NameExists,
-            // An earlier attempt may have been carried out.
+        ClientError::Refused(Refusal::NoSuchFile { .. }) => Outcome::NoSuchFile,
+        ClientError::Refused(Refusal::NameExists { .. }) => Outcome::NameExists,
+        // An earlier attempt may have been carried out.
+        ClientError::Refused(
             Refusal::SessionExpired { .. }
             | Refusal::AlreadyAcknowledged { .. }
-            | Refusal::UnknownAnswer { .. } => Outcome::Unknown,
-            _ => Outcome::NotDone,
-        },
-        ClientError::NotDone(_)
+            | Refusal::UnknownAnswer { .. },
+        ) => Outcome::Unknown,
+        ClientError::Refused(_)
+        | ClientError::NotDone(_)
         | ClientError::Source(_)
         | ClientError::Sink(_)
         | ClientError::SizeChanged { .. } => Outcome::NotDone,

@@ -73,12 +73,10 @@ impl<C: Cluster> Runner<C> {
 fn line(change: &Change) -> String {
     let Change { index, uuid, name, revision, kind } = change;
     let what = match kind {
-        ChangeKind::Created { size, replaced: None } => {
-            format!("loaded `{name}`: {}, uuid {uuid}", ByteSize(*size))
-        }
-        ChangeKind::Created { size, replaced: Some(old) } => {
-            format!("replaced `{name}`: {}, uuid {uuid} after {old}", ByteSize(*size))
-        }
+        ChangeKind::Created { size, replaced } => match replaced {
+            None => format!("loaded `{name}`: {}, uuid {uuid}", ByteSize(*size)),
+            Some(old) => format!("replaced `{name}`: {}, uuid {uuid} after {old}", ByteSize(*size)),
+        },
         ChangeKind::Appended { added, size } => {
             format!(
                 "appended {} to `{name}`: {}, revision {revision}",

@@ -24,12 +24,13 @@ pub use trace::explain_trace;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use live::{LiveRun, explain_live};
-use trial::Trials;
 
-use crate::replay::Timeline;
 use jangada_raft::Time;
 use jangada_script::{Inquiry, Statement};
 use jangada_why::{Answer, RunLog, Suspect, Symptom};
+
+use crate::replay::Timeline;
+use trial::Trials;
 
 /// Answers a question about a run, asked at the moment `now`.
 ///

@@ -48,6 +48,8 @@ pub use caller::Caller;
 pub use stats::PeerStats;
 pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
 
+use jangada_raft::{Message, ServerId};
+
 use self::connection::MAX_LARGE_FRAMES;
 use self::log_limiter::LogLimiter;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
@@ -56,7 +58,6 @@ use super::handshake::{AdvertisedAddresses, Hello, Lane, Role};
 use super::packet::Packet;
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response, lock};
-use jangada_raft::{Message, ServerId};
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;

@@ -36,11 +36,12 @@ use uuid::Uuid;
 pub use authority::{Authority, CertError, Validity};
 pub use files::{CertificateInfo, IdentityFiles, TlsFiles};
 
+use jangada_raft::ServerId;
+
 use super::handshake::Role;
 use super::lock;
 use super::peers::ByteStream;
 use files::{Identity, LoadedFiles};
-use jangada_raft::ServerId;
 use verifier::ShortChains;
 
 /// The certificates of one process, which can be reloaded while it runs.

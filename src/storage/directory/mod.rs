@@ -34,13 +34,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
+use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
 use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
 use disk::{FileDisk, InlineDisk};
-use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
 use lock::{LOCK, Lock};
 use reader::Reader;
 use writer::RESERVE;

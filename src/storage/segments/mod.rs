@@ -69,8 +69,14 @@ use payload_index::{LogLocation, PayloadIndex};
 use record::{Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES};
 pub(super) use record::{Record, RecordKind};
 pub(super) use recovery::LogFiles;
+#[cfg(any(test, feature = "disk", feature = "fuzzing"))]
 pub(super) use summary::summarize;
 pub use summary::{LogDumpLine, LogSummary};
+
+use jangada_museum::{Bug, enabled};
+use jangada_raft::{
+    ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
+};
 
 use super::disk::{Change, Disk, Outcome};
 use super::memory_log::MemoryLog;
@@ -79,10 +85,6 @@ use super::snapshots::Snapshots;
 use super::{
     ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
     TornTail, WriteId,
-};
-use jangada_museum::{Bug, enabled};
-use jangada_raft::{
-    ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
 
 /// How long the log has to be idle before the sync mark is written.
