@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use jangada::actors::{
-    Client, ClockKind, Order, Sandbox, SandboxOptions, Servers, SnapshotPolicy, StateMachine, run,
+use jangada_actors::{
+    Client, ClockKind, Order, Sandbox, SandboxOptions, Servers, SnapshotPolicy, StateMachine,
+    StateRestorer, StateSnapshot, run,
 };
-use jangada::files::{Answer, Query};
-use jangada::raft::{self, Index, ServerId, Timing};
+use jangada_files::{Answer, Query};
+use jangada_raft::{self as raft, ChunkId, Index, ServerId, Timing};
 use tokio::time::sleep;
 
 use crate::FILE;
@@ -31,6 +32,27 @@ impl StateMachine for Counter {
 
     fn digest(&self) -> [u8; 32] {
         digest_of(self.0)
+    }
+
+    // With snapshots, the log is compacted, as those of the peers are.
+    fn snapshot(&self) -> Option<Box<dyn StateSnapshot>> {
+        Some(Box::new(self.query(&Bytes::new())))
+    }
+
+    fn restore(&self) -> Option<Box<dyn StateRestorer>> {
+        Some(Box::new(Self(0)))
+    }
+}
+
+impl StateRestorer for Counter {
+    fn feed(&mut self, _id: ChunkId, chunk: &Bytes) -> Result<(), String> {
+        let count = chunk[..].try_into().map_err(|_| "a count has eight bytes")?;
+        self.0 = u64::from_le_bytes(count);
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>, _index: Index) -> Result<Box<dyn StateMachine>, String> {
+        Ok(self)
     }
 }
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada::actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
-use jangada::raft::{self, RoleKind, ServerId, Term, Time, Timing};
+use jangada_actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
 use jangada_peers::{ElectionsReport, Spread};
+use jangada_raft::{self as raft, RoleKind, ServerId, Term, Time, Timing};
 use tokio::task::spawn_local;
 
 /// The number of servers. With one down, four are left, of which three must agree.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use bytes::Bytes;
-use jangada::actors::Source;
-use jangada::files::CHUNK_BYTES;
+use jangada_actors::Source;
+use jangada_files::CHUNK_BYTES;
 use jangada_peers::{LoadReport, cpu_seconds, peak_bytes};
 
 use crate::FILE;

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod failover;
+mod fixed;
 mod load;
 mod restart;
 mod snapshots;
@@ -13,10 +14,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use jangada::actors::Consistency;
-use jangada::raft::Timing;
-use jangada::storage::DiskKind;
+use jangada_actors::Consistency;
 use jangada_peers::{Args, By, Measured, exit_code, print_json, report};
+use jangada_raft::Timing;
+use jangada_storage::DiskKind;
 
 use cluster::in_system;
 
@@ -79,6 +80,21 @@ enum Cli {
         /// Its disk
         #[arg(long, value_enum, default_value = "memory")]
         disk: Disk,
+    },
+    /// Makes a fixed number of opaque writes, and prints that number
+    FixedWrites {
+        /// Clients, each waiting for its answer before its next write
+        #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+        clients: u32,
+        /// Writes of each client
+        #[arg(long)]
+        each: u32,
+    },
+    /// Simulates worlds of five servers, and prints their virtual seconds
+    FixedWorlds {
+        /// How many, from seed 0 on
+        #[arg(long)]
+        seeds: u64,
     },
 }
 
@@ -160,5 +176,9 @@ fn main() -> ExitCode {
             };
             in_system(restart::restarts(entries, disks)).map(|report| print_json(&report))
         }
+        Cli::FixedWrites { clients, each } => {
+            fixed::writes(clients, each).map(|writes| print_json(&writes))
+        }
+        Cli::FixedWorlds { seeds } => fixed::worlds(seeds).map(|seconds| print_json(&seconds)),
     })
 }

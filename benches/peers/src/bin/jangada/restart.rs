@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use jangada::actors::{Order, Sandbox, SandboxOptions, Servers, SnapshotPolicy};
-use jangada::raft::{Index, ServerId};
-use jangada::storage::DiskKind;
+use jangada_actors::{Order, Sandbox, SandboxOptions, Servers, SnapshotPolicy};
 use jangada_peers::RestartReport;
+use jangada_raft::{Index, ServerId};
+use jangada_storage::DiskKind;
 use tokio::task::spawn_local;
 
 use crate::cluster::{BY_ORDER, SERVERS, options, start};
@@ -72,7 +72,7 @@ async fn fill(sandbox: &Sandbox, entries: u64) -> Result<(), String> {
     });
     for client in clients.collect::<Vec<_>>() {
         let done = client.await.map_err(|error| format!("a client's task ended: {error}"))?;
-        done.map_err(|error: jangada::actors::ClientError| error.to_string())?;
+        done.map_err(|error: jangada_actors::ClientError| error.to_string())?;
     }
     Ok(())
 }

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use jangada::actors::{ClientError, EventKind, Order, Sandbox, SandboxOptions, Servers};
-use jangada::files::CHUNK_BYTES;
-use jangada::raft::ServerId;
+use jangada_actors::{ClientError, EventKind, Order, Sandbox, SandboxOptions, Servers};
+use jangada_files::CHUNK_BYTES;
 use jangada_peers::{Phase, SnapshotsReport, Spread};
+use jangada_raft::ServerId;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada::actors::{Client, Consistency};
+use jangada_actors::{Client, Consistency};
 use jangada_peers::{Args, Measured, Meter, WARM_UP};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
