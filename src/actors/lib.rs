@@ -19,6 +19,7 @@
 mod call;
 mod client;
 mod clock;
+mod event;
 mod messages;
 mod metrics;
 mod network;
@@ -47,13 +48,14 @@ pub use client::{
     Client, ClientError, ClientResponse, NotDone, RequestError, Source, StateMachineClient,
 };
 pub use clock::{Clock, ClockSkew};
+pub use event::{Event, EventKind};
 pub use messages::Observation;
 pub use metrics::MetricsSink;
 #[doc(hidden)]
 pub use order::text;
 pub use order::{Meant, Order, OrderError, Servers};
 pub use peer_transport::PeerTransport;
-pub use record::{Event, EventKind, Recorder};
+pub use record::Recorder;
 #[cfg(feature = "tcp")]
 pub use replica::{ClusterView, DisturbError, Replica, ReplicaHandle, ReplicaOptions};
 pub use sandbox::{ClockKind, Sandbox, SandboxOptions, StartError, run};

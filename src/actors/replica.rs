@@ -30,6 +30,7 @@ use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
 use super::client::{Client, Requester, StateMachineClient, WINDOW};
 use super::clock::{Clock, LocalClock};
+use super::event::EventKind;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
 };
@@ -39,7 +40,7 @@ use super::panic::install_panic_hook;
 use super::peer_transport::PeerTransport;
 use super::pending_calls::PendingCalls;
 use super::random::{RngStream, seeded_rng};
-use super::record::{EventKind, Recorder};
+use super::record::Recorder;
 use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch,

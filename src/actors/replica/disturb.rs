@@ -7,9 +7,9 @@
 use jangada_raft::ServerId;
 
 use super::{ClusterView, Replica};
+use crate::event::EventKind;
 use crate::messages::{Campaign, SetApplyDelay, SetTiming};
 use crate::order::{Order, OrderError, Servers};
-use crate::record::EventKind;
 
 /// Why a fault was not injected. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -15,8 +15,8 @@ use jangada_raft::{Index, RoleKind, ServerId};
 use jangada_storage::StorageError;
 
 use super::Server;
+use crate::event::EventKind;
 use crate::messages::PeerAudit;
-use crate::record::EventKind;
 
 /// What the leader has sent, and what was answered.
 #[derive(Default)]

@@ -15,8 +15,8 @@ use smallvec::SmallVec;
 use super::{InputData, Server};
 use crate::TraceKind;
 use crate::call::answer;
+use crate::event::EventKind;
 use crate::order::OrderError;
-use crate::record::EventKind;
 
 impl Server {
     pub(super) fn perform(&mut self, effect: Effect, now: Time, data: &mut InputData<'_>) {

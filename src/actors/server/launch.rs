@@ -20,7 +20,8 @@ use super::{
     Snapshots,
 };
 use crate::clock::{Clock, LocalClock};
-use crate::record::{EventKind, Recorder};
+use crate::event::EventKind;
+use crate::record::Recorder;
 use crate::shared_status::SharedStatus;
 use crate::state_machine::{Owner, StateMachine, StateMachineActor};
 

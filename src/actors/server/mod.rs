@@ -45,8 +45,9 @@ use snapshots::Snapshots;
 
 use super::call::{Call, Reply};
 use super::clock::{Clock, LocalClock};
+use super::event::EventKind;
 use super::messages::{End, Synced};
-use super::record::{EventKind, PanicGuard, Recorder};
+use super::record::{PanicGuard, Recorder};
 use super::shared_status::SharedStatus;
 use super::state_machine::StateMachineActor;
 

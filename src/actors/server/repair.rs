@@ -22,7 +22,7 @@ use jangada_net::Audit;
 use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
 
 use super::{InputData, Server};
-use crate::record::EventKind;
+use crate::event::EventKind;
 
 /// The shortest time between two chunks that are scrubbed. Each may take some milliseconds to read.
 const MIN_SCRUB_INTERVAL: Duration = Duration::from_millis(10);

@@ -9,10 +9,10 @@ use uuid::Uuid;
 
 use super::Supervisor;
 use crate::clock::LocalClock;
+use crate::event::EventKind;
 use crate::messages::End;
 use crate::order::{Order, OrderError, Servers};
 use crate::random::{RngStream, seeded_rng};
-use crate::record::EventKind;
 use crate::server::{Launch, launch};
 use crate::status::Condition;
 

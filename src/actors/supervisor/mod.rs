@@ -22,10 +22,11 @@ use hosts::Host;
 pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
 use super::clock::{Clock, LocalClock};
+use super::event::EventKind;
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::Network;
 use super::order::{Meant, Order, OrderError, Servers};
-use super::record::{EventKind, Recorder};
+use super::record::Recorder;
 use super::server::SnapshotPolicy;
 use super::state_machine::{StateMachineFactory, restorable_snapshot};
 use super::status::Condition;

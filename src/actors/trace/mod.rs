@@ -16,7 +16,7 @@ use jangada_raft::{Seconds, Time};
 use serde::{Deserialize, Serialize};
 
 pub use self::kind::TraceKind;
-use crate::Event;
+use crate::{Event, EventKind};
 
 /// A line of a trace, such as `jangada run --trace` writes: a message, an order or an [`Event`].
 ///
@@ -71,6 +71,18 @@ impl From<&Event> for TraceEvent {
 impl fmt::Display for TraceEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(OneLine(f), "{} {}", Seconds(self.at), self.kind)
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:>8} s  {}", self.at, self.kind)
+    }
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&TraceKind::of(self), f)
     }
 }
 

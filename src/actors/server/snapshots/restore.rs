@@ -6,8 +6,8 @@ use jangada_invariants::Fact;
 use jangada_raft::SnapshotMeta;
 use jangada_storage::Snapshot;
 
+use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
-use crate::record::EventKind;
 use crate::server::Server;
 
 impl Server {

@@ -6,8 +6,8 @@ use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
 use jangada_storage::Snapshot;
 
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
+use crate::event::EventKind;
 use crate::messages::SnapshotRequest;
-use crate::record::EventKind;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {

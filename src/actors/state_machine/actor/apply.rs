@@ -11,8 +11,8 @@ use jangada_raft::{Entry, Index, Payload, RoleKind};
 
 use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
+use crate::event::EventKind;
 use crate::messages::{Applied, Apply};
-use crate::record::EventKind;
 
 /// The monitor is given the digest of the state each time this many entries were applied.
 const DIGEST_EVERY: u64 = 128;
