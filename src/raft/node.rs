@@ -293,10 +293,11 @@ impl Node {
 
     /// Why this server does not accept a proposal or a read. `None` for a leader that accepts them.
     pub(super) fn refusal(&self) -> Option<Refusal> {
+        if enabled(Bug::TakesWritesWhileHandingOver) && matches!(self.role, Role::Leader(_)) {
+            return None;
+        }
         match &self.role {
-            Role::Leader(Leader { handover: Some(handover), .. })
-                if handover.timeout_now_sent && !enabled(Bug::TakesWritesWhileHandingOver) =>
-            {
+            Role::Leader(Leader { handover: Some(handover), .. }) if handover.timeout_now_sent => {
                 Some(Refusal::HandingOver(handover.to))
             }
             Role::Leader(_) => None,
