@@ -308,18 +308,19 @@ pub(super) fn outcome_of(error: &ClientError) -> Outcome {
     match error {
         ClientError::Refused(Refusal::NoSuchFile { .. }) => Outcome::NoSuchFile,
         ClientError::Refused(Refusal::NameExists { .. }) => Outcome::NameExists,
-        // An earlier attempt may have been carried out.
+        // With these refusals, an earlier attempt may have been carried out.
         ClientError::Refused(
             Refusal::SessionExpired { .. }
             | Refusal::AlreadyAcknowledged { .. }
             | Refusal::UnknownAnswer { .. },
-        ) => Outcome::Unknown,
+        )
+        | ClientError::Unknown
+        | ClientError::Damaged { .. } => Outcome::Unknown,
         ClientError::Refused(_)
         | ClientError::NotDone(_)
         | ClientError::Source(_)
         | ClientError::Sink(_)
         | ClientError::SizeChanged { .. } => Outcome::NotDone,
-        ClientError::Unknown | ClientError::Damaged { .. } => Outcome::Unknown,
         _ => unreachable!("invariant: the lint finds a variant that is not listed"),
     }
 }
