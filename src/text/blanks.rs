@@ -1,0 +1,82 @@
+//! What separates words, and the items of a list.
+
+/// Whether a character looks like a space or like nothing: the space and the tab, and what comes
+/// along from web pages and word processors, such as no-break and zero-width spaces.
+pub fn is_blank(character: char) -> bool {
+    matches!(character, '\t' | '\u{200b}' | '\u{2060}' | '\u{feff}')
+        || character.is_whitespace() && !character.is_control()
+}
+
+fn is_gap(character: char) -> bool {
+    is_blank(character) || character.is_whitespace()
+}
+
+/// Removes blanks and line endings from both ends.
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(is_gap)
+}
+
+/// Splits at blanks and line endings.
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(is_gap).filter(|word| !word.is_empty())
+}
+
+/// Splits at commas, semicolons and blanks. Blanks around `=` separate nothing, so `1 = a` is one
+/// item.
+pub fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split([',', ';']).flat_map(|mut rest| {
+        std::iter::from_fn(move || {
+            rest = trim(rest);
+            let separates = |&(at, _): &(usize, &str)| {
+                !trim(&rest[..at]).ends_with('=') && !trim(&rest[at..]).starts_with('=')
+            };
+            let end = rest.match_indices(is_gap).find(separates).map_or(rest.len(), |(at, _)| at);
+            let item;
+            (item, rest) = rest.split_at(end);
+            (!item.is_empty()).then_some(item)
+        })
+    })
+}
+
+/// Replaces the blanks that TOML and JSON do not know with spaces, except in quoted strings.
+pub fn plain_blanks(text: &str) -> String {
+    // The character that ends the string or the comment that is being read.
+    let mut end = None;
+    let mut escaped = false;
+    let replace = |character: char| {
+        match (end, character) {
+            _ if escaped => escaped = false,
+            (Some('"'), '\\') => escaped = true,
+            (Some(last), _) if last == character => end = None,
+            (None, '"' | '\'') => end = Some(character),
+            (None, '#') => end = Some('\n'),
+            (None, _) if !character.is_ascii() && is_blank(character) => return ' ',
+            _ => {}
+        }
+        character
+    };
+    text.chars().map(replace).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_have_any_separator() {
+        for text in ["a,b,c", " a , b,c, ", "a b\u{a0}c", "a; b;c", "a,\n b,\r\n c\u{200b}"] {
+            assert_eq!(list(text).collect::<Vec<_>>(), ["a", "b", "c"], "{text:?}");
+        }
+        assert_eq!(list("1 = a:1  2=b:2,3 =c").collect::<Vec<_>>(), ["1 = a:1", "2=b:2", "3 =c"]);
+        assert_eq!(list(" , ").count(), 0);
+    }
+
+    #[test]
+    fn quoted_blanks_stay() {
+        let with = |text: &str| text.replace('_', "\u{a0}");
+        assert_eq!(
+            plain_blanks(&with("# it's\na_=_\"x\\\"_y\"_\nb_= 'x_\\'_")),
+            with("# it's\na = \"x\\\"_y\" \nb = 'x_\\' ")
+        );
+    }
+}

@@ -1,0 +1,53 @@
+//! Paths that no shell has seen: `~` and `-`.
+
+use std::borrow::Cow;
+use std::env;
+use std::path::{Path, PathBuf};
+
+/// Whether this is `-`, which stands for standard input or output. `./-` is a file.
+pub fn is_standard(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// What messages call the input at this path.
+pub fn name(path: &Path) -> Cow<'_, str> {
+    if is_standard(path) { "standard input".into() } else { path.to_string_lossy() }
+}
+
+/// Replaces a leading `~` with the home directory, as [`resolve`] does.
+pub fn expand_home(path: &Path) -> PathBuf {
+    resolve(Path::new(""), path)
+}
+
+/// Finds a path that is relative to `folder`, or begins with `~` for the home directory. If it
+/// exists below a directory that is really called `~`, that one is meant.
+pub fn resolve(folder: &Path, path: &Path) -> PathBuf {
+    resolve_with(env::home_dir, folder, path)
+}
+
+fn resolve_with(home: impl Fn() -> Option<PathBuf>, folder: &Path, path: &Path) -> PathBuf {
+    let literal = folder.join(path);
+    match path.strip_prefix("~") {
+        Ok(rest) if !literal.exists() => home().map_or(literal, |home| home.join(rest)),
+        _ => literal,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_leading_tilde_is_the_home() {
+        for (path, meant) in [
+            ("~/a", "/home/me/a"),
+            ("~", "/home/me"),
+            ("~a", "here/~a"),
+            ("./~/a", "here/~/a"),
+            ("/a/~", "/a/~"),
+        ] {
+            let home = || Some("/home/me".into());
+            assert_eq!(resolve_with(home, Path::new("here"), Path::new(path)), Path::new(meant));
+        }
+    }
+}

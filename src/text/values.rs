@@ -1,0 +1,250 @@
+//! Durations, sizes and switches. Letter case, and blanks before a unit, make no difference.
+
+use std::time::Duration;
+
+use super::{is_blank, trim};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The names of a unit, and how many of the smallest unit it is.
+type Unit = (&'static [&'static str], u64);
+
+const TIME: [Unit; 8] = [
+    (&["w", "week", "weeks"], 7 * 86_400 * SECOND),
+    (&["d", "day", "days"], 86_400 * SECOND),
+    (&["h", "hr", "hrs", "hour", "hours"], 3600 * SECOND),
+    (&["m", "min", "mins", "minute", "minutes"], 60 * SECOND),
+    (&["s", "sec", "secs", "second", "seconds"], SECOND),
+    (&["ms", "msec", "msecs", "millis", "millisecond", "milliseconds"], 1_000_000),
+    // The micro sign, and the Greek letter that looks the same.
+    (&["us", "\u{b5}s", "\u{3bc}s", "usec", "microsecond", "microseconds"], 1000),
+    (&["ns", "nsec", "nanosecond", "nanoseconds"], 1),
+];
+
+const BYTES: [Unit; 9] = [
+    (&["", "b", "byte", "bytes"], 1),
+    (&["kb"], 1000),
+    (&["mb"], 1000_u64.pow(2)),
+    (&["gb"], 1000_u64.pow(3)),
+    (&["tb"], 1000_u64.pow(4)),
+    (&["kib", "ki"], 1 << 10),
+    (&["mib", "mi"], 1 << 20),
+    (&["gib", "gi"], 1 << 30),
+    (&["tib", "ti"], 1 << 40),
+];
+
+fn factor(units: &[Unit], name: &str) -> Option<u64> {
+    let is_it = |(names, _): &&Unit| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    units.iter().find(is_it).map(|(_, factor)| *factor)
+}
+
+/// Whether this word is a unit of time, such as `ms` or `seconds`.
+pub fn is_unit_of_time(word: &str) -> bool {
+    factor(&TIME, word).is_some()
+}
+
+/// Parses a duration: `200ms`, `1.5 s`, `7 days`, `1m30s`. One of more than 584 years is
+/// [`Duration::MAX`]; the caller sets the limit.
+///
+/// # Errors
+/// What is wrong, and how to write it.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let text = trim(text);
+    let (mut rest, mut total, mut previous) = (text, 0_u128, u64::MAX);
+    let malformed = || format!("{} is not a duration; write it like 200ms or 2s", quoted(text));
+    loop {
+        let (number, name, after) = quantity(rest)?.ok_or_else(malformed)?;
+        if name.is_empty() {
+            return Err(match number == text {
+                true => format!("{number} needs a unit, as in {number}ms or {number}s"),
+                false => malformed(),
+            });
+        }
+        let unit = factor(&TIME, name).ok_or_else(|| {
+            format!("{} is not a unit of time; valid are d, h, m, s, ms, us and ns", quoted(name))
+        })?;
+        if unit >= previous {
+            return Err(malformed());
+        }
+        let (nanoseconds, exact) = scaled(number, unit)?;
+        if !exact {
+            return Err(format!("{} is finer than a nanosecond", quoted(number)));
+        }
+        (rest, total, previous) = (after, total + nanoseconds, unit);
+        if rest.is_empty() {
+            return Ok(u64::try_from(total).map_or(Duration::MAX, Duration::from_nanos));
+        }
+    }
+}
+
+/// Parses two durations: `150ms..300ms` or `150-300 ms`. The caller checks their order.
+///
+/// # Errors
+/// What is wrong, and how to write it.
+pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
+    // Three dots come first: `1...5s` does not end at half a second.
+    let bounds = ["...", "..", "…", "-", "–"].iter().find_map(|dots| text.split_once(dots));
+    let (min, max) = bounds
+        .filter(|(min, max)| !trim(min).is_empty() && !trim(max).is_empty())
+        .ok_or("expected a range, such as 150ms..300ms")?;
+    let end = duration(max)?;
+    match (quantity(trim(min))?, quantity(trim(max))?) {
+        (Some((number, "", "")), Some((_, unit, ""))) => {
+            Ok((duration(&format!("{number}{unit}"))?, end))
+        }
+        _ => Ok((duration(min)?, end)),
+    }
+}
+
+/// Parses a number of bytes: `4096`, `64MiB` (powers of 1024), `1.5 GB` (powers of 1000). A
+/// fraction of a byte is dropped.
+///
+/// # Errors
+/// What is wrong, and how to write it.
+pub fn size(text: &str) -> Result<u64, String> {
+    let text = trim(text);
+    let malformed = || format!("expected a size, such as `64MiB`, found {}", quoted(text));
+    let Some((number, name, "")) = quantity(text)? else { return Err(malformed()) };
+    let Some(unit) = factor(&BYTES, name) else {
+        return Err(match name.to_ascii_uppercase().as_str() {
+            letter @ ("K" | "M" | "G" | "T") => format!(
+                "{} can mean powers of 1024 or of 1000: write {number}{letter}iB or \
+                 {number}{letter}B",
+                quoted(text)
+            ),
+            _ => malformed(),
+        });
+    };
+    // `1.000` is a thousand in many countries.
+    if unit == 1 && number.contains('.') {
+        return Err(format!("{} is not a whole number of bytes", quoted(text)));
+    }
+    u64::try_from(scaled(number, unit)?.0).map_err(|_| format!("{} is too large", quoted(text)))
+}
+
+/// Parses a switch: `true`, `yes`, `on`, `1`, or their opposites.
+///
+/// # Errors
+/// What would be valid.
+pub fn boolean(text: &str) -> Result<bool, String> {
+    match trim(text).to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err("expected `true` or `false`".to_owned()),
+    }
+}
+
+/// Splits a text into the number at its start, the letters after it, and the rest. `None` if it
+/// does not start with a number.
+fn quantity(text: &str) -> Result<Option<(&str, &str, &str)>, String> {
+    let split = |text, belongs: fn(char) -> bool| {
+        let rest = str::trim_start_matches(text, belongs);
+        (&text[..text.len() - rest.len()], rest.trim_start_matches(is_blank))
+    };
+    let (number, rest) = split(text, |c| c.is_ascii_digit() || c == '.' || c == ',');
+    if !number.contains(|c: char| c.is_ascii_digit()) {
+        return Ok(None);
+    }
+    if number.contains(',') {
+        return Err(format!(
+            "the comma in {} can mark decimals or thousands: write {} or {}",
+            quoted(number),
+            quoted(&number.replace(',', ".")),
+            quoted(&number.replace(',', ""))
+        ));
+    }
+    let (unit, rest) = split(rest, char::is_alphabetic);
+    Ok(Some((number, unit, rest)))
+}
+
+/// Multiplies a decimal number by a whole one. Returns the whole part of the product, which is
+/// beyond `u64` if the number is, and whether that is all of it.
+fn scaled(number: &str, unit: u64) -> Result<(u128, bool), String> {
+    const MOST_DECIMALS: usize = 18;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if fraction.is_empty() || fraction.contains('.') {
+        return Err(format!("{} is not a number", quoted(number)));
+    }
+    let value = |digits: &str| {
+        let next = |value: u128, digit: u8| (value * 10 + u128::from(digit - b'0')).min(1 << 64);
+        digits.bytes().fold(0, next)
+    };
+    let fraction = fraction.trim_end_matches('0');
+    let decimals = fraction.len().min(MOST_DECIMALS);
+    let scale = 10_u128.pow(decimals as u32);
+    let part = value(&fraction[..decimals]) * u128::from(unit);
+    let exact = decimals == fraction.len() && part.is_multiple_of(scale);
+    Ok((value(whole) * u128::from(unit) + part / scale, exact))
+}
+
+/// Puts the start of a text in backquotes, without anything that a terminal would obey.
+fn quoted(text: &str) -> String {
+    const SHOWN: usize = 40;
+    let shown: String = text.chars().take(SHOWN).flat_map(char::escape_debug).collect();
+    format!("`{shown}{}`", if text.chars().nth(SHOWN).is_some() { "…" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn durations_are_read_as_people_write_them() {
+        for text in ["500ms", "500 ms", " 500\u{a0}MS ", ".5s", "0.5 Seconds", "500000µs"] {
+            assert_eq!(duration(text), Ok(500 * MS), "{text}");
+        }
+        assert_eq!(duration("1m30s"), Ok(90_000 * MS));
+        assert_eq!(duration("1 day 2 h"), Ok(26 * 3_600_000 * MS));
+        assert_eq!(duration(&format!("{}w", "9".repeat(99))), Ok(Duration::MAX));
+        for text in ["150ms..300ms", "150..300ms", "150 - 300 ms", "0.15s–300ms", "150...300ms"] {
+            assert_eq!(duration_range(text), Ok((150 * MS, 300 * MS)), "{text}");
+        }
+    }
+
+    #[test]
+    fn doubtful_durations_name_the_cause() {
+        for (text, cause) in [
+            ("1,5s", "the comma in `1,5` can mark decimals or thousands: write `1.5` or `15`"),
+            ("5", "5 needs a unit"),
+            ("1m30", "is not a duration"),
+            ("1 000 ms", "is not a duration"),
+            ("1s 1s", "is not a duration"),
+            ("-1s", "is not a duration"),
+            ("", "is not a duration"),
+            ("2 months", "`months` is not a unit"),
+            ("1.2.3s", "is not a number"),
+            ("0.5ns", "finer than a nanosecond"),
+        ] {
+            let message = duration(text).unwrap_err();
+            assert!(message.contains(cause), "{text}: {message}");
+        }
+        assert!(duration_range("150..300").unwrap_err().contains("needs a unit"));
+        assert!(duration_range("150ms").unwrap_err().contains("expected a range"));
+    }
+
+    #[test]
+    fn sizes_are_decimal_or_binary() {
+        for (text, bytes) in
+            [("24 MB", 24_000_000), ("24mib", 24 << 20), ("1.5Gi", 3 << 29), ("100", 100)]
+        {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for (text, cause) in [
+            ("24m", "write 24MiB or 24MB"),
+            ("1,5 GB", "the comma"),
+            ("1.000", "whole number"),
+            ("99999999TiB", "too large"),
+            ("24 MB each", "expected a size"),
+        ] {
+            assert!(size(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn switches_have_several_names() {
+        assert_eq!(["True", " yes", "OFF", "0"].map(boolean), [true, true, false, false].map(Ok));
+        assert!(boolean("maybe").is_err());
+    }
+}
