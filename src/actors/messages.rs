@@ -12,6 +12,7 @@
 //! | [`Observe`], [`AdminCall`], [`TakeSnapshot`], [`End`] | supervisor | server | a bug |
 //! | [`Apply`], [`Query`], [`Wake`], [`End`] | server | state machine | a bug |
 //! | [`Inspect`], [`SetApplyDelay`] | supervisor | state machine | a bug |
+//! | [`Peek`] | sandbox | state machine | a bug |
 //! | [`End`] | sandbox | supervisor | a bug |
 //! | [`SnapshotRequest`] | server | state machine | a bug |
 //! | [`Applied`], [`SnapshotReply`], [`End`] | state machine | server | a bug |
@@ -221,6 +222,11 @@ pub(crate) struct Query {
 #[derive(Message)]
 #[rtype(result = "Inspection")]
 pub(crate) struct Inspect;
+
+/// Asks a state machine a query at once, even if it is paused. The answer has `last_applied`.
+#[derive(Message)]
+#[rtype(result = "(Index, Bytes)")]
+pub(crate) struct Peek(pub(crate) Bytes);
 
 /// What a state machine reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]

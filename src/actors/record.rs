@@ -7,7 +7,7 @@ use std::io::Write;
 use std::rc::Rc;
 
 use jangada_invariants::{Fact, Monitor, Property, Violation};
-use jangada_raft::{Message, RequestVoteReply, RoleKind, ServerId};
+use jangada_raft::{Message, RequestVoteReply, RoleKind, ServerId, Time};
 
 use super::clock::Clock;
 use super::panic::last_panic_message;
@@ -22,6 +22,7 @@ pub struct Recorder {
 }
 
 type Watcher<T> = Box<dyn FnMut(&T)>;
+type FactWatcher = Box<dyn FnMut(Time, &Fact<'_>)>;
 
 struct Record {
     clock: Clock,
@@ -29,6 +30,7 @@ struct Record {
     watchers: Vec<Watcher<Event>>,
     trace: Option<Box<dyn Write>>,
     trace_watchers: Vec<Watcher<TraceEvent>>,
+    fact_watcher: Option<FactWatcher>,
     /// Whether applied commands are recorded, and votes.
     commands: bool,
     /// The latest votes and refusals.
@@ -59,6 +61,7 @@ impl Recorder {
             watchers: Vec::new(),
             trace,
             trace_watchers: Vec::new(),
+            fact_watcher: None,
             commands,
             votes: VecDeque::new(),
             violation: None,
@@ -101,6 +104,16 @@ impl Recorder {
     /// As [`watch`](Self::watch).
     pub fn watch_trace(&self, watcher: impl FnMut(&TraceEvent) + 'static) {
         self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with everything that the monitor is told from now on, in place of an earlier
+    /// one.
+    ///
+    /// # Panics
+    /// As [`watch`](Self::watch).
+    #[doc(hidden)]
+    pub fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
+        self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
     }
 
     /// Returns the clock that times the events.
@@ -168,6 +181,9 @@ impl Recorder {
     /// Not inlined, so that without a monitor the caller does no work for the fact.
     #[inline(never)]
     fn report_to_monitor(&self, fact: &Fact<'_>) {
+        if let Record { fact_watcher: Some(watcher), clock, .. } = &mut *self.record.borrow_mut() {
+            watcher(clock.now(), fact);
+        }
         if let Some(monitor) = &self.monitor
             && let Err(violation) = monitor.borrow_mut().observe(fact)
         {

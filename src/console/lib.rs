@@ -8,30 +8,50 @@
 //! In virtual time (`--virtual`, `jangada replay`) nothing happens while a line is typed or read: a
 //! [`Debugger`](jangada_lab::replay) advances the cluster as the lines say, and all output is in order.
 //!
-//! `jangada run` has no prompt, and shows the same tables on a [`PlainScreen`].
+//! `jangada run` has no prompt, and shows the same tables on a [`PlainScreen`]. The page of
+//! `jangada web` has the session in virtual time and the tables, but no terminal: only those are
+//! built for WebAssembly.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(not(unix), allow(dead_code, reason = "colours and queued notices are for terminals"))]
 
+#[cfg(unix)]
 pub mod fleet;
+#[cfg(unix)]
 mod helper;
 mod logs;
 mod members;
 mod notices;
+#[cfg(unix)]
 mod options;
 mod paint;
 mod plain;
+#[cfg(unix)]
 mod prompt;
 mod render;
+#[cfg(unix)]
 mod screen;
+#[cfg(unix)]
 mod session;
 mod status;
 mod table;
+mod transcript;
+#[cfg(unix)]
+mod virtual_prompt;
 mod virtual_session;
+#[cfg(unix)]
 mod wall_clock;
 
 pub use notices::watch_notices;
+#[cfg(unix)]
 pub use options::{Options, SessionOptions};
 pub use paint::ColorChoice;
 pub use plain::PlainScreen;
+#[cfg(unix)]
 pub use session::main;
-pub use virtual_session::replay;
+#[cfg(unix)]
+pub use virtual_prompt::replay;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use transcript::{LineKind, Transcript};
+pub use virtual_session::Session;

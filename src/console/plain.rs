@@ -8,8 +8,7 @@ use jangada_lab::run::{Screen, Table};
 use jangada_script::Step;
 
 use super::paint::Paint;
-use super::render;
-use super::screen::COLUMNS;
+use super::render::{self, COLUMNS};
 
 /// Writes results as plain text, without live notices or progress.
 pub struct PlainScreen<W> {

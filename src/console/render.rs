@@ -12,6 +12,9 @@ use super::paint::{Color, Paint};
 use super::table::{self, Column};
 use super::{members, status};
 
+/// The width of a pipe, and of a terminal that does not report its own.
+pub(super) const COLUMNS: usize = 120;
+
 /// Formats a table. That of the servers is no wider than `width` columns, if that is possible.
 pub(crate) fn text(table: &Table, width: usize, paint: Paint) -> String {
     match table {

@@ -13,7 +13,7 @@ use jangada_script::Step;
 
 use super::notices::{Notice, NoticeSender};
 use super::paint::{Color, Paint};
-use super::render;
+use super::render::{self, COLUMNS};
 
 pub(crate) struct Terminal {
     output: Paint,
@@ -55,9 +55,6 @@ enum ContentState {
     /// It is not text, and this is a terminal.
     Hidden,
 }
-
-/// The width of a pipe, and of a terminal that does not report its own.
-pub(super) const COLUMNS: usize = 120;
 
 impl Terminal {
     /// Creates a screen on standard output, which is a terminal or not.

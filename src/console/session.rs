@@ -10,7 +10,7 @@ use jangada_files::{Answer, Query, escape_control};
 use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
 use jangada_lab::why::LiveRun;
 use jangada_raft::ServerId;
-use jangada_script::{Inquiry, Statement, Variables, Wait, pluralize};
+use jangada_script::{Inquiry, Statement, pluralize};
 use rustyline::ExternalPrinter;
 use tokio::sync::oneshot;
 
@@ -19,7 +19,8 @@ use super::notices::{NoticeFilter, NoticeSender};
 use super::paint::Color;
 use super::prompt::{self, Lines, Prompt};
 use super::screen::{NoticeSink, SharedProgressBar, Terminal};
-use super::{Options, SessionOptions, virtual_session};
+use super::virtual_session::{OUTCOME_UNKNOWN, may_change_files};
+use super::{Options, SessionOptions, virtual_prompt};
 use crate::fleet::RemoteCluster;
 
 /// The exit status after a line that could not be carried out.
@@ -30,10 +31,6 @@ const EXIT_PARSE_ERROR: u8 = 2;
 const MAX_NAMES: u64 = 1000;
 /// How long completion waits for the file names.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The message after a write was interrupted.
-pub(super) const OUTCOME_UNKNOWN: &str =
-    "interrupted: outcome unknown, the files may have changed or not; check with `list` and `stat`";
 
 struct Session<C: Explain> {
     runner: Runner<C>,
@@ -57,7 +54,7 @@ trait Explain: Cluster {
 /// after errors, it is 1 after either.
 pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
-        return virtual_session::open(options);
+        return virtual_prompt::open(options);
     }
     exit_code(jangada_actors::run(ClockKind::Real, run(options)).and_then(|status| status))
 }
@@ -292,22 +289,6 @@ impl Explain for RemoteCluster {
     }
 }
 
-pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
-    match jangada_script::parse(text, variables) {
-        Ok(Some(Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call))) => {
-            call.command.is_write()
-        }
-        Ok(Some(statement)) => matches!(
-            statement,
-            Statement::Submit(_)
-                | Statement::Let { .. }
-                | Statement::Expect(_)
-                | Statement::Wait(Wait::Jobs)
-        ),
-        Ok(None) | Err(_) => false,
-    }
-}
-
 /// Returns when Ctrl-C is pressed; the first call keeps it from ending the process.
 async fn interrupt() {
     if let Err(error) = tokio::signal::ctrl_c().await {
@@ -330,22 +311,5 @@ fn notice_printer(
             Some(printer) => printer.print(text).map_err(io::Error::other),
             None => io::stderr().write_all(text.as_bytes()),
         };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recognizes_lines_that_may_change_files() {
-        let changes = |line| may_change_files(line, &Variables::new());
-        for line in ["load a", "append a b", "& delete a", "submit x.jangada", "let f = load a"] {
-            assert!(changes(line), "{line}");
-        }
-        assert!(changes("& expect unknown delete a") && !changes("& expect unknown cat a"));
-        for line in ["", "# load a", "cat a", "get a b", "list", "status", "crash 1", "laod a"] {
-            assert!(!changes(line), "{line}");
-        }
     }
 }

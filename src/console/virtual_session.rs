@@ -2,85 +2,82 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::path::Path;
-use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::ClockKind;
 use jangada_files::escape_control;
 use jangada_lab::replay::{
     Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
 };
 use jangada_lab::run::{Failure, Flow, Screen};
-use jangada_raft::{ServerId, Time};
-use jangada_script::{LineError, Scenario, Statement, TimeTravel, pluralize};
+use jangada_raft::Time;
+use jangada_script::{LineError, Statement, TimeTravel, Variables, Wait, pluralize};
 
-use super::helper::SharedContext;
-use super::notices::NoticeFilter;
-use super::options::{Options, SessionOptions};
+use super::notices::{Notice, NoticeFilter};
 use super::paint::{Color, Paint};
-use super::prompt::Prompt;
-use super::screen::Terminal;
-use super::session::{OUTCOME_UNKNOWN, end_line, exit_code, may_change_files, open_terminal};
-use super::wall_clock::WallClock;
+use super::transcript::Transcript;
 
 /// How much virtual time passes between checks for Ctrl-C, at the highest pace.
 const SLICE: Duration = Duration::from_secs(1);
 /// How long `step` waits for a message or an event, in virtual time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Session {
-    debugger: Debugger,
-    screen: Rc<Terminal>,
-    wall_clock: WallClock,
+/// The message after a write was interrupted.
+pub(super) const OUTCOME_UNKNOWN: &str =
+    "interrupted: outcome unknown, the files may have changed or not; check with `list` and `stat`";
+
+/// What a session shows besides the results of statements.
+pub(crate) trait SessionScreen: Screen {
+    /// Whether a person watches, and can end a `play` that has no end of its own.
+    fn is_terminal(&self) -> bool;
+    /// Shows complete lines, which may have colours.
+    fn show(&self, text: &str);
+    fn output_paint(&self) -> Paint;
+    fn notice_paint(&self) -> Paint;
+    /// Shows a notice, if live notices are on.
+    fn notice(&self, notice: Notice);
+    /// Switches live notices on or off. Returns whether they were on.
+    fn set_watching(&self, watching: bool) -> bool;
+    /// Reports the failure of a recorded line, after which the session goes on.
+    fn report_failure(&self, failure: &Failure);
+    fn interrupted(&self, why: &str);
+}
+
+/// The time of the person who waits for a session.
+pub(crate) trait RealTime {
+    /// Whether they have interrupted it since this was last asked.
+    fn take_interrupt(&self) -> bool;
+    /// Returns a function that waits for the next slice at this pace, and returns its virtual time;
+    /// `None` if time passes as fast as possible.
+    fn pacer(&self, pace: Option<f64>) -> Option<Box<dyn FnMut() -> Duration + '_>>;
+}
+
+/// Carries out the lines that a person gives, at a terminal or on the page.
+#[doc(hidden)]
+pub struct Session {
+    pub debugger: Debugger,
+    /// Whether time passes until a line is done. Otherwise only its first moment does.
+    pub waits: bool,
+    screen: Rc<dyn SessionScreen>,
+    wall_clock: Rc<dyn RealTime>,
     /// Virtual seconds per second of real time; `None` is as many as possible.
     pace: Option<f64>,
 }
 
-/// Opens the console in virtual time, at the start of a scenario that was read from `path`. The
-/// exit code is that of [`main`](super::main).
-pub fn replay(scenario: &Scenario, path: &Path, options: SessionOptions) -> ExitCode {
-    exit_code(run(Timeline::new(scenario, path), path, options))
-}
-
-/// Opens the console in virtual time, on a new cluster.
-pub(super) fn open(options: &Options) -> ExitCode {
-    let timeline = Timeline::interactive(options.servers, options.seed(), options.disks);
-    exit_code(run(timeline, Path::new(""), options.session))
-}
-
-fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u8> {
-    let (context, prompt) = (SharedContext::default(), Prompt::default());
-    context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
-    prompt.set(prompt_at(Time::default()));
-    let greeting = greeting(&timeline, path);
-    let (mut lines, screen) =
-        open_terminal(ClockKind::Virtual, options, &context, &prompt, &greeting)?;
-    let mut session = Session::new(timeline, screen.clone())?;
-    let mut status = 0;
-    while let Some(line) = session.wall_clock.block_on(lines.next())? {
-        screen.begin_line(line.columns);
-        // Ctrl-C does not interrupt a line that comes after it.
-        session.wall_clock.take_interrupt();
-        let done = session.carry_out(&line.text)?;
-        if end_line(&screen, done, line.number, options, &mut status)? == Flow::Quit {
-            break;
-        }
-        prompt.set(prompt_at(session.debugger.now()));
-        context.update(|context| {
-            context.variables = session.debugger.variables().keys().cloned().collect();
-            context.files = session.debugger.known_files();
-        });
-        lines.done();
-    }
-    screen.set_watching(false);
-    Ok(status)
-}
-
 impl Session {
-    fn new(timeline: Timeline, screen: Rc<Terminal>) -> io::Result<Self> {
-        let wall_clock = WallClock::new(screen.terminal)?;
+    /// Creates a session whose output is collected.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn transcribed(timeline: Timeline, transcript: Rc<Transcript>) -> io::Result<Self> {
+        Self::new(timeline, transcript.clone(), transcript)
+    }
+
+    pub(crate) fn new(
+        timeline: Timeline,
+        screen: Rc<dyn SessionScreen>,
+        wall_clock: Rc<dyn RealTime>,
+    ) -> io::Result<Self> {
         let watching = screen.clone();
         let watcher = move || -> Watcher {
             let (filter, screen) = (RefCell::new(NoticeFilter::default()), watching.clone());
@@ -92,12 +89,12 @@ impl Session {
             })
         };
         let debugger = Debugger::new(timeline, screen.clone(), watcher)?;
-        let pace = screen.terminal.then_some(1.0);
-        Ok(Self { debugger, screen, wall_clock, pace })
+        let pace = screen.is_terminal().then_some(1.0);
+        Ok(Self { debugger, waits: true, screen, wall_clock, pace })
     }
 
     /// Executes a line. The outer error ends the session.
-    fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
+    pub fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
         let statement = match jangada_script::parse(text, self.debugger.variables()) {
             Ok(None) => return Ok(Ok(Flow::Next)),
             Ok(Some(Statement::Quit)) => return Ok(Ok(Flow::Quit)),
@@ -177,11 +174,12 @@ impl Session {
             self.report_fork(forgotten);
         }
         loop {
-            let time = self.debugger.now() + SLICE;
+            let time = self.debugger.now() + if self.waits { SLICE } else { Duration::ZERO };
             match self.debugger.go(Until { time, finished: true, seen: None }) {
                 StopReason::Failed { failure, .. } => return Ok(Err(failure)),
                 StopReason::Finished | StopReason::Seen => return Ok(Ok(())),
-                StopReason::Reached => {}
+                StopReason::Reached if self.waits => {}
+                StopReason::Reached => return Ok(Ok(())),
             }
             if self.wall_clock.take_interrupt() {
                 self.debugger.cancel_step();
@@ -196,14 +194,15 @@ impl Session {
     /// recorded, if anything lies ahead.
     fn play(&mut self, until: Option<Time>) -> Result<(), Failure> {
         let recorded = until.is_none() && self.debugger.has_future();
-        if until.is_none() && !recorded && !self.screen.terminal {
+        if until.is_none() && !recorded && !self.screen.is_terminal() {
             let message =
                 "there is no recorded future to play; give a duration: `play 10s`".to_owned();
             return Err(Failure::Other(message));
         }
-        let mut pacer = self.wall_clock.pacer(self.pace);
+        let wall_clock = self.wall_clock.clone();
+        let mut pacer = wall_clock.pacer(self.pace);
         loop {
-            let slice = pacer.as_mut().map_or(SLICE, |pacer| pacer.wait(&self.wall_clock));
+            let slice = pacer.as_mut().map_or(SLICE, |wait| wait());
             let (now, steps) = (self.debugger.now(), self.debugger.has_steps());
             let end = match until {
                 None if recorded && !steps => Some(self.debugger.timeline().end()),
@@ -220,7 +219,7 @@ impl Session {
                 StopReason::Failed { step, failure }
                     if self.debugger.timeline().steps().get(step).is_some_and(Step::was_typed) =>
                 {
-                    self.screen.report_failure(&failure, None);
+                    self.screen.report_failure(&failure);
                 }
                 StopReason::Failed { step, failure } => {
                     return Err(self.debugger.placed(step, failure));
@@ -364,20 +363,35 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
     text
 }
 
-fn prompt_at(now: Time) -> String {
-    format!("{now}s> ")
+pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
+    match jangada_script::parse(text, variables) {
+        Ok(Some(Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call))) => {
+            call.command.is_write()
+        }
+        Ok(Some(statement)) => matches!(
+            statement,
+            Statement::Submit(_)
+                | Statement::Let { .. }
+                | Statement::Expect(_)
+                | Statement::Wait(Wait::Jobs)
+        ),
+        Ok(None) | Err(_) => false,
+    }
 }
 
-fn greeting(timeline: &Timeline, path: &Path) -> String {
-    let servers = pluralize(timeline.servers() as usize, "server");
-    let what = match timeline.steps().len() {
-        0 => "Time stands still while you type.".to_owned(),
-        lines => format!("{} has {} to run.", path.display(), pluralize(lines, "line")),
-    };
-    format!(
-        "a Raft cluster of {servers} in virtual time. {what}\n\
-         `play 2s` lets time pass, `step` advances by one message, `rewind 1s` goes back.\n\
-         `help` lists the commands, Ctrl-C stops `play`, Ctrl-D exits. Seed: {}.",
-        timeline.seed()
-    )
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognizes_lines_that_may_change_files() {
+        let changes = |line| may_change_files(line, &Variables::new());
+        for line in ["load a", "append a b", "& delete a", "submit x.jangada", "let f = load a"] {
+            assert!(changes(line), "{line}");
+        }
+        assert!(changes("& expect unknown delete a") && !changes("& expect unknown cat a"));
+        for line in ["", "# load a", "cat a", "get a b", "list", "status", "crash 1", "laod a"] {
+            assert!(!changes(line), "{line}");
+        }
+    }
 }

@@ -5,6 +5,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod confinement;
 pub mod diagram;
 pub mod explore;
 pub mod replay;

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use actix::{Actor, Addr};
+use bytes::Bytes;
 use jangada_invariants::{Monitor, Violation};
 use jangada_raft::{Index, MAX_MEMBERS, ServerId};
 use jangada_storage::DiskKind;
@@ -20,7 +21,7 @@ pub use virtual_time::VirtualTime;
 use super::call::Proposer;
 use super::client::{Client, Requester, StateMachineClient};
 use super::clock::Clock;
-use super::messages::End;
+use super::messages::{End, Peek};
 use super::network::Network;
 use super::order::{Meant, Order, OrderError, Servers};
 use super::panic::install_panic_hook;
@@ -120,6 +121,13 @@ impl Sandbox {
     /// If the sandbox has ended.
     pub async fn states(&self) -> Result<Vec<(ServerId, Index, [u8; 32])>, OrderError> {
         self.supervisor.send(GetStates).await.map_err(|_| OrderError::Ended)
+    }
+
+    /// Asks the state machine of a server, past the protocol and the network. Returns its
+    /// `last_applied` and its answer, or `None` if the server is down.
+    #[doc(hidden)]
+    pub async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
+        self.network.running(server)?.machine.send(Peek(query)).await.ok()
     }
 
     /// Returns a new client of the file store, with its own session.

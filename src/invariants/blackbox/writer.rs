@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
+#[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -197,7 +198,10 @@ impl Writer {
 impl Ring {
     /// Opens the ring in this folder, with the files that it has.
     pub(super) fn open(folder: &Path, limit: u64) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let mut builder = DirBuilder::new();
+        #[cfg(unix)]
+        builder.mode(0o700);
+        builder.recursive(true).create(folder)?;
         let mut files = VecDeque::new();
         for (number, path) in files_in(folder)? {
             files.push_back((number, fs::metadata(path)?.len()));
@@ -248,7 +252,9 @@ impl Ring {
         self.make_room(bytes.len() as u64, 0)?;
         let path = self.path_of(number);
         let mut new = OpenOptions::new();
-        let file = new.write(true).create_new(true).mode(0o600).open(path)?;
+        #[cfg(unix)]
+        new.mode(0o600);
+        let file = new.write(true).create_new(true).open(path)?;
         self.current = Some(Current { file, seal, block: 1 });
         self.files.push_back((number, 0));
         self.append(&bytes).inspect_err(|_| self.remove_unfinished(number))

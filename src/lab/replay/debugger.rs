@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::Event;
+use jangada_actors::{Event, Sandbox};
 use jangada_raft::Time;
 use jangada_script::{Expectation, Statement, Variables};
 
@@ -18,6 +18,9 @@ use crate::run::{Failure, Flow, Screen};
 #[doc(hidden)]
 pub type Watcher = Box<dyn FnMut(&Event, bool)>;
 
+/// Called with the sandbox of every replay, before anything happens in it.
+type Observer = Box<dyn Fn(&Sandbox)>;
+
 /// A replayer on its timeline, with the screen and the watcher of its output.
 #[doc(hidden)]
 pub struct Debugger {
@@ -25,6 +28,7 @@ pub struct Debugger {
     pub(super) replayer: Replayer,
     screen: Rc<dyn Screen>,
     watcher: Box<dyn Fn() -> Watcher>,
+    observer: Option<Observer>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +52,7 @@ impl Debugger {
     ) -> io::Result<Self> {
         let replayer = Self::replayer(&timeline, &screen, watcher())?;
         replayer.show(true);
-        Ok(Self { timeline, replayer, screen, watcher: Box::new(watcher) })
+        Ok(Self { timeline, replayer, screen, watcher: Box::new(watcher), observer: None })
     }
 
     fn replayer(
@@ -57,6 +61,37 @@ impl Debugger {
         watch: Watcher,
     ) -> io::Result<Replayer> {
         Replayer::new(timeline, Some(timeline.checkpoints.clone()), None, screen.clone(), watch)
+    }
+
+    /// Goes back to before the beginning.
+    fn begin_anew(&mut self) -> io::Result<()> {
+        self.replayer = Self::replayer(&self.timeline, &self.screen, (self.watcher)())?;
+        if let Some(observer) = &self.observer {
+            observer(self.replayer.sandbox());
+        }
+        Ok(())
+    }
+
+    /// Calls `observer` with the sandbox of every replay from now on, before anything happens in
+    /// it. The run so far is replayed for it.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn observe(&mut self, observer: impl Fn(&Sandbox) + 'static) -> io::Result<()> {
+        let now = self.now();
+        self.observer = Some(Box::new(observer));
+        self.begin_anew()?;
+        // Its failures were reported when they happened.
+        self.goto(now).map(drop)
+    }
+
+    pub fn is_observed(&self) -> bool {
+        self.observer.is_some()
+    }
+
+    /// Returns the live sandbox, to look at it.
+    pub fn present(&self) -> &Replayer {
+        &self.replayer
     }
 
     pub fn now(&self) -> Time {
@@ -115,7 +150,7 @@ impl Debugger {
         let ahead = begun - usize::from(under_way);
         let mut failed = None;
         if time < self.replayer.now() {
-            self.replayer = Self::replayer(&self.timeline, &self.screen, (self.watcher)())?;
+            self.begin_anew()?;
         }
         // The output of the moment that is left is dropped.
         self.replayer.trace_sink.replace_queue(None);

@@ -18,7 +18,8 @@ use super::fingerprint::{Fingerprint, TraceCheckpoints};
 use super::replay_screen::ReplayScreen;
 use super::timeline::{Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
-use crate::run::{Failure, Flow, Runner, Screen};
+use crate::confinement;
+use crate::run::{Failure, Flow, Runner, Screen, ShownCall};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
@@ -111,7 +112,10 @@ impl Replayer {
         let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;
         let clock = sandbox.clock();
         let sink = trace_sink.clone();
-        sandbox.events().watch_trace(move |line| sink.add(line));
+        sandbox.events().watch_trace(move |line| {
+            sink.add(line);
+            confinement::note_work(sink.fingerprint().lines);
+        });
         let watched = replay_screen.clone();
         sandbox.events().watch(move |event| watch(event, watched.shows_events()));
         let runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
@@ -151,6 +155,18 @@ impl Replayer {
         self.time.block_on(async { self.sandbox().status().await.ok() })
     }
 
+    /// Waits for questions to the sandbox that change nothing in it.
+    #[doc(hidden)]
+    pub fn inspect<T>(&self, questions: impl Future<Output = T>) -> T {
+        self.time.block_on(questions)
+    }
+
+    /// Returns the latest file commands and their outcomes, oldest first.
+    #[doc(hidden)]
+    pub fn latest_calls(&self) -> Vec<ShownCall> {
+        self.observer.latest_calls()
+    }
+
     /// Returns when each step so far began.
     pub(crate) fn began(&self) -> &[Time] {
         &self.began
@@ -184,10 +200,10 @@ impl Replayer {
         self.replay_screen.show_events(false);
         // The answer is shown at once, and not queued.
         let queue = self.trace_sink.replace_queue(None);
-        let done = time.block_on(async {
+        let done = time.block_on(confinement::bounded(async {
             time.until_idle().await;
             self.observer.execute(statement).await
-        });
+        }));
         self.trace_sink.replace_queue(queue);
         self.replay_screen.show_events(true);
         done
@@ -203,7 +219,7 @@ impl Replayer {
     ) -> StopReason {
         let time = self.time.clone();
         self.fresh = false;
-        time.block_on(async {
+        time.block_on(confinement::bounded(async {
             loop {
                 let reason = self.next_stop(steps, without, until).await;
                 time.until_idle().await;
@@ -213,7 +229,7 @@ impl Replayer {
                     None => {}
                 }
             }
-        })
+        }))
     }
 
     /// As [`follow`](Self::follow), but does not stop at a step that fails.

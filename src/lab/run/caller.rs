@@ -9,13 +9,14 @@ use bytes::Bytes;
 use jangada_actors::{Client, ClientError, ClientResponse, Clock, ClockKind, Consistency};
 use jangada_files::{Answer, ByteSize, Command, FileInfo, MAX_DATA, Query, Refusal, VersionInfo};
 use jangada_invariants::{Operation, Outcome};
-use jangada_raft::Index;
+use jangada_raft::{Index, ServerId};
 use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
 
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
 use super::host::{AtomicFile, Chunks, HostError, Input};
 use super::screen::{Progress, Screen, Table};
+use super::shown_calls::ShownCalls;
 
 /// Runs file commands, in the foreground or in the background.
 #[derive(Clone)]
@@ -26,6 +27,9 @@ pub(super) struct Caller {
     pub(super) clock_kind: ClockKind,
     pub(super) screen: Rc<dyn Screen>,
     pub(super) calls: Rc<RefCell<CallHistory>>,
+    pub(super) shown: Rc<RefCell<ShownCalls>>,
+    /// The only server that the client asks.
+    pub(super) server: Option<ServerId>,
     /// Which client this is in the history: 0 is the foreground.
     pub(super) number: u64,
     /// The directory that relative host paths start from.
@@ -61,6 +65,13 @@ pub(super) struct ReadResult {
 impl Caller {
     /// Runs a command and shows what it asked for. Returns a description of the outcome.
     pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
+        let mut shown = ShownCalls::begin(&self.shown, command, self.server, self.clock);
+        let done = self.carry_out(command).await;
+        shown.end(&done);
+        done
+    }
+
+    async fn carry_out(&self, command: &FileCommand) -> Result<String, Failure> {
         match command {
             FileCommand::Load(load) => self.load(load).await.map(|file| describe_loaded(&file)),
             FileCommand::List(consistency) => {

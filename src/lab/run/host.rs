@@ -1,8 +1,7 @@
 //! Files on the host: read in chunks, and written atomically.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -10,6 +9,8 @@ use jangada_actors::{ClockKind, Source};
 use jangada_files::{ByteSize, CHUNK_BYTES, Limits};
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
+
+use crate::confinement;
 
 /// Why a file on the host cannot be used.
 pub(super) struct HostError(pub(super) String);
@@ -33,15 +34,21 @@ impl HostError {
     }
 }
 
+type Reader = Box<dyn Read + Send>;
+
 /// A file on the host, opened for reading.
 pub(super) struct Input {
-    file: File,
+    file: Reader,
     pub(super) size: u64,
 }
 
 impl Input {
     /// Opens a regular file that is not larger than the file store allows.
     pub(super) fn open(path: &Path) -> Result<Self, HostError> {
+        if let Some(bytes) = confinement::read(path) {
+            let bytes = bytes.map_err(HostError)?;
+            return Ok(Self { size: bytes.len() as u64, file: Box::new(io::Cursor::new(bytes)) });
+        }
         let limit = Limits::default().file_bytes;
         // Checked before opening, because opening a pipe would block until it has a writer.
         let metadata = fs::metadata(path).map_err(|error| HostError::io("read", path, &error))?;
@@ -60,7 +67,7 @@ impl Input {
             return Err(HostError::too_large(path, size, limit));
         }
         let file = File::open(path).map_err(|error| HostError::io("read", path, &error))?;
-        Ok(Self { file, size })
+        Ok(Self { file: Box::new(file), size })
     }
 
     /// Reads the whole file, unless it is larger than `limit`.
@@ -70,7 +77,7 @@ impl Input {
         }
         // One byte more than expected shows that the file has grown.
         let mut bytes = Vec::with_capacity(self.size as usize);
-        (&self.file).take(self.size + 1).read_to_end(&mut bytes)?;
+        (&mut self.file).take(self.size + 1).read_to_end(&mut bytes)?;
         Ok(Some(bytes.into()))
     }
 
@@ -89,7 +96,7 @@ pub(super) enum Chunks {
     /// All of them, in memory.
     Whole(Bytes),
     /// Read on demand.
-    Direct(File),
+    Direct(Reader),
     /// Read ahead by another thread.
     Ahead(mpsc::Receiver<io::Result<Bytes>>),
 }
@@ -107,7 +114,7 @@ impl Source for Chunks {
 /// Reads a file on a thread of its own, a few chunks ahead. The thread ends at the end of the file,
 /// or when the receiver is dropped.
 #[expect(clippy::disallowed_methods, reason = "only in real time, where no seed governs")]
-fn read_ahead(mut file: File) -> mpsc::Receiver<io::Result<Bytes>> {
+fn read_ahead(mut file: Reader) -> mpsc::Receiver<io::Result<Bytes>> {
     /// The most chunks that wait to be received.
     const AHEAD: usize = 4;
     let (sender, receiver) = mpsc::channel(AHEAD);
@@ -122,7 +129,7 @@ fn read_ahead(mut file: File) -> mpsc::Receiver<io::Result<Bytes>> {
     receiver
 }
 
-fn next_chunk(file: &mut File) -> io::Result<Option<Bytes>> {
+fn next_chunk(file: &mut Reader) -> io::Result<Option<Bytes>> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
     Ok((!chunk.is_empty()).then(|| chunk.into()))
@@ -139,6 +146,7 @@ impl AtomicFile {
     /// Creates a temporary file that will replace `target`. If a scenario writes it, this must be
     /// in the `folder` of the scenario.
     pub(super) fn create(target: &Path, folder: Option<&Path>) -> Result<Self, HostError> {
+        confinement::check_write(target).map_err(HostError)?;
         if target.file_name().is_none() || target.is_dir() {
             return Err(HostError::directory(target));
         }
@@ -151,12 +159,11 @@ impl AtomicFile {
                 target.display()
             )));
         }
-        let temporary = tempfile::Builder::new()
-            .prefix(".jangada-")
-            // Subject to the umask, as for any new file.
-            .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(directory);
-        let temporary = temporary.map_err(|error| {
+        let mut builder = tempfile::Builder::new();
+        // Subject to the umask, as for any new file.
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
+        let temporary = builder.prefix(".jangada-").tempfile_in(directory).map_err(|error| {
             let error = match error.kind() {
                 io::ErrorKind::NotFound => io::Error::other("its directory does not exist"),
                 _ => error,

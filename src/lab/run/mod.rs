@@ -15,6 +15,7 @@ mod jobs;
 mod record;
 mod references;
 mod screen;
+mod shown_calls;
 #[cfg(test)]
 mod tests;
 mod watch_files;
@@ -30,6 +31,7 @@ pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
 pub(crate) use screen::NoScreen;
 pub use screen::{Progress, Screen, Table};
+pub use shown_calls::ShownCall;
 
 use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
@@ -39,6 +41,7 @@ use self::host::{AtomicFile, HostError, Input};
 use self::jobs::Jobs;
 use self::record::{CommandOutcome, Recording};
 use self::references::{Reference, for_each_reference};
+use self::shown_calls::ShownCalls;
 use jangada_actors::{
     Client, ClockKind, Consistency, Event, EventKind, Membership, Order, OrderError, Sandbox,
     ServerStatus, Servers,
@@ -62,6 +65,7 @@ pub struct Runner<C = Sandbox> {
     variables: Variables,
     jobs: Jobs,
     calls: Rc<RefCell<CallHistory>>,
+    shown: Rc<RefCell<ShownCalls>>,
     recording: Rc<RefCell<Recording>>,
     /// The directory that relative host paths start from at the prompt.
     working_dir: PathBuf,
@@ -113,6 +117,7 @@ impl<C: Cluster> Runner<C> {
             variables: Variables::new(),
             jobs: Jobs::default(),
             calls: Rc::default(),
+            shown: Rc::default(),
             recording: Rc::default(),
             working_dir: PathBuf::new(),
             scenario_dirs: Vec::new(),
@@ -134,6 +139,7 @@ impl<C: Cluster> Runner<C> {
             variables: self.variables.clone(),
             jobs: Jobs::default(),
             calls: self.calls.clone(),
+            shown: self.shown.clone(),
             recording: self.recording.clone(),
             working_dir: self.working_dir.clone(),
             scenario_dirs: Vec::new(),
@@ -170,6 +176,10 @@ impl<C: Cluster> Runner<C> {
     /// Returns the names and uuids of the files seen so far.
     pub(crate) fn known_files(&self) -> Vec<String> {
         self.calls.borrow().known_files()
+    }
+
+    pub(crate) fn latest_calls(&self) -> Vec<ShownCall> {
+        self.shown.borrow().latest()
     }
 
     /// Counts the clients' calls so far by their outcome.
@@ -495,6 +505,8 @@ impl<C: Cluster> Runner<C> {
             clock_kind: self.clock_kind,
             screen: self.screen.clone(),
             calls: self.calls.clone(),
+            shown: self.shown.clone(),
+            server,
             number: 0,
             base_dir: self.base_dir().to_owned(),
             in_scenario: self.scenario_dir().is_some(),
@@ -676,6 +688,7 @@ impl<C: Cluster> Runner<C> {
     /// Returns the path of a new file on the host. Fails if it exists.
     fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
         let path = self.base_dir().join(path);
+        crate::confinement::check_write(&path).map_err(Failure::Host)?;
         if path.exists() {
             let message = format!("{} exists; choose another name, or remove it", path.display());
             return Err(Failure::Other(message));

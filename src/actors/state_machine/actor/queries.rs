@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context, Handler};
+use actix::prelude::{AsyncContext, Context, Handler, MessageResult};
 use jangada_museum::{Bug, enabled};
 use jangada_net::{CallError, Response};
 use jangada_raft::Refusal;
 
 use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
-use crate::messages::Query;
+use crate::messages::{Peek, Query};
 
 /// The largest answer to a query. It must fit into a frame to another process: a client would
 /// repeat a query whose answer is lost, at one server after the other.
@@ -37,6 +37,14 @@ impl Handler<Query> for StateMachineActor {
         } else {
             answer(query.reply, Err(CallError::Refused(Refusal::Busy)));
         }
+    }
+}
+
+impl Handler<Peek> for StateMachineActor {
+    type Result = MessageResult<Peek>;
+
+    fn handle(&mut self, Peek(query): Peek, _: &mut Context<Self>) -> Self::Result {
+        MessageResult((self.shared.applied(), self.machine.query(&query)))
     }
 }
 

@@ -1,0 +1,101 @@
+//! Confines the runs of one thread, for scenarios that strangers send: they read a few files from
+//! memory, write none, and take a bounded time.
+//!
+//! It holds for the thread and not for one run, so that no replay can be forgotten: a question, a
+//! query and a lesson each start sandboxes of their own.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::path::{Component, Path, PathBuf};
+use std::pin::pin;
+use std::task::Waker;
+
+use bytes::Bytes;
+
+/// What the runs of a thread may use.
+pub struct Confinement {
+    /// All files that they can read, by their paths from the scenario.
+    pub files: BTreeMap<PathBuf, Bytes>,
+    /// Whether a run must be given up at once. It is asked often, with the number of lines of a
+    /// trace if that is known; once it says yes, it must go on saying so until [`GivenUp`] is
+    /// caught.
+    pub gives_up: Box<dyn Fn(Option<u64>) -> bool>,
+}
+
+/// What unwinds the stack of a run that is given up. There is no other way out of a moment that
+/// does not end.
+pub struct GivenUp;
+
+thread_local! {
+    static CONFINEMENT: RefCell<Option<Confinement>> = const { RefCell::new(None) };
+    /// Wakes the future that drives the present run.
+    static DRIVER: RefCell<Option<Waker>> = const { RefCell::new(None) };
+}
+
+impl Confinement {
+    /// Confines this thread from now on.
+    pub fn enter(self) {
+        CONFINEMENT.set(Some(self));
+    }
+}
+
+/// Returns the content of a file or why there is none, if this thread is confined.
+pub(crate) fn read(path: &Path) -> Option<Result<Bytes, String>> {
+    CONFINEMENT.with_borrow(|confinement| {
+        let files = &confinement.as_ref()?.files;
+        let plain: PathBuf = path.components().filter(|it| *it != Component::CurDir).collect();
+        Some(files.get(&plain).cloned().ok_or_else(|| {
+            let names: Vec<_> = files.keys().map(|name| name.to_string_lossy()).collect();
+            format!(
+                "cannot read {}: the page reads no file of this computer. It has only {}",
+                path.display(),
+                names.join(", ")
+            )
+        }))
+    })
+}
+
+/// Fails if this thread is confined.
+pub(crate) fn check_write(path: &Path) -> Result<(), String> {
+    match CONFINEMENT.with_borrow(Option::is_some) {
+        true => Err(format!(
+            "cannot write {}: the page writes no file of this computer. `cat` shows a file, and \
+             the page's own button saves the run",
+            path.display()
+        )),
+        false => Ok(()),
+    }
+}
+
+fn gives_up(lines: Option<u64>) -> bool {
+    CONFINEMENT.with_borrow(|it| it.as_ref().is_some_and(|it| (it.gives_up)(lines)))
+}
+
+/// Called with the length of a trace whenever it has grown.
+pub(crate) fn note_work(lines: u64) {
+    // Reading a clock takes longer than a line does.
+    if lines.is_multiple_of(256)
+        && gives_up(Some(lines))
+        && let Some(driver) = DRIVER.take()
+    {
+        driver.wake();
+    }
+}
+
+/// Drives a run, and unwinds with [`GivenUp`] if it is given up. Until then nothing is woken, so
+/// the run is the same as without this.
+pub(crate) async fn bounded<T>(run: impl Future<Output = T>) -> T {
+    if CONFINEMENT.with_borrow(Option::is_none) {
+        return run.await;
+    }
+    let mut run = pin!(run);
+    poll_fn(|context| {
+        if gives_up(None) {
+            std::panic::resume_unwind(Box::new(GivenUp));
+        }
+        DRIVER.set(Some(context.waker().clone()));
+        run.as_mut().poll(context)
+    })
+    .await
+}

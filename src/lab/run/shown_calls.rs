@@ -1,0 +1,82 @@
+//! The latest file commands and their outcomes, for a picture of the client.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
+use jangada_actors::Clock;
+use jangada_raft::{ServerId, Time};
+use jangada_script::FileCommand;
+
+use super::failure::Failure;
+use super::record::CommandOutcome;
+
+/// The most calls that are kept.
+const MAX_CALLS: usize = 20;
+
+/// A file command of a scenario or of the prompt.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct ShownCall {
+    /// Counts the calls of the run, from 1.
+    pub number: u64,
+    pub command: FileCommand,
+    /// The only server that is asked.
+    pub server: Option<ServerId>,
+    pub began: Time,
+    pub ended: Option<Time>,
+    /// Whether it was carried out, if that is known.
+    pub done: Option<bool>,
+    /// The result, or why there is none.
+    pub text: String,
+}
+
+#[derive(Default)]
+pub(super) struct ShownCalls(VecDeque<ShownCall>);
+
+/// A call that waits for its answer. If this is dropped before, its outcome is unknown.
+pub(super) struct OpenCall<'a> {
+    calls: &'a RefCell<ShownCalls>,
+    number: u64,
+    clock: Clock,
+    outcome: (Option<bool>, String),
+}
+
+impl ShownCalls {
+    pub(super) fn begin<'a>(
+        calls: &'a RefCell<Self>,
+        command: &FileCommand,
+        server: Option<ServerId>,
+        clock: Clock,
+    ) -> OpenCall<'a> {
+        let Self(all) = &mut *calls.borrow_mut();
+        let number = all.back().map_or(1, |last| last.number + 1);
+        if all.len() == MAX_CALLS {
+            all.pop_front();
+        }
+        let (command, began, text) = (command.clone(), clock.now(), String::new());
+        all.push_back(ShownCall { number, command, server, began, ended: None, done: None, text });
+        OpenCall { calls, number, clock, outcome: (None, "interrupted".to_owned()) }
+    }
+
+    pub(super) fn latest(&self) -> Vec<ShownCall> {
+        self.0.iter().cloned().collect()
+    }
+}
+
+impl OpenCall<'_> {
+    pub(super) fn end(&mut self, done: &Result<String, Failure>) {
+        let known = CommandOutcome::of(done) != CommandOutcome::Unknown;
+        let text = done.as_ref().map_or_else(Failure::to_string, String::clone);
+        self.outcome = (known.then_some(done.is_ok()), text);
+    }
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        let ShownCalls(all) = &mut *self.calls.borrow_mut();
+        if let Some(call) = all.iter_mut().find(|call| call.number == self.number) {
+            call.ended = Some(self.clock.now());
+            (call.done, call.text) = std::mem::take(&mut self.outcome);
+        }
+    }
+}
