@@ -15,6 +15,7 @@ mod run;
 mod serve;
 mod shell;
 mod sim;
+mod streams;
 mod token;
 mod why;
 
@@ -214,7 +215,7 @@ fn invalid(why: impl Display) -> Failure {
 
 /// The error of a command that was given a file that it cannot use.
 fn invalid_file(path: &Path, error: impl Display) -> Failure {
-    invalid(format!("{}: {error}", path.display()))
+    invalid(format!("{}: {error}", jangada_text::name(path)))
 }
 
 /// The error of a command that failed for another reason.

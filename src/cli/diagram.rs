@@ -1,7 +1,6 @@
 //! `jangada diagram`: draws a trace.
 
-use std::fs::{self, File};
-use std::io::BufReader;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,13 +9,13 @@ use clap::Args;
 use jangada::diagram::{View, draw};
 use jangada::raft::ServerId;
 
-use super::{Outcome, invalid_file, print_error};
+use super::{Outcome, invalid, invalid_file, print_error, streams};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The trace, as `jangada run --trace` writes it
+    /// The trace, as `jangada run --trace` writes it, or `-` for standard input
     trace: PathBuf,
-    /// The SVG file to write
+    /// The SVG file to write, or `-` for standard output
     #[arg(short, long, value_name = "FILE", default_value = "diagram.svg")]
     output: PathBuf,
     /// Draw nothing before this moment, such as 1.2s
@@ -26,27 +25,42 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = jangada::script::parse_duration)]
     to: Option<Duration>,
     /// Draw only these servers and the messages between them, such as 1,2
-    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
-    servers: Vec<u64>,
+    #[arg(long, value_name = "NUMBERS", value_parser = parse_servers)]
+    servers: Vec<Servers>,
     /// The title [default: the name of the trace]
     #[arg(long)]
     title: Option<String>,
 }
 
+/// The value of one `--servers`.
+type Servers = Vec<ServerId>;
+
+fn parse_servers(text: &str) -> Result<Servers, String> {
+    let server = |item: &str| match item.strip_prefix(['s', 'S']).unwrap_or(item).parse() {
+        Ok(number @ 1..) => Ok(ServerId(number)),
+        _ => Err(format!("`{item}` is not the number of a server")),
+    };
+    jangada_text::list(text).map(server).collect()
+}
+
 /// Draws a trace. Exits with 0, or with 2 if it cannot be read, drawn or written.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { trace, output, from, to, servers, title } = arguments;
-    let name = || trace.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    let name = || match jangada_text::is_standard(trace) {
+        true => "trace".to_owned(),
+        false => trace.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+    };
     let view = View {
         title: title.clone().unwrap_or_else(name),
         from: *from,
         to: *to,
-        servers: servers.iter().copied().map(ServerId).collect(),
+        servers: servers.concat(),
     };
-    let file = File::open(trace).map_err(|error| invalid_file(trace, error))?;
-    let diagram = draw(BufReader::new(file), &view);
+    let diagram = streams::open(trace).and_then(|input| draw(input, &view));
     let diagram = diagram.map_err(|error| invalid_file(trace, error))?;
-    fs::write(output, diagram.svg).map_err(|error| invalid_file(output, error))?;
+    let written = streams::create(output)
+        .and_then(|mut out| out.write_all(diagram.svg.as_bytes()).and_then(|()| out.flush()));
+    written.map_err(|error| invalid(format!("cannot write {}: {error}", output.display())))?;
     if let Some(cut) = diagram.cut {
         let at = cut.as_secs_f64();
         print_error(&format!(

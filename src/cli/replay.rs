@@ -2,8 +2,7 @@
 //! servers.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -72,6 +71,11 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
             "`--profile`, `--servers` and `--minutes` are for a seed, not for a file",
         ));
     }
+    if jangada_text::is_standard(Path::new(run)) {
+        return Err(invalid(
+            "the prompt of `replay` needs standard input: name the scenario's file",
+        ));
+    }
     let scenario = read_scenario(Path::new(run)).map_err(invalid)?;
     Ok(console::replay(&scenario, Path::new(run), *session))
 }
@@ -80,16 +84,20 @@ fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
     let opened = folders.iter().map(|folder| Recording::open(Path::new(folder)));
     let opened = opened.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
     let create = |path: &Path| {
-        let file = File::create(path);
-        file.map(BufWriter::new)
+        super::streams::create(path)
             .map_err(|error| invalid(format!("cannot write {}: {error}", path.display())))
     };
+    let piped = trace.is_some_and(jangada_text::is_standard);
     let mut trace = trace.map(create).transpose()?;
     let lines = trace.as_mut().map(|trace| trace as &mut dyn Write);
     let report = blackbox::replay(&opened, lines).map_err(invalid)?;
     if let Some(Err(error)) = trace.as_mut().map(Write::flush) {
         print_error(&format_args!("the trace is not complete: {error}"));
     }
-    print(format_args!("{report}\n"));
+    if piped {
+        print_error(&report)
+    } else {
+        print(format_args!("{report}\n"))
+    }
     Ok(if report.is_equal() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

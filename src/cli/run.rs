@@ -1,7 +1,6 @@
 //! `jangada run`: runs scenario files, one after the other.
 
 use std::cell::{Cell, RefCell};
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,12 +14,13 @@ use jangada::fleet::{LocalCluster, LocalClusterOptions, unsupported_lines};
 use jangada::invariants::History;
 use jangada::replay::header;
 use jangada::script::{Cluster, Failure, Runner, Scenario, Screen, read_scenario};
+use jangada_text::{expand_home, is_standard};
 
-use super::{Outcome, invalid, print, print_error, stopwatch};
+use super::{Outcome, invalid, print_error, stopwatch, streams};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The scenarios
+    /// The scenarios, or `-` for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// The seed of all random choices [default: that of the file, or 1]
@@ -29,10 +29,11 @@ pub(crate) struct Arguments {
     /// The number of servers [default: that of the file, or 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=64))]
     servers: Option<u64>,
-    /// Write every message and every event to this file
+    /// Write every message and every event to this file, or `-` for standard output
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// Write the calls of the clients and their answers to this file, for `jangada check-history`
+    /// Write the calls of the clients and their answers to this file, for `jangada check-history`,
+    /// or `-` for standard output
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Run in real time instead of virtual time
@@ -47,11 +48,33 @@ pub(crate) struct Arguments {
     verbose: bool,
 }
 
+impl Arguments {
+    /// How many records go to standard output.
+    fn piped_records(&self) -> usize {
+        [&self.trace, &self.history].into_iter().flatten().filter(|path| is_standard(path)).count()
+    }
+
+    /// Returns the screen for results: on standard output, unless a record goes there.
+    fn screen(&self) -> PlainScreen<Box<dyn Write>> {
+        match self.piped_records() {
+            0 => PlainScreen::new(Box::new(io::stdout()), self.verbose),
+            _ => PlainScreen::new(Box::new(io::stderr()), self.verbose),
+        }
+    }
+}
+
 /// Runs the scenarios, if all of them are valid.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    if arguments.piped_records() > 1 {
+        return Err(invalid("only one of --trace and --history can go to standard output"));
+    }
+    let files: Vec<_> = arguments.files.iter().map(|path| expand_home(path)).collect();
+    if files.iter().filter(|path| is_standard(path)).count() > 1 {
+        return Err(invalid("standard input can be read only once"));
+    }
     let mut scenarios = Vec::new();
     let mut all_valid = true;
-    for path in &arguments.files {
+    for path in &files {
         match read_scenario(path) {
             Ok(mut scenario) => {
                 // A trace names all settings, including the defaults.
@@ -59,7 +82,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
                 scenario.servers = Some(servers.unwrap_or(Scenario::SERVERS));
                 let seed = arguments.seed.or(scenario.seed);
                 scenario.seed = Some(seed.unwrap_or(Scenario::SEED));
-                scenarios.push((path.as_path(), scenario));
+                // A pipe has no folder, so the paths in it start from the current one.
+                let piped = !path.is_file() || path == Path::new("/dev/stdin");
+                scenarios.push((if piped { Path::new("-") } else { path }, scenario));
             }
             Err(failure) => {
                 print_error(&failure);
@@ -95,7 +120,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         };
         let code = match done {
             Ok(inside) => {
-                report(path, arguments.real || arguments.cluster.is_some(), inside, took());
+                report(arguments, path, inside, took());
                 0
             }
             Err(failure) => {
@@ -144,8 +169,9 @@ fn run_on_processes(
     folder: &Path,
 ) -> Result<Duration, Failure> {
     let SandboxOptions { servers, seed, .. } = scenario.sandbox();
+    let name = path.file_stem().filter(|_| !is_standard(path)).unwrap_or("stdin".as_ref());
     let options = LocalClusterOptions {
-        folder: folder.join(path.file_stem().unwrap_or(path.as_os_str())),
+        folder: expand_home(folder).join(name),
         program: std::env::current_exe()
             .map_err(|error| Failure::Other(format!("cannot find this program: {error}")))?,
         servers,
@@ -168,7 +194,7 @@ async fn run_on(
     scenario: &Scenario,
 ) -> Result<Duration, Failure> {
     let clock = cluster.clock();
-    let screen = Rc::new(PlainScreen::new(io::stdout(), arguments.verbose));
+    let screen = Rc::new(arguments.screen());
     let over = Rc::new(Cell::new(false));
     if arguments.verbose {
         let (screen, over) = (screen.clone(), over.clone());
@@ -197,7 +223,7 @@ fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result
         print_error(&gaps);
     }
     let write = || {
-        let mut file = BufWriter::new(File::create(path)?);
+        let mut file = streams::create(path)?;
         history.write_lines(&mut file)?;
         file.flush()
     };
@@ -207,26 +233,26 @@ fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result
 }
 
 /// Prints how long a scenario took, by the cluster's clock and in real time.
-fn report(path: &Path, real: bool, inside: Duration, outside: Duration) {
+fn report(arguments: &Arguments, path: &Path, inside: Duration, outside: Duration) {
     let (inside, outside) = (inside.as_secs_f64(), outside.as_secs_f64());
-    let times = if real {
+    let times = if arguments.real || arguments.cluster.is_some() {
         format!("{inside:.1} s")
     } else {
         format!("{inside:.1} s virtual, {outside:.2} s")
     };
-    print(format_args!("ok   {} ({times})\n", path.display()));
+    arguments.screen().print(&format!("ok   {} ({times})", path.display()));
 }
 
 /// The trace file, shared between the cluster, which writes it, and `run`, which flushes it at the
 /// end.
 #[derive(Clone)]
-struct Trace(Rc<RefCell<BufWriter<File>>>);
+struct Trace(Rc<RefCell<BufWriter<Box<dyn Write>>>>);
 
 impl Trace {
     fn create(path: &Path) -> Result<Self, String> {
-        let file = File::create(path)
+        let file = streams::create(path)
             .map_err(|error| format!("cannot write the trace to {}: {error}", path.display()))?;
-        Ok(Self(Rc::new(RefCell::new(BufWriter::new(file)))))
+        Ok(Self(Rc::new(RefCell::new(file))))
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn completions(arguments: &Completions, mut command: Command) -> Outc
 
 /// Writes a manual page for every command.
 pub(crate) fn man(arguments: &Man, command: Command) -> Outcome {
-    let dir = &arguments.dir;
+    let dir = &jangada_text::expand_home(&arguments.dir);
     std::fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(command, dir))
         .map_err(|error| failed(format!("jangada: {}: {error}", dir.display())))?;

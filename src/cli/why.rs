@@ -1,7 +1,6 @@
 //! `jangada why`: finds the cause of something in a scenario or in a trace.
 
-use std::fs::File;
-use std::io::{self, BufReader};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -60,9 +59,10 @@ fn of_scenario(path: &Path, seed: Option<u64>, inquiry: &Inquiry) -> Result<why:
 }
 
 fn of_trace(path: &Path, inquiry: &Inquiry) -> Result<why::Answer, String> {
-    let named = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let file = File::open(path).map_err(|error| named(&format!("cannot be opened: {error}")))?;
-    why::explain_trace(BufReader::new(file), inquiry).map_err(|error| named(&error))
+    let named = |error: &dyn std::fmt::Display| format!("{}: {error}", jangada_text::name(path));
+    let file =
+        super::streams::open(path).map_err(|error| named(&format!("cannot be opened: {error}")))?;
+    why::explain_trace(file, inquiry).map_err(|error| named(&error))
 }
 
 /// Parses the question, as at the prompt.

@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 use std::env;
 use std::fs;
-use std::io::{self, BufRead, Read};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 
 use jangada_net::lock;
-use jangada_script::MAX_LINE;
+use jangada_script::{MAX_LINE, check_guess};
+use jangada_text::Limits;
 use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
@@ -19,9 +20,8 @@ use tokio::sync::mpsc as tokio_mpsc;
 use super::helper::LineHelper;
 
 const MAX_HISTORY: usize = 1000;
-/// The longest line that is read from a pipe, in bytes. It is a little more than the language
-/// allows, so that the parser rejects longer lines.
-const MAX_PIPED_LINE: u64 = MAX_LINE as u64 + 1;
+/// A pipe may feed a session for as long as it likes, because no line is kept.
+const PIPE: Limits = Limits { bytes: u64::MAX, line: MAX_LINE };
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Line {
@@ -147,28 +147,20 @@ pub(crate) fn interactive_lines(mut editor: LineEditor, prompt: Prompt) -> Lines
 
 /// Reads the lines of standard input.
 pub(crate) fn piped_lines() -> Lines {
-    let mut number = 0;
-    Lines::start(move || {
-        number += 1;
-        Ok(read_line(&mut io::stdin().lock())?.map(|text| Line { text, number, columns: None }))
-    })
+    let mut lines = read_lines(io::stdin());
+    Lines::start(move || lines.next().transpose())
 }
 
-/// Reads one line without its ending. Of a line that is too long, returns just enough for it to be
-/// rejected.
-fn read_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
-    let mut bytes = Vec::new();
-    if input.by_ref().take(MAX_PIPED_LINE).read_until(b'\n', &mut bytes)? == 0 {
-        return Ok(None);
-    }
-    if bytes.last() == Some(&b'\n') {
-        bytes.pop();
-        bytes.pop_if(|last| *last == b'\r');
-    } else {
-        input.skip_until(b'\n')?;
-    }
-    // Invalid UTF-8 becomes a character that is in no keyword.
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+/// An error of the kind `InvalidData` is a mistake in the text.
+fn read_lines(input: impl Read) -> impl Iterator<Item = io::Result<Line>> {
+    jangada_text::Lines::new(input, PIPE).map(|line| {
+        let jangada_text::Line { number, text, guessed, .. } = line?;
+        if guessed && let Err(error) = check_guess(&text) {
+            let message = format!("line {number}: {error}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        Ok(Line { text, number, columns: None })
+    })
 }
 
 /// Returns `$XDG_STATE_HOME/jangada/history`, or the same below `~/.local/state`.
@@ -184,26 +176,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_lines_with_any_line_ending() {
-        let mut input = &b"one\r\n\ntwo\nlast"[..];
-        let mut lines = Vec::new();
-        while let Some(line) = read_line(&mut input).unwrap() {
-            lines.push(line);
-        }
-        assert_eq!(lines, ["one", "", "two", "last"]);
-    }
-
-    #[test]
-    fn overlong_line_is_truncated() {
-        let long = [vec![b'x'; 3 << 20], b"\nnext\n".to_vec()].concat();
-        let mut input = &long[..];
-        assert_eq!(read_line(&mut input).unwrap().unwrap().len() as u64, MAX_PIPED_LINE);
-        assert_eq!(read_line(&mut input).unwrap().as_deref(), Some("next"));
-    }
-
-    #[test]
-    fn invalid_utf8_becomes_replacement_character() {
-        let mut input = &b"crash \xff\n"[..];
-        assert_eq!(read_line(&mut input).unwrap().as_deref(), Some("crash \u{fffd}"));
+    fn no_guess_at_a_character_is_stored() {
+        let mut lines = read_lines(&b"# \xe9\r\nappend a \xe9\n"[..]);
+        assert_eq!(lines.next().unwrap().unwrap().text, "# é");
+        let error = lines.next().unwrap().unwrap_err().to_string();
+        assert!(error.starts_with("line 2: this line is not UTF-8"), "{error}");
     }
 }

@@ -65,6 +65,10 @@ pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
         Ok(status) => ExitCode::from(status),
         // The reader of the output has closed it.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            let _ = writeln!(io::stderr(), "{error}");
+            ExitCode::from(EXIT_PARSE_ERROR)
+        }
         Err(error) => {
             // There is nowhere left to report that this failed.
             let _ = writeln!(io::stderr(), "jangada: the console ends: {error}");

@@ -30,9 +30,12 @@ const COLUMNS: [Column<'static>; 14] = [
     Column::left("links"),
 ];
 
-/// The columns that are dropped on a narrow terminal, in this order. Links with faults are then
-/// listed below the table.
+/// The columns that are dropped on a narrow terminal, in this order. The faults in them are
+/// then listed below the table.
 const DISPENSABLE: [&str; 7] = ["links", "apply", "disk", "speed", "vote", "timer", "applied"];
+
+/// The columns whose cells are faults, unless they say `fast`.
+const PACES: [&str; 3] = ["speed", "disk", "apply"];
 
 /// How many of these a process does not report: its vote, its timer, and the faults that it has.
 const UNREPORTED: usize = 6;
@@ -84,12 +87,17 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
             text.push_str(&format!("{} {what}: {failure}\n", server.id));
         }
     }
-    if left_out > 0 {
-        for (server, cells) in cluster.servers.iter().zip(&cells) {
-            if let [.., links] = cells
-                && !links.is_empty()
-            {
-                text.push_str(&format!("links from {}: {links}\n", server.id));
+    for (server, cells) in cluster.servers.iter().zip(&cells) {
+        for (Column { title, .. }, cell) in COLUMNS.iter().zip(cells) {
+            match *title {
+                _ if !DISPENSABLE[..left_out].contains(title) => {}
+                "links" if !cell.is_empty() => {
+                    text.push_str(&format!("links from {}: {cell}\n", server.id));
+                }
+                _ if PACES.contains(title) && cell != "fast" => {
+                    text.push_str(&format!("{title} of {}: {cell}\n", server.id));
+                }
+                _ => {}
             }
         }
     }
@@ -356,12 +364,16 @@ mod tests {
     fn narrow_terminal_drops_columns() {
         for width in [40, 60, 80, 100] {
             let text = status(&cluster(), width, Paint::PLAIN);
-            assert!(text.ends_with("links from S1: -x 3,4; -> 5 200ms loss 10%\n"), "{text}");
+            assert!(text.contains("links from S1: -x 3,4; -> 5 200ms loss 10%\n"), "{text}");
+            // No fault is hidden, and none is shown twice.
+            let count = |fault| text.matches(fault).count();
+            assert_eq!((count("slow"), count("stalled")), (1, 2), "{text}");
             let table = text.lines().skip(1).filter(|line| !line.starts_with("links"));
             let widest = table.map(str::len).max();
             assert!(widest <= Some(width.max(58)), "{width}:\n{text}");
         }
         let text = status(&cluster(), 1, Paint::PLAIN);
+        assert!(text.ends_with("\napply of S3: stalled\ndisk of S5: stalled\n"), "{text}");
         for kept in ["server", "role", "term", "leader", "log", "commit"] {
             assert!(text.contains(kept), "{kept} in {text}");
         }

@@ -9,9 +9,9 @@ use jangada_files::escape_control;
 use jangada_lab::replay::{
     Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
 };
-use jangada_lab::run::{Failure, Flow, Screen};
+use jangada_lab::run::{Failure, Flow, Screen, show_remarks};
 use jangada_raft::Time;
-use jangada_script::{LineError, Statement, TimeTravel, Variables, Wait, pluralize};
+use jangada_script::{Expectation, LineError, Statement, TimeTravel, Variables, Wait, pluralize};
 
 use super::notices::{Notice, NoticeFilter};
 use super::paint::{Color, Paint};
@@ -104,6 +104,10 @@ impl Session {
                 return Ok(Err(Failure::Parse(line_error)));
             }
         };
+        // The runner does this for the other lines.
+        if matches!(statement, Statement::Why(_) | Statement::TimeTravel(_)) {
+            show_remarks(&*self.screen, "", text, self.debugger.variables());
+        }
         let done = match statement {
             Statement::Why(inquiry) => {
                 let now = self.debugger.now();
@@ -173,19 +177,34 @@ impl Session {
         if forgotten > 0 {
             self.report_fork(forgotten);
         }
+        // An election or a write is over before the next prompt, so `step` goes through it then.
+        if self.waits && !lets_time_pass(statement) {
+            self.debugger.keep_output();
+        }
+        let done = self.finish(text);
+        let is_message =
+            |output: &_| matches!(output, ReplayOutput::Delivered(_) | ReplayOutput::Lost(_));
+        if self.debugger.count_output(is_message) == 0 {
+            self.debugger.skip_output();
+        }
+        Ok(done)
+    }
+
+    /// Lets time pass until this line is done, or until Ctrl-C.
+    fn finish(&mut self, text: &str) -> Result<(), Failure> {
         loop {
             let time = self.debugger.now() + if self.waits { SLICE } else { Duration::ZERO };
             match self.debugger.go(Until { time, finished: true, seen: None }) {
-                StopReason::Failed { failure, .. } => return Ok(Err(failure)),
-                StopReason::Finished | StopReason::Seen => return Ok(Ok(())),
+                StopReason::Failed { failure, .. } => return Err(failure),
+                StopReason::Finished | StopReason::Seen => return Ok(()),
                 StopReason::Reached if self.waits => {}
-                StopReason::Reached => return Ok(Ok(())),
+                StopReason::Reached => return Ok(()),
             }
             if self.wall_clock.take_interrupt() {
                 self.debugger.cancel_step();
                 let changes = may_change_files(text, self.debugger.variables());
                 self.screen.interrupted(if changes { OUTCOME_UNKNOWN } else { "interrupted" });
-                return Ok(Ok(()));
+                return Ok(());
             }
         }
     }
@@ -333,6 +352,17 @@ impl Session {
         };
         self.screen.info(&format!("forked at {now} s: {what}"));
     }
+}
+
+/// Whether a statement is there to get past whatever happens meanwhile.
+fn lets_time_pass(statement: &Statement) -> bool {
+    matches!(
+        statement,
+        Statement::Wait(_)
+            | Statement::Submit(_)
+            | Statement::WatchFiles(_)
+            | Statement::Expect(Expectation::State { .. })
+    )
 }
 
 /// Formats what is recorded, and the current position.

@@ -56,9 +56,13 @@ pub(crate) fn read(path: &Path) -> Option<Result<Bytes, String>> {
     })
 }
 
+pub(crate) fn is_confined() -> bool {
+    CONFINEMENT.with_borrow(Option::is_some)
+}
+
 /// Fails if this thread is confined.
 pub(crate) fn check_write(path: &Path) -> Result<(), String> {
-    match CONFINEMENT.with_borrow(Option::is_some) {
+    match is_confined() {
         true => Err(format!(
             "cannot write {}: the page writes no file of this computer. `cat` shows a file, and \
              the page's own button saves the run",
@@ -86,7 +90,7 @@ pub(crate) fn note_work(lines: u64) {
 /// Drives a run, and unwinds with [`GivenUp`] if it is given up. Until then nothing is woken, so
 /// the run is the same as without this.
 pub(crate) async fn bounded<T>(run: impl Future<Output = T>) -> T {
-    if CONFINEMENT.with_borrow(Option::is_none) {
+    if !is_confined() {
         return run.await;
     }
     let mut run = pin!(run);

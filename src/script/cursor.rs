@@ -6,8 +6,11 @@
 
 use std::ops::Range;
 
+use jangada_text::is_blank;
+
 use super::error::{ParseError, quoted};
 use super::keywords;
+use super::remark::{self, Remark};
 use super::{Value, Variables};
 
 /// The longest line, in bytes.
@@ -35,12 +38,14 @@ pub(crate) struct Cursor<'a> {
     at: usize,
     variables: &'a Variables,
     semicolon_ends_word: bool,
+    /// Whether a no-break space between two letters ends a word, as a space does.
+    any_blank_ends_word: bool,
+    remarks: Vec<Remark>,
 }
 
 impl<'a> Cursor<'a> {
-    /// Starts at the beginning of a line. A byte order mark before it and a line ending after it
-    /// are ignored. Fails if the line is too long or contains a control character other than the
-    /// tab.
+    /// Starts at the beginning of a line. A line ending after it is ignored. Fails if the line is
+    /// too long or contains a control character other than the tab.
     pub(crate) fn new(line: &'a str, variables: &'a Variables) -> Result<Self> {
         let line = line.strip_suffix('\n').unwrap_or(line);
         let line = line.strip_suffix('\r').unwrap_or(line);
@@ -60,8 +65,36 @@ impl<'a> Cursor<'a> {
             );
             return Err(ParseError::new(at..at + c.len_utf8(), message));
         }
-        let at = if line.starts_with('\u{feff}') { '\u{feff}'.len_utf8() } else { 0 };
-        Ok(Self { line, at, variables, semicolon_ends_word: false })
+        let (semicolon_ends_word, any_blank_ends_word) = (false, false);
+        let remarks = Vec::new();
+        Ok(Self { line, at: 0, variables, semicolon_ends_word, any_blank_ends_word, remarks })
+    }
+
+    /// Parses the rest of the line. A no-break space inside a word belongs to it, because names may
+    /// have one; but if the line makes no sense that way, it separates words.
+    pub(crate) fn read<T>(
+        mut self,
+        parse: impl Fn(&mut Self) -> Result<T>,
+    ) -> Result<(T, Vec<Remark>)> {
+        let start = self.clone();
+        let mut parsed = parse(&mut self);
+        if parsed.is_err() && self.line.contains(|c: char| !c.is_ascii() && is_blank(c)) {
+            self = Self { any_blank_ends_word: true, ..start };
+            parsed = parse(&mut self);
+        }
+        match parsed {
+            Ok(value) => Ok((value, self.remarks)),
+            Err(error) => Err(remark::blame_lookalike(self.line, error)),
+        }
+    }
+
+    /// Notes how a part of the line was read.
+    pub(crate) fn remark(&mut self, remark: Option<Remark>) {
+        self.remarks.extend(remark);
+    }
+
+    pub(crate) fn variables(&self) -> &'a Variables {
+        self.variables
     }
 
     /// Makes `;` end a word from here on, because several commands follow.
@@ -74,12 +107,14 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn ignore_question_mark(&mut self) {
-        let line = self.line.trim_end_matches([' ', '\t']);
+        let line = self.line.trim_end_matches(is_blank);
         self.line = line.strip_suffix('?').unwrap_or(self.line);
     }
 
     fn ends_word(&self, c: char) -> bool {
-        matches!(c, ' ' | '\t') || self.semicolon_ends_word && c == ';'
+        matches!(c, ' ' | '\t')
+            || self.any_blank_ends_word && is_blank(c)
+            || self.semicolon_ends_word && c == ';'
     }
 
     fn rest(&self) -> &'a str {
@@ -94,11 +129,11 @@ impl<'a> Cursor<'a> {
 
     /// Returns the span that was consumed since `start`, without trailing blanks.
     pub(crate) fn span_since(&self, start: usize) -> Range<usize> {
-        start..start + self.line[start..self.at].trim_end_matches([' ', '\t']).len()
+        start..start + self.line[start..self.at].trim_end_matches(is_blank).len()
     }
 
     fn skip_blanks(&mut self) {
-        self.at = self.line.len() - self.rest().trim_start_matches([' ', '\t']).len();
+        self.at = self.line.len() - self.rest().trim_start_matches(is_blank).len();
     }
 
     /// Whether nothing but blanks and a comment is left.
@@ -126,7 +161,7 @@ impl<'a> Cursor<'a> {
         let rest = self.rest();
         match rest.find(|c| self.ends_word(c)).unwrap_or(rest.len()) {
             0 if rest.starts_with(';') => &rest[..1],
-            length => &rest[..length],
+            length => rest[..length].trim_end_matches(is_blank),
         }
     }
 
@@ -179,13 +214,43 @@ impl<'a> Cursor<'a> {
         } else if self.rest().starts_with('\'') {
             self.single_quoted()?
         } else {
-            self.bare(|cursor, c| !cursor.ends_word(c))?
+            let word = self.peek_word();
+            self.remark(remark::on_bare_word(word));
+            self.bare(|cursor, _| cursor.at < start + word.len())?
         };
         let span = start..self.at;
         let text = String::from_utf8(bytes).map_err(|_| {
             ParseError::new(span.clone(), format!("{what} must be text, and this is not UTF-8"))
         })?;
         Ok(Token { text, span })
+    }
+
+    /// Consumes a value that may have blanks in it, such as `500 ms`: as many words as `parse`
+    /// accepts together. Returns them, too, as one token.
+    pub(crate) fn value<T>(
+        &mut self,
+        what: &str,
+        parse: impl Fn(&str) -> std::result::Result<T, String>,
+    ) -> Result<(T, Token)> {
+        /// `150 ms .. 300 ms`.
+        const MOST_WORDS: usize = 5;
+        let mut token = self.next_word(what)?;
+        let mut best = (parse(&token.text), token.clone());
+        let mut ahead = self.clone();
+        for _ in 1..MOST_WORDS {
+            let Ok(next) = ahead.next_word(what) else { break };
+            token.text = format!("{} {}", token.text, next.text);
+            token.span.end = next.span.end;
+            let parsed = parse(&token.text);
+            // A unit belongs to its number, even if they are wrong together.
+            if parsed.is_ok() || jangada_text::is_unit_of_time(&next.text) {
+                (best, self.at) = ((parsed, token.clone()), ahead.at);
+            }
+        }
+        match best {
+            (Ok(value), token) => Ok((value, token)),
+            (Err(message), token) => Err(token.error(message)),
+        }
     }
 
     /// Consumes the name of a variable that is about to be bound.
@@ -208,15 +273,16 @@ impl<'a> Cursor<'a> {
         Ok(Token { text, span: start..self.at })
     }
 
-    /// Consumes the rest of the line verbatim. Fails if it is empty.
-    pub(crate) fn verbatim(&mut self, what: &str) -> Result<Vec<u8>> {
-        self.skip_blanks();
-        if self.rest().is_empty() {
+    /// Consumes the rest of the line verbatim, after the blanks that end the word before it. Fails
+    /// if it is empty.
+    pub(crate) fn verbatim(&mut self, what: &str) -> Result<Token> {
+        let rest = self.rest();
+        let text = rest.strip_prefix(is_blank).unwrap_or(rest).trim_start_matches([' ', '\t']);
+        self.at = self.line.len();
+        if text.is_empty() {
             return Err(self.expected(what));
         }
-        let bytes = self.rest().as_bytes().to_vec();
-        self.at = self.line.len();
-        Ok(bytes)
+        Ok(Token { text: text.to_owned(), span: self.at - text.len()..self.at })
     }
 
     /// Consumes a double-quoted text, if one comes next.
@@ -227,7 +293,7 @@ impl<'a> Cursor<'a> {
 
     /// Whether a word begins right here, without a blank before it.
     pub(crate) fn touches_word(&self) -> bool {
-        !self.rest().is_empty() && !self.rest().starts_with(|c| self.ends_word(c))
+        self.rest().starts_with(|c| !is_blank(c) && !self.ends_word(c))
     }
 
     fn next_char(&mut self) -> Option<char> {
@@ -362,7 +428,7 @@ impl<'a> Cursor<'a> {
 
 /// Returns the length of the variable name at the start of `text`: an ASCII letter or `_`, then
 /// ASCII letters, digits and `_`.
-fn name_length(text: &str) -> usize {
+pub(crate) fn name_length(text: &str) -> usize {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return 0;
     }

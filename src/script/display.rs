@@ -7,7 +7,9 @@ use std::time::Duration;
 use jangada_actors::Consistency;
 use jangada_actors::text::{numbers, write_order};
 use jangada_files::is_control;
+use jangada_text::is_blank;
 
+use super::remark::TYPOGRAPHIC_QUOTES;
 use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
     Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Inquiry,
@@ -41,8 +43,9 @@ pub struct MaybeQuoted<'a>(pub &'a str);
 
 impl Display for MaybeQuoted<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let plain = |c: char| !is_control(c) && !matches!(c, ' ' | '$' | ';');
-        let begins_well = !self.0.starts_with(['"', '\'', '#', '@']);
+        let plain = |c: char| !is_control(c) && !is_blank(c) && !matches!(c, '$' | ';');
+        let begins_well =
+            !self.0.starts_with(['"', '\'', '#', '@']) && !self.0.starts_with(TYPOGRAPHIC_QUOTES);
         if !self.0.is_empty() && begins_well && self.0.chars().all(plain) {
             f.write_str(self.0)
         } else {

@@ -48,7 +48,10 @@ impl ParseError {
         let skipped = (first + carets).saturating_sub(SHOWN);
         let shown: String = line.chars().skip(skipped).take(SHOWN).map(printable).collect();
         let indent = " ".repeat(first - skipped.min(first));
-        let mut text = format!("    {shown}\n    {indent}{}\n", "^".repeat(carets));
+        let mut text = match line {
+            "" => String::new(),
+            _ => format!("    {shown}\n    {indent}{}\n", "^".repeat(carets)),
+        };
         if let Some(hint) = &self.hint {
             text.push_str(&format!("    {hint}\n"));
         }

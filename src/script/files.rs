@@ -6,7 +6,7 @@ use jangada_files::MAX_BATCH;
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
 use super::keywords::{self, Grammar};
-use super::{Content, FileCommand, FileView, Load, Statement, WatchFiles, value};
+use super::{Content, FileCommand, FileView, Load, Statement, WatchFiles, remark, value};
 
 /// Parses a file: its name, its uuid or a prefix of the uuid.
 pub(super) fn file(c: &mut Cursor<'_>) -> Result<String> {
@@ -161,6 +161,7 @@ pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
 /// `FILE TEXT` or `FILE @PATH`.
 pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
     let file = file(c)?;
+    let mut unquoted = c.clone();
     if c.eat_symbol("@") {
         if !c.touches_word() {
             return Err(c.expected("a path right after `@` (a text that begins so needs quotes)"));
@@ -174,5 +175,9 @@ pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> 
         // The rest of the line may contain further commands.
         return Err(c.expected("a text between double quotes, or @ and a path, as in any batch"));
     }
-    Ok((file, Content::Text(c.verbatim("a text, or @ and a path")?)))
+    let text = unquoted.verbatim("a text, or @ and a path")?;
+    *c = unquoted;
+    remark::refuse_condition(&text)?;
+    c.remark(remark::on_verbatim(&text.text, c.variables()));
+    Ok((file, Content::Text(text.text.into_bytes())))
 }

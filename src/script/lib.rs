@@ -19,13 +19,13 @@
 //! blanks that follow FILE, byte for byte, including trailing blanks, `#` and `$`. If it starts
 //! with a double quote, it is a quoted text as above; if it starts with `@`, it is the path of a
 //! host file that holds the content. Anything after a quoted text or a path, such as `if revision
-//! 3`, is not part of it. In a `batch`, whose commands are separated by `;`, every text must be
-//! quoted.
+//! 3`, is not part of it. Before a condition, and in a `batch`, whose commands are separated by
+//! `;`, a text must be quoted.
 //!
 //! # Files
 //!
-//! A file is UTF-8, with or without a byte order mark, with either line ending. Control characters
-//! other than the tab are rejected. A line has at most 64 KiB, a scenario at most 4 MiB.
+//! A file is read by `jangada-text`; Latin-1 is accepted in comments only. Control characters other
+//! than the tab are rejected. A line has at most 64 KiB, a scenario at most 4 MiB.
 //!
 //! Variables get their values when a scenario runs, so each line is parsed twice: once beforehand,
 //! with placeholders for the values, to find every mistake before anything runs; and once when it
@@ -47,6 +47,7 @@ mod orders;
 mod parse;
 #[cfg(test)]
 mod properties;
+mod remark;
 mod scenario;
 mod statement;
 #[cfg(test)]
@@ -70,6 +71,7 @@ pub use cursor::MAX_LINE;
 pub use display::MaybeQuoted;
 pub use help::help_for;
 pub use parse::parse;
+pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;
 pub use statement::{
     Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Load,

@@ -6,7 +6,7 @@ use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
 use jangada_storage::DiskFault;
 
-use super::cursor::{Cursor, Result, Token};
+use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::value;
 use super::{ParseError, Statement};
@@ -230,28 +230,21 @@ pub(super) fn clock_jump(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 pub(super) fn election_timeout(c: &mut Cursor<'_>) -> Result<Statement> {
-    let token = c.next_word("a range, such as 150ms..300ms")?;
-    let Some((min, max)) = token.text.split_once("..") else {
-        return Err(token.error("expected a range, such as 150ms..300ms"));
-    };
-    let bound = |text: &str| {
-        let token = Token { text: text.into(), span: token.span.clone() };
-        value::parse_duration_token(&token, None)
-    };
-    let (min, max) = (bound(min)?, bound(max)?);
+    let start = c.position();
+    let (min, max) = value::duration_range(c)?;
     if min.is_zero() || min > max {
-        return Err(
-            token.error("the range must begin above zero, and must not end below its beginning")
-        );
+        let message = "the range must begin above zero, and must not end below its beginning";
+        return Err(ParseError::new(c.span_since(start), message));
     }
     Ok(Statement::Order(Order::ElectionTimeout { min, max }))
 }
 
 pub(super) fn heartbeat(c: &mut Cursor<'_>) -> Result<Statement> {
-    let token = c.next_word("a duration, such as 50ms")?;
-    let interval = value::parse_duration_token(&token, None)?;
+    let start = c.position();
+    let interval = value::duration(c, None)?;
     if interval.is_zero() {
-        return Err(token.error("the interval between heartbeats must be above zero"));
+        let message = "the interval between heartbeats must be above zero";
+        return Err(ParseError::new(c.span_since(start), message));
     }
     Ok(Statement::Order(Order::Heartbeat(interval)))
 }

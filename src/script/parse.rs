@@ -16,12 +16,11 @@ use super::{
 /// Parses one line; `None` if it is blank or only a comment.
 #[doc(hidden)]
 pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
-    let mut c = Cursor::new(line, variables)?;
-    if c.at_end() {
-        return Ok(None);
-    }
-    let statement = statement(&mut c)?;
-    Ok(Some(statement))
+    Cursor::new(line, variables)?.read(self::line).map(|(statement, _)| statement)
+}
+
+pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
+    if c.at_end() { Ok(None) } else { statement(c).map(Some) }
 }
 
 /// The prefixes of a file command: `&` and `at SERVER`.

@@ -5,10 +5,12 @@ use std::fmt::{self, Display, Formatter};
 use jangada_actors::SandboxOptions;
 use jangada_raft::ServerId;
 use jangada_storage::DiskKind;
+use jangada_text::{Limits, Line, Lines, trim};
 use uuid::Uuid;
 
 use super::{
-    Binding, ParseError, Setting, Snapshots, Statement, Value, Variables, parse, pluralize,
+    Binding, ParseError, Setting, Snapshots, Statement, Value, Variables, check_guess, parse,
+    pluralize,
 };
 
 /// The longest scenario, in bytes.
@@ -145,7 +147,7 @@ impl Scenario {
         [servers, seed, disks, snapshots, failover].into_iter().flatten().collect()
     }
 
-    /// Parses a whole file.
+    /// Parses a whole file: UTF-8 or UTF-16, with any line ending.
     ///
     /// # Errors
     ///
@@ -154,15 +156,21 @@ impl Scenario {
         let mut reader = Reader::default();
         if file.len() > MAX_BYTES {
             let message = format!(
-                "the scenario has {} bytes; the limit is {MAX_BYTES}. Split it, and use `submit`",
-                file.len()
+                "the scenario has more than {MAX_BYTES} bytes, which is the limit. Split it, and \
+                 use `submit`"
             );
             reader.push_error(1, String::new(), ParseError::new(0..0, message));
             return Err(reader.error);
         }
-        let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
-        for (number, line) in (1..).zip(file.split(|&byte| byte == b'\n')) {
-            reader.line(number, line);
+        // The parser has the limit of a line, and a better message.
+        for line in Lines::new(file, Limits { bytes: u64::MAX, line: usize::MAX }) {
+            match line {
+                Ok(line) => reader.line(&line),
+                Err(error) => {
+                    let mistake = ParseError::new(0..0, error.to_string());
+                    reader.push_error(error.line().unwrap_or(1), String::new(), mistake);
+                }
+            }
         }
         if reader.error.errors.is_empty() { Ok(reader.scenario) } else { Err(reader.error) }
     }
@@ -226,22 +234,12 @@ struct Reader {
 }
 
 impl Reader {
-    fn line(&mut self, number: usize, line: &[u8]) {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let text = match str::from_utf8(line) {
-            Ok(text) => text,
-            Err(error) => {
-                let at = error.valid_up_to();
-                let message =
-                    format!("byte {} of this line, \\x{:02x}, is not UTF-8", at + 1, line[at]);
-                let text = String::from_utf8_lossy(line).into_owned();
-                self.push_error(number, text, ParseError::new(at..at + 1, message));
-                return;
-            }
-        };
-        match parse(text, &self.variables) {
-            Ok(None) if text.trim().is_empty() => {}
-            Ok(None) => self.comment.push_str(&format!("{}\n", text.trim())),
+    fn line(&mut self, line: &Line) {
+        let (number, text) = (line.number, line.text.as_str());
+        let encoding = if line.guessed { check_guess(text) } else { Ok(()) };
+        match encoding.and_then(|()| parse(text, &self.variables)) {
+            Ok(None) if trim(text).is_empty() => {}
+            Ok(None) => self.comment.push_str(&format!("{}\n", trim(text))),
             Ok(Some(statement)) => {
                 if let Err(message) = self.take(number, &statement) {
                     let error = ParseError::new(0..text.trim_end().len(), message);

@@ -384,9 +384,9 @@ fn wrong_arguments_report_what_was_expected() {
         ("disk 1", "expected fast, stall or a duration".into(), ""),
         ("delay 1 -> 2 5", "5 needs a unit, as in 5ms or 5s".into(), "5"),
         (
-            "delay 1 -> 2 5sec",
-            "`sec` is not a unit of time; valid are h, m, s, ms, us and ns".into(),
-            "5sec",
+            "delay 1 -> 2 5moons",
+            "`moons` is not a unit of time; valid are d, h, m, s, ms, us and ns".into(),
+            "5moons",
         ),
         ("wait 25h", "a duration is at most 24h".into(), "25h"),
         ("wait 0.0000000001", "`0.0000000001` is finer than a nanosecond".into(), "0.0000000001"),
@@ -604,7 +604,8 @@ fn scenario_reports_all_errors() {
             "line 4: `servers`, `seed`, `disks`, `snapshots` and `failover` must be at the top of \
              a scenario, before all other lines",
             "line 5: expected a duration, such as 200ms or 2s",
-            "line 6: byte 5 of this line, \\xff, is not UTF-8",
+            "line 6: this line is not UTF-8, so its characters are in doubt: save the file as \
+             UTF-8, or write bytes as \\xNN inside double quotes",
             "line 7: there is no variable `late`; give it a value first, as in `let late = leader`",
         ]
     );

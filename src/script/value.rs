@@ -3,10 +3,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use jangada_actors::text::UNITS;
-
 use super::cursor::{Cursor, Result, Token};
 use super::error::quoted;
+use super::remark::{self, Remark};
 use super::{OneServer, Role};
 
 pub use jangada_actors::text::{NORMAL, Percent, SLOW, Time};
@@ -25,79 +24,54 @@ pub(crate) const MAX_SERVERS: u64 = MAX_MEMBERS as u64;
 
 /// Parses a duration. A plain number is in `unit`; if there is none, it is an error.
 pub(crate) fn duration(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
-    let token = c.next_word("a duration, such as 200ms or 2s")?;
-    parse_duration_token(&token, unit)
+    let is_plain = |text: &str| plain_number::<f64>(text).is_some();
+    let (time, token) = c.value("a duration, such as 200ms or 2s", |text| match unit {
+        Some(unit) if is_plain(text) => parse_duration(&format!("{text}{unit}")),
+        _ => parse_duration(text),
+    })?;
+    if let Some(unit) = unit.filter(|_| is_plain(&token.text) && !time.is_zero()) {
+        // Most plain numbers are seconds.
+        let remark = if unit == "s" { Remark::usual } else { Remark::doubtful };
+        c.remark(Some(remark(&token.text, format!("{} {unit}", token.text))));
+    }
+    c.remark(remark::on_time(time));
+    Ok(time)
 }
 
-/// Parses a duration in the syntax of the language, such as `200ms` or `1.5s`.
+/// Parses a range of durations, such as `150ms..300ms`.
+pub(crate) fn duration_range(c: &mut Cursor<'_>) -> Result<(Duration, Duration)> {
+    let parse = |text: &str| {
+        let (min, max) = jangada_text::duration_range(text)?;
+        Ok((at_most_a_day(min)?, at_most_a_day(max)?))
+    };
+    let ((min, max), _) = c.value("a range, such as 150ms..300ms", parse)?;
+    c.remark(remark::on_time(min).or_else(|| remark::on_time(max)));
+    Ok((min, max))
+}
+
+/// Parses a duration in the syntax of the language, such as `200ms` or `1.5 s`, of at most a day.
 ///
 /// # Errors
 /// A message that says what a duration looks like.
 pub fn parse_duration(text: &str) -> std::result::Result<Duration, String> {
-    let token = Token { text: text.to_owned(), span: 0..text.len() };
-    parse_duration_token(&token, None).map_err(|error| error.message)
+    jangada_text::duration(text).and_then(at_most_a_day)
 }
 
-/// Parses a duration such as `200ms`, `1.5s`, `2m`.
-pub(crate) fn parse_duration_token(token: &Token, unit: Option<&str>) -> Result<Duration> {
-    let text = token.text.to_ascii_lowercase();
-    let number =
-        &text[..text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len())];
-    let written = &text[number.len()..];
-    if number.is_empty() {
-        let found = quoted(&token.text);
-        return Err(token.error(format!("{found} is not a duration; write it like 200ms or 2s")));
-    }
-    let unit = match (written, unit) {
-        ("", None) => {
-            return Err(
-                token.error(format!("{number} needs a unit, as in {number}ms or {number}s"))
-            );
-        }
-        ("", Some(unit)) => unit,
-        _ => written,
-    };
-    let Some(&(_, nanoseconds)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-        let found = quoted(unit);
-        return Err(
-            token.error(format!("{found} is not a unit of time; valid are h, m, s, ms, us and ns"))
-        );
-    };
-    scaled(number, nanoseconds).map(Duration::from_nanos).map_err(|message| token.error(message))
-}
-
-/// Multiplies a decimal number by a whole one, exactly.
-fn scaled(number: &str, unit: u64) -> std::result::Result<u64, String> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) {
-        return Err(format!("{} is not a number", quoted(number)));
-    }
-    let too_long = "a duration is at most 24h";
-    let whole: u64 = whole.parse().map_err(|_| too_long)?;
-    let total = u128::from(whole) * u128::from(unit);
-    let fraction = fraction.trim_end_matches('0');
-    let scale = 10_u128.pow(u32::try_from(fraction.len().min(20)).unwrap_or(20));
-    let part = u128::from(fraction.parse::<u64>().unwrap_or(0)) * u128::from(unit);
-    if fraction.len() > 18 || part % scale != 0 {
-        return Err(format!("{} is finer than a nanosecond", quoted(number)));
-    }
-    let total = total + part / scale;
-    u64::try_from(total)
-        .ok()
-        .filter(|&total| total <= MAX_DURATION.as_nanos() as u64)
-        .ok_or_else(|| too_long.to_owned())
+fn at_most_a_day(time: Duration) -> std::result::Result<Duration, String> {
+    if time <= MAX_DURATION { Ok(time) } else { Err("a duration is at most 24h".to_owned()) }
 }
 
 /// Parses `fast`, `normal`, `slow` (in classroom projects `high`, `medium`, `low`) or a duration.
 pub(crate) fn latency(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
+    let start = c.clone();
     let token = c.next_word("fast, normal, slow or a duration")?;
     match token.text.to_ascii_lowercase().as_str() {
         "fast" | "high" => Ok(Duration::ZERO),
         "normal" | "medium" => Ok(NORMAL),
         "slow" | "low" => Ok(SLOW),
-        text if text.starts_with(|c: char| c.is_ascii_digit()) => {
-            parse_duration_token(&token, unit)
+        text if text.starts_with(|c: char| c.is_ascii_digit() || c == '.') => {
+            *c = start;
+            duration(c, unit)
         }
         _ => {
             let found = quoted(&token.text);
@@ -108,15 +82,22 @@ pub(crate) fn latency(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration
 
 /// Parses a probability: `10%` or `0.1`.
 pub(crate) fn probability(c: &mut Cursor<'_>) -> Result<f64> {
-    let token = c.next_word("a probability, such as 10%")?;
-    parse_probability(&token.text).ok_or_else(|| {
-        let found = quoted(&token.text);
-        token.error(format!("{found} is not a probability; write 10% or 0.1, from 0% to 100%"))
-    })
+    let parse = |text: &str| {
+        parse_probability(text).ok_or_else(|| {
+            format!("{} is not a probability; write 10% or 0.1, from 0% to 100%", quoted(text))
+        })
+    };
+    let (probability, token) = c.value("a probability, such as 10%", parse)?;
+    if probability > 0.0 && !token.text.ends_with('%') {
+        // It may be meant as 1%.
+        let remark = if probability == 1.0 { Remark::doubtful } else { Remark::usual };
+        c.remark(Some(remark(&token.text, Percent(probability))));
+    }
+    Ok(probability)
 }
 
 fn parse_probability(text: &str) -> Option<f64> {
-    let number = text.strip_suffix('%').unwrap_or(text);
+    let number = jangada_text::trim(text.strip_suffix('%').unwrap_or(text));
     if !number.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return None;
     }

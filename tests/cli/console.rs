@@ -132,7 +132,7 @@ fn rejects_control_bytes_and_endless_lines() {
         let output = console(directory.path(), &[], &line);
         let stderr = text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{stderr}");
-        assert!(stderr.starts_with("line 1: "), "{stderr}");
+        assert!(stderr.starts_with("line 1 "), "{stderr}");
         assert!(stderr.len() < 1000, "{} bytes of error", stderr.len());
     }
 }

@@ -5,6 +5,7 @@ mod cert;
 mod check_history;
 mod console;
 mod diagram;
+mod input;
 mod manual;
 mod run;
 mod sim;
@@ -23,18 +24,19 @@ fn jangada_in(directory: &Path, arguments: &[&str]) -> Output {
 }
 
 /// Runs the program in a folder on these lines.
-fn console(directory: &Path, arguments: &[&str], lines: &str) -> Output {
+fn console(directory: &Path, arguments: &[&str], lines: &(impl AsRef<[u8]> + ?Sized)) -> Output {
     let mut child = Command::new(env!("CARGO_BIN_EXE_jangada"))
         .args(arguments)
         .current_dir(directory)
         .env_remove("RUST_LOG")
+        .env("HOME", directory.canonicalize().unwrap().join("home"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     // A program that ends early reads no further.
-    let _ = child.stdin.take().unwrap().write_all(lines.as_bytes());
+    let _ = child.stdin.take().unwrap().write_all(lines.as_ref());
     child.wait_with_output().unwrap()
 }
 

@@ -9,18 +9,8 @@ use jangada_storage::DiskFault;
 
 use super::{Meant, Order, Servers};
 
-/// The units of time, in nanoseconds. Durations are written in the first unit of each length, from
-/// `s` down.
-pub const UNITS: [(&str, u64); 8] = [
-    ("h", 3_600_000_000_000),
-    ("min", 60_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ns", 1),
-];
+/// The units that durations are written in, in nanoseconds.
+const UNITS: [(&str, u64); 3] = [("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)];
 
 /// The latencies called `normal` and `slow`; `fast` is zero.
 pub const NORMAL: Duration = Duration::from_millis(500);
@@ -169,7 +159,6 @@ impl Display for Time {
         let nanoseconds = self.0.as_nanos();
         let (name, unit) = UNITS
             .into_iter()
-            .skip_while(|(name, _)| *name != "s")
             .find(|&(_, unit)| nanoseconds.is_multiple_of(u128::from(unit)))
             .unwrap_or(("ns", 1));
         write!(f, "{}{name}", nanoseconds / u128::from(unit))

@@ -24,8 +24,8 @@ use crate::{Event, EventKind};
 /// object: `at` in nanoseconds, `kind` in snake case, and the fields of the kind.
 ///
 /// The line leaves out what a reader does not need: all but four bytes of a chunk's id, and the
-/// applied index in an `AppendEntriesReply`. It has `\n` for a line break in a text, so that no
-/// text can begin a line of its own.
+/// applied index in an `AppendEntriesReply`. It has `\n` or `\r` for a line break in a text, so that
+/// no text can begin a line of its own.
 ///
 /// ```
 /// use jangada_actors::{TraceEvent, TraceKind};
@@ -98,13 +98,15 @@ impl FromStr for TraceEvent {
     }
 }
 
-/// Writes `\n` in place of a line break.
+/// Escapes what would end a line, or make it binary.
 struct OneLine<W>(W);
 
 impl<W: Write> Write for OneLine<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        match text.contains('\n') {
-            true => self.0.write_str(&text.replace('\n', "\\n")),
+        match text.bytes().any(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
+            true => self
+                .0
+                .write_str(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0")),
             false => self.0.write_str(text),
         }
     }

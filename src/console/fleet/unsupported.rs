@@ -1,11 +1,12 @@
 //! Finds the lines of a scenario that a cluster of processes cannot carry out, before anything
 //! starts.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use jangada_actors::Order;
 use jangada_lab::run::read_scenario;
-use jangada_script::{Scenario, Setting, Statement, Variables, parse};
+use jangada_script::{MAX_BYTES, Scenario, Setting, Statement, Variables, parse};
 use jangada_storage::DiskKind;
 
 /// The most levels of nested `submit` that are checked.
@@ -20,19 +21,28 @@ const LOST: &str = "no server of a cluster of processes has lost its disk";
 /// is the scenario's file.
 pub fn unsupported_lines(scenario: &Scenario, path: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    check(scenario, path, MAX_DEPTH, &mut found);
+    let mut seen = path.canonicalize().into_iter().collect();
+    check(scenario, path, MAX_DEPTH, &mut seen, &mut found);
     found
 }
 
-fn check(scenario: &Scenario, path: &Path, depth: usize, found: &mut Vec<String>) {
+/// `seen` has the files that were checked, so that each is checked once.
+fn check(
+    scenario: &Scenario,
+    path: &Path,
+    depth: usize,
+    seen: &mut BTreeSet<PathBuf>,
+    found: &mut Vec<String>,
+) {
     let error = |number: usize, line: &str, why: &str| {
         let path = path.display();
         format!("{path}:{number}: not for a cluster of processes: {why}\n    {line}")
     };
     if let Some(kind) = scenario.disks.filter(|kind| *kind != DiskKind::default()) {
         let setting = Statement::Setting(Setting::Disks(kind));
-        // Parsed settings have no line numbers, so look it up in the file.
-        let text = std::fs::read_to_string(path).unwrap_or_default();
+        // Parsed settings have no line numbers, so look it up in the file. A pipe is empty now.
+        let text = path.is_file().then(|| jangada_text::read(path, MAX_BYTES as u64).ok());
+        let text = text.flatten().unwrap_or_default();
         let is_here = |line: &str| {
             parse(line, &Variables::new()).is_ok_and(|it| it.as_ref() == Some(&setting))
         };
@@ -44,10 +54,15 @@ fn check(scenario: &Scenario, path: &Path, depth: usize, found: &mut Vec<String>
             Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
             Statement::BothWays { there, .. } => unsupported_reason(there),
             Statement::Submit(other) if depth > 0 => {
-                let other = path.parent().unwrap_or(Path::new("")).join(other);
+                let folder = path.parent().unwrap_or(Path::new(""));
+                let other = jangada_text::resolve(folder, Path::new(other));
                 // If it cannot be read, running it will report that.
-                if let Ok(scenario) = read_scenario(&other) {
-                    check(&scenario, &other, depth - 1, found);
+                if let Ok(real) = other.canonicalize()
+                    && real.is_file()
+                    && seen.insert(real.clone())
+                    && let Ok(scenario) = read_scenario(&real)
+                {
+                    check(&scenario, &other, depth - 1, seen, found);
                 }
                 None
             }
@@ -88,6 +103,9 @@ mod tests {
         // A scenario that submits it has the same unsupported lines.
         let other = folder.path().join("other.jangada");
         std::fs::write(&other, "submit storm.jangada\n").unwrap();
+        assert_eq!(unsupported_lines(&read_scenario(&other).unwrap(), &other), found);
+        // Each line is reported once, however often it is submitted.
+        std::fs::write(&other, "submit storm.jangada\nsubmit ./other.jangada\n".repeat(4)).unwrap();
         assert_eq!(unsupported_lines(&read_scenario(&other).unwrap(), &other), found);
     }
 }

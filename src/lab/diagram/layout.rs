@@ -50,15 +50,13 @@ pub(super) struct Lifeline {
     pub(super) state: State,
 }
 
-/// A message, or a section of it.
+/// A message, from its sender to its receiver.
 pub(super) struct Arrow {
     pub(super) from: (i32, i32),
     pub(super) to: (i32, i32),
     pub(super) head: Head,
     pub(super) term: Term,
     pub(super) is_reply: bool,
-    /// Whether it begins at the message's sender, and not at the end of another section.
-    pub(super) begins: bool,
     /// The full text from the trace.
     pub(super) title: String,
 }
@@ -66,8 +64,6 @@ pub(super) struct Arrow {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Head {
     Arrives,
-    /// It ends where another section begins.
-    Joins,
     Lost,
     /// The message is still in flight at the end of the diagram.
     Open,
@@ -133,6 +129,9 @@ const APPLIED_CHARS: usize = 34;
 const TOP: i32 = 104;
 /// The height of a message with its label, and of other rows.
 const MESSAGE: i32 = 28;
+/// The distance between the arrows that share a label, and the most room that they take together.
+const PITCH: i32 = 7;
+const FAN: i32 = 126;
 const PILL: i32 = 24;
 const TEXT_LINE: i32 = 14;
 const FOLD: i32 = 26;
@@ -321,25 +320,13 @@ impl<'s> Layout<'s> {
     /// Positions a step, and returns its height in the diagram.
     fn step(&mut self, step: &Step) -> i32 {
         match step {
-            Step::Broadcast { from, numbers } => {
-                let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| it.to).collect();
-                let y = self.line(*from, &others, numbers);
-                let origin = self.x(*from);
-                self.departures.extend(numbers.iter().map(|number| (*number, (origin, y))));
-                self.spread(*from, y, numbers);
-                y
-            }
-            Step::Answers { to, numbers } => {
-                let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| it.from).collect();
-                let y = self.line(*to, &others, numbers);
-                self.gather(*to, y, numbers);
-                y
-            }
+            Step::Broadcast { from, numbers } => self.fan(*from, numbers, |it| it.to),
+            Step::Answers { to, numbers } => self.fan(*to, numbers, |it| it.from),
             Step::Departs { from, numbers } => {
                 let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| it.to).collect();
                 let nearest =
                     others.iter().copied().min_by_key(|to| self.x(*from).abs_diff(self.x(*to)));
-                let y = self.line(*from, nearest.as_slice(), numbers);
+                let y = self.line(*from, nearest.as_slice(), numbers, 0);
                 let origin = self.x(*from);
                 self.departures.extend(numbers.iter().map(|number| (*number, (origin, y))));
                 self.on_their_way.extend(numbers);
@@ -376,8 +363,9 @@ impl<'s> Layout<'s> {
         numbers.into_iter().map(|number| (number, &messages[&number]))
     }
 
-    /// Adds a row for messages between a hub and other servers, with the label next to the hub.
-    fn line(&mut self, hub: ServerId, others: &[ServerId], numbers: &[u64]) -> i32 {
+    /// Adds a row for messages between a hub and other servers, with the label next to the hub, and
+    /// with this much room `below`.
+    fn line(&mut self, hub: ServerId, others: &[ServerId], numbers: &[u64], below: i32) -> i32 {
         let Some((_, transmission)) = self.transmissions(numbers).next() else { return self.top };
         let (x, label) = (self.x(hub), &transmission.message.label);
         let ends = others.iter().map(|id| self.x(*id));
@@ -387,7 +375,7 @@ impl<'s> Layout<'s> {
         let to_right = right - x >= x - left;
         let end = if to_right { x + 14 + width(label) } else { x - 14 - width(label) };
         let columns = self.columns_between(left.min(end), right.max(end));
-        let y = self.place(columns, MESSAGE);
+        let y = self.place(columns, MESSAGE + below) - below;
         let kind =
             if transmission.message.is_refusal { TextKind::Refusal } else { TextKind::Message };
         let (x, anchor) = if to_right { (x + 14, Anchor::Start) } else { (x - 14, Anchor::End) };
@@ -395,35 +383,24 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// Draws a broadcast: a line to each side, with a head at each receiver.
-    fn spread(&mut self, from: ServerId, y: i32, numbers: &[u64]) {
-        let x = self.x(from);
-        for side in [-1, 1] {
-            let mut start = x;
-            for (_, transmission) in self.at_side(numbers, x, side, |transmission| transmission.to)
-            {
-                let head = if transmission.lost.is_some() { Head::Lost } else { Head::Arrives };
-                self.arrow(transmission, (start, y), (self.x(transmission.to), y), head);
-                start = self.x(transmission.to);
-            }
-        }
-    }
-
-    /// Draws replies: a line from each side, which begins at each sender.
-    fn gather(&mut self, to: ServerId, y: i32, numbers: &[u64]) {
-        let x = self.x(to);
-        for side in [-1, 1] {
-            let mut end = x;
-            for (number, transmission) in
-                self.at_side(numbers, x, side, |transmission| transmission.from)
-            {
+    /// Draws a broadcast from a hub, or the replies to it. On each side the arrows are one below the
+    /// other: in one line, they would look as if each server passed the message on to the next.
+    fn fan(&mut self, hub: ServerId, numbers: &[u64], other: fn(&Transmission) -> ServerId) -> i32 {
+        let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| other(it)).collect();
+        let sides = [-1, 1].map(|side| self.at_side(numbers, self.x(hub), side, other));
+        let gaps = sides.iter().map(Vec::len).max().unwrap_or(0).saturating_sub(1) as i32;
+        let pitch = PITCH.min(FAN / gaps.max(1)).max(1);
+        let top = self.line(hub, &others, numbers, gaps * pitch);
+        for side in sides {
+            for (row, (number, transmission)) in (0..).zip(side) {
+                let y = top + row * pitch;
                 let from = (self.x(transmission.from), y);
-                let head = if end == x { Head::Arrives } else { Head::Joins };
+                let head = if transmission.lost.is_some() { Head::Lost } else { Head::Arrives };
                 self.departures.insert(number, from);
-                self.arrow(transmission, from, (end, y), head);
-                end = from.0;
+                self.arrow(transmission, from, (self.x(transmission.to), y), head);
             }
         }
+        top
     }
 
     /// The messages to or from the left (-1) or the right (1), nearest first.
@@ -460,7 +437,6 @@ impl<'s> Layout<'s> {
             head,
             term: message.term,
             is_reply: message.is_reply,
-            begins: from.0 == self.x(*sender),
             title: format!("{sender} → {to}: {}{lost}", message.text),
         });
         self.note_term(message.term);
@@ -666,4 +642,34 @@ fn wrapped(text: &str, most: usize, most_lines: usize) -> Vec<String> {
         }
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_arrow_leads_from_its_sender_to_its_receiver() {
+        let mut trace = String::new();
+        let others = [1, 3, 4, 5];
+        for to in others {
+            trace.push_str(&format!("1.000000 S2 -> S{to} #{to} RequestVote term=1 last=0@0\n"));
+            trace.push_str(&format!("1.000000 S{to} <- S2 #{to}\n"));
+        }
+        for from in others {
+            let reply = "RequestVoteReply term=1 granted";
+            trace.push_str(&format!("1.000000 S{from} -> S2 #1{from} {reply}\n"));
+            trace.push_str(&format!("1.000000 S2 <- S{from} #1{from}\n"));
+        }
+        let view = View::default();
+        let arrows = lay_out(&Timeline::read(trace.as_bytes(), &view).unwrap(), &view).arrows;
+        let server = |x: i32| (x - FIRST_X + SPACING / 2) / SPACING + 1;
+        let mut places = BTreeSet::new();
+        for Arrow { from, to, title, head, .. } in &arrows {
+            let ends = format!("S{} → S{}:", server(from.0), server(to.0));
+            assert!(title.starts_with(&ends) && *head == Head::Arrives, "{ends} {title}");
+            places.insert((from.1, from.0.min(to.0)));
+        }
+        assert_eq!(places.len(), 8, "no arrow covers another");
+    }
 }

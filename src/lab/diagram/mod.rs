@@ -1,7 +1,7 @@
 //! Sequence diagrams of a run, drawn from its trace.
 //!
 //! Servers are columns, and time runs downwards. Events with the same timestamp that belong
-//! together share a row: a broadcast with its receivers, the replies to it with their senders.
+//! together share a label: a broadcast with its receivers, the replies to it with their senders.
 //! Within a timestamp, rows are in the order of cause and effect. The time between timestamps is
 //! not to scale: pauses, redundant heartbeats and repeatedly failing pre-votes are folded into a
 //! single row with their duration and count.
@@ -44,7 +44,7 @@ pub struct Diagram {
     pub cut: Option<Duration>,
 }
 
-/// Draws a trace written by `jangada run --trace`. Reads at most 200,000 lines, and cuts the image
+/// Draws a trace written by `jangada run --trace`. Draws at most 200,000 lines, and cuts the image
 /// at a height of about 15,000 pixels.
 ///
 /// # Errors
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broadcast_and_its_answers_are_two_lines() {
+    fn a_broadcast_and_its_answers_have_two_labels() {
         let mut trace = String::new();
         for to in 2..=5 {
             trace.push_str(&format!("1.000000 S1 -> S{to} #{to} RequestVote term=1 last=0@0\n"));

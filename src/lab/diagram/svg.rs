@@ -157,7 +157,7 @@ fn lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
 }
 
 fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
-    let Arrow { from, to, head, term, is_reply, begins, title } = arrow;
+    let Arrow { from, to, head, term, is_reply, title } = arrow;
     let color = color(*term);
     let dashes = match (head, is_reply) {
         (Head::Open, _) => " stroke-dasharray=\"1 3\"",
@@ -178,8 +178,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
             format!(
                 "<path d=\"M{}L{}L{}Z\" fill=\"{color}\"/>",
                 at(0.0, 0.0),
-                at(8.0, 4.0),
-                at(8.0, -4.0)
+                at(8.0, 3.2),
+                at(8.0, -3.2)
             )
         }
         Head::Lost => {
@@ -187,19 +187,16 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
                 (f64::from(to.0) - 10.0 * dx / length, f64::from(to.1) - 10.0 * dy / length);
             cross(middle.0.round() as i32, middle.1.round() as i32)
         }
-        Head::Joins | Head::Open => String::new(),
+        Head::Open => String::new(),
     };
     let end = match head {
         Head::Arrives => at(6.0, 0.0),
         Head::Lost => at(14.0, 0.0),
-        Head::Joins | Head::Open => at(0.0, 0.0),
+        Head::Open => at(0.0, 0.0),
     };
     // Long diagonal arrows cross many other elements.
     let faint = if dy == 0.0 { "" } else { " opacity=\"0.6\"" };
-    let dot = match begins {
-        true => format!("<circle cx=\"{x1}\" cy=\"{y1}\" r=\"2.2\" fill=\"{color}\"/>"),
-        false => String::new(),
-    };
+    let dot = format!("<circle cx=\"{x1}\" cy=\"{y1}\" r=\"2.2\" fill=\"{color}\"/>");
     writeln!(
         out,
         "<g{faint}><title>{}</title><path d=\"M{x1} {y1}L{end}\" stroke=\"{color}\" \

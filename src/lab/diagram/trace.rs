@@ -1,9 +1,10 @@
 //! Reads a trace, and picks from its lines what a diagram shows.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 
-use jangada_actors::{TraceEvent, TraceKind};
+use jangada_actors::{ParseTraceError, TraceEvent, TraceKind};
 use jangada_raft::{AppendOutcome, Index, Message as Raft, RoleKind, ServerId, Term, Time};
+use jangada_text::{Limits, Lines, trim, words};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Line {
@@ -81,46 +82,56 @@ pub(super) struct Message {
     pub(super) is_heartbeat: bool,
 }
 
-/// The maximum length of a line in bytes. A line may quote one of the scenario.
-const MAX_LINE: usize = 128 << 10;
+/// The longest run has a trace of some gigabytes. A line may quote one of the scenario.
+const LIMITS: Limits = Limits { bytes: 8 << 30, line: 128 << 10 };
+/// The most blank lines in a row.
+const MAX_BLANK_LINES: usize = 100;
 
 /// Reads a trace line by line.
 pub(crate) struct TraceLines<R> {
-    input: R,
-    text: String,
-    number: usize,
-    latest: Time,
+    lines: Lines<R>,
+    latest: Option<Time>,
 }
 
 impl<R: BufRead> TraceLines<R> {
     pub(crate) fn new(input: R) -> Self {
-        Self { input, text: String::new(), number: 0, latest: Time::default() }
+        Self { lines: Lines::new(input, LIMITS), latest: None }
     }
 
     /// Returns the next line.
     pub(crate) fn next(&mut self) -> io::Result<Option<TraceEvent>> {
-        self.text.clear();
-        self.number += 1;
-        let number = self.number;
-        let failed = |why: String| io::Error::other(format!("line {number}: {why}"));
-        let mut limited = (&mut self.input).take(MAX_LINE as u64);
-        let read = limited.read_line(&mut self.text);
-        if read.map_err(|error| failed(format!("cannot be read: {error}")))? == 0 {
-            return Ok(None);
-        }
-        let line = match self.text.trim_end_matches(['\n', '\r']).parse::<TraceEvent>() {
-            Ok(line) => line,
-            // A run that was killed may have left an incomplete line.
-            Err(_) if number > 1 && !self.text.ends_with('\n') => return Ok(None),
-            Err(error) => return Err(failed(error.to_string())),
+        let mut blank = 0..MAX_BLANK_LINES;
+        let line = loop {
+            match self.lines.next().transpose()? {
+                Some(line) if trim(&line.text).is_empty() && blank.next().is_some() => {}
+                Some(line) => break line,
+                None => return Ok(None),
+            }
         };
-        if line.at < self.latest {
-            let why = "the time goes back here; a trace must have a single scenario";
-            return Err(failed(why.to_owned()));
+        let failed = |why: &str| io::Error::other(format!("line {}: {why}", line.number));
+        let event = match parse(&line.text) {
+            Ok(event) => event,
+            // A run that was killed may have left an incomplete line.
+            Err(_) if line.unfinished && self.latest.is_some() => return Ok(None),
+            Err(error) => return Err(failed(&error.to_string())),
+        };
+        if self.latest.replace(event.at) > Some(event.at) {
+            return Err(failed("the time goes back here; a trace must have a single scenario"));
         }
-        self.latest = line.at;
-        Ok(Some(line))
+        Ok(Some(event))
     }
+}
+
+/// Parses a line. Blanks may be part of a name, so they are tidied only if it makes no sense with
+/// them.
+fn parse(line: &str) -> Result<TraceEvent, ParseTraceError> {
+    let is_known = |event: &TraceEvent| !matches!(event.kind, TraceKind::Note { .. });
+    let parsed = line.parse();
+    if parsed.as_ref().is_ok_and(is_known) {
+        return parsed;
+    }
+    let tidy = words(line).collect::<Vec<_>>().join(" ").parse();
+    if parsed.is_err() || tidy.as_ref().is_ok_and(is_known) { tidy } else { parsed }
 }
 
 impl Line {
@@ -286,9 +297,20 @@ mod tests {
     }
 
     #[test]
+    fn traces_are_read_as_editors_save_them() {
+        let saved = "\u{feff}0.000000 S1 started \r\n\r\n 0.000000\u{a0}S1\tcrashed\r";
+        let bytes: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let mut lines = TraceLines::new(&bytes[..]);
+        for clean in ["0.000000 S1 started", "0.000000 S1 crashed"] {
+            assert_eq!(lines.next().unwrap(), Some(clean.parse().unwrap()));
+        }
+        assert!(TraceLines::new(io::BufReader::new(io::repeat(b'\n'))).next().is_err());
+    }
+
+    #[test]
     fn parse_errors_name_the_line() {
         let message = |text: &str| count_lines(text).unwrap_err().to_string();
-        for bad in ["servers 5\n", "1.5 S1 started\n", "\n", "x.000000 a\n"] {
+        for bad in ["servers 5\n", "1.5 S1 started\n", "x.000000 a\n"] {
             let message = message(&format!("0.000000 S1 started\n{bad}"));
             assert!(
                 message.starts_with("line 2: ") && message.contains("is not a line of a trace"),
@@ -297,7 +319,7 @@ mod tests {
         }
         let message = message("1.000000 S1 started\n0.000000 S1 started\n");
         assert_eq!(message, "line 2: the time goes back here; a trace must have a single scenario");
-        assert!(count_lines(&format!("0.000000 {}\n", "x".repeat(MAX_LINE))).is_err());
+        assert!(count_lines(&format!("0.000000 {}\n", "x".repeat(LIMITS.line))).is_err());
         let half = count_lines("0.000000 S1 started\n0.0100");
         assert_eq!(half.expect("a trace whose run was killed"), 1);
         assert!(count_lines("0.0100").is_err());

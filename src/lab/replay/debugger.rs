@@ -189,6 +189,12 @@ impl Debugger {
         }
     }
 
+    /// Keeps the messages and events from now on for the next [`step`](Self::step). Results are
+    /// shown at once.
+    pub fn keep_output(&self) {
+        self.replayer.trace_sink.keep_lines();
+    }
+
     pub fn next_output(&self) -> Option<ReplayOutput> {
         self.replayer.trace_sink.take()
     }

@@ -11,7 +11,9 @@ use super::timeline::Timeline;
 /// newline. The scenario must contain all settings that it was run with.
 pub fn header(scenario: &Scenario, path: &Path) -> String {
     let line = |what: std::fmt::Arguments<'_>| format!("0.000000 scenario {what}\n");
-    let mut text = line(format_args!("file {}", path.display()));
+    // A line break in the name would begin a line of the trace.
+    let path = path.to_string_lossy().replace(['\n', '\r'], "?");
+    let mut text = line(format_args!("file {path}"));
     for setting in scenario.settings() {
         text.push_str(&line(format_args!("0 {setting}")));
     }

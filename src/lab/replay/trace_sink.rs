@@ -28,6 +28,8 @@ struct SinkState {
     sent: BTreeMap<u64, Message>,
     /// The output that was not taken yet, while someone steps through the run.
     queue: Option<VecDeque<ReplayOutput>>,
+    /// Whether the queue only keeps lines for later, and nobody steps yet.
+    keeps: bool,
     /// Called at once with everything.
     listener: Option<TraceListener>,
 }
@@ -82,11 +84,21 @@ impl TraceSink {
         &self,
         queue: Option<VecDeque<ReplayOutput>>,
     ) -> Option<VecDeque<ReplayOutput>> {
-        std::mem::replace(&mut self.0.borrow_mut().queue, queue)
+        let state = &mut *self.0.borrow_mut();
+        state.keeps = false;
+        std::mem::replace(&mut state.queue, queue)
     }
 
+    /// Starts a queue for the lines of the trace alone, until it is replaced.
+    pub(super) fn keep_lines(&self) {
+        let state = &mut *self.0.borrow_mut();
+        (state.queue, state.keeps) = (Some(VecDeque::new()), true);
+    }
+
+    /// Whether the results of steps must wait in the queue.
     pub(super) fn is_queueing(&self) -> bool {
-        self.0.borrow().queue.is_some()
+        let state = self.0.borrow();
+        state.queue.is_some() && !state.keeps
     }
 
     /// Queues an item, if output is queued.

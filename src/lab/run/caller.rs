@@ -14,7 +14,7 @@ use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
 
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
-use super::host::{AtomicFile, Chunks, HostError, Input};
+use super::host::{self, AtomicFile, Chunks, HostError, Input};
 use super::screen::{Progress, Screen, Table};
 use super::shown_calls::ShownCalls;
 
@@ -66,7 +66,10 @@ impl Caller {
     /// Runs a command and shows what it asked for. Returns a description of the outcome.
     pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
         let mut shown = ShownCalls::begin(&self.shown, command, self.server, self.clock);
-        let done = self.carry_out(command).await;
+        let done = match self.carry_out(command).await {
+            Err(Failure::File(error)) => Err(self.name_twin(error).await),
+            done => done,
+        };
         shown.end(&done);
         done
     }
@@ -103,6 +106,7 @@ impl Caller {
             }
             FileCommand::Rename { file, name, revision } => {
                 let done = self.conditional(file, *revision).rename(file, name).await?;
+                self.warn_of_twin(&done.answer).await;
                 describe_change(&done.answer)
             }
             FileCommand::Stat { file, at: None, consistency } => {
@@ -144,16 +148,14 @@ impl Caller {
     }
 
     pub(super) async fn load(&self, load: &Load) -> Result<FileInfo, Failure> {
-        let path = self.base_dir.join(&load.path);
+        let path = self.host_path(&load.path);
         let data = self.host_data(&path)?;
         let name = name_of(load, &path)?;
         let caller = self.conditional(&name, load.revision);
         let done = caller.create(&name, data, load.replace).await;
-        let Answer::Created { file, .. } =
-            done.map_err(|error| source_failure(error, &path))?.answer
-        else {
-            return Err(unknown_answer().into());
-        };
+        let answer = done.map_err(|error| source_failure(error, &path))?.answer;
+        self.warn_of_twin(&answer).await;
+        let Answer::Created { file, .. } = answer else { return Err(unknown_answer().into()) };
         Ok(file)
     }
 
@@ -190,7 +192,7 @@ impl Caller {
         match content {
             Content::Text(text) => Ok((Bytes::copy_from_slice(text).into(), PathBuf::new())),
             Content::Path(path) => {
-                let path = self.base_dir.join(path);
+                let path = self.host_path(path);
                 Ok((self.host_data(&path)?, path))
             }
         }
@@ -207,6 +209,9 @@ impl Caller {
         let files = changes.iter().map(|(.., file)| file.clone()).chain(new_names).collect();
         let done = self.unmodelled_change(command, &data, files).await?;
         let Answer::Batch(answers) = done.answer else { return Err(unknown_answer().into()) };
+        for answer in &answers {
+            self.warn_of_twin(answer).await;
+        }
         let calls = &mut *self.calls.borrow_mut();
         let changes = answers.iter().map(|answer| {
             calls.record_names(answer);
@@ -253,7 +258,7 @@ impl Caller {
         };
         let (command, data, file, revision) = match part {
             FileCommand::Load(load) => {
-                let path = self.base_dir.join(&load.path);
+                let path = self.host_path(&load.path);
                 let (data, name) = (whole(self.host_data(&path)?)?, name_of(load, &path)?);
                 let (uuid, size) = (self.client.new_uuid(), data.len() as u64);
                 let (replace, file) = (load.replace, name.clone());
@@ -349,7 +354,7 @@ impl Caller {
         view: &FileView,
         consistency: Consistency,
     ) -> Result<String, Failure> {
-        let path = self.base_dir.join(path);
+        let path = self.host_path(path);
         let folder = self.in_scenario.then_some(&*self.base_dir);
         let output = self.host_writes.then(|| AtomicFile::create(&path, folder));
         let mut output = output.transpose()?;
@@ -545,6 +550,10 @@ impl Caller {
         let pending = self.begin(Some(&[]), operation);
         let done = self.client.change(command, &[]).await;
         self.end(&pending, None, done)
+    }
+
+    fn host_path(&self, path: &str) -> PathBuf {
+        host::resolve(&self.base_dir, path)
     }
 
     /// Opens a file on the host, and reads it if it is short enough to keep.

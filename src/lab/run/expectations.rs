@@ -271,7 +271,7 @@ impl<C: Cluster> Runner<C> {
         let expected = match content {
             Content::Text(text) => blake3::hash(text),
             Content::Path(path) => {
-                let path = self.base_dir().join(path);
+                let path = self.host_path(path);
                 let mut chunks = Input::open(&path)?.chunks(self.clock_kind);
                 let mut hasher = blake3::Hasher::new();
                 let io = |error: std::io::Error| HostError::io("read", &path, &error);

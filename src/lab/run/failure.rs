@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use jangada_actors::{ClientError, Event, OrderError};
 use jangada_invariants::{Undecided, Violation};
 use jangada_script::{LineError, ScenarioError};
+use jangada_text::twins;
 
 use super::host::HostError;
 
@@ -26,6 +27,14 @@ pub enum Failure {
     Order(OrderError),
     /// A file command was refused, or its outcome is unknown.
     File(ClientError),
+    /// There is no file with a name, but one whose name differs only in its Unicode form.
+    #[non_exhaustive]
+    Twin {
+        /// The refusal.
+        error: ClientError,
+        /// The name that exists.
+        twin: String,
+    },
     /// A file on the host cannot be read or written.
     Host(String),
     /// An expectation does not hold.
@@ -90,7 +99,7 @@ impl Failure {
             Self::File(error) => {
                 !matches!(error, ClientError::Unknown | ClientError::Damaged { .. })
             }
-            Self::Host(_) | Self::Order(_) => true,
+            Self::Twin { .. } | Self::Host(_) | Self::Order(_) => true,
             _ => false,
         }
     }
@@ -108,6 +117,7 @@ impl Display for Failure {
             }
             Self::Order(error) => error.fmt(f),
             Self::File(error) => error.fmt(f),
+            Self::Twin { error, twin } => write!(f, "{error}; {}", twins::describe(twin)),
             Self::UnmetExpectation(unmet) => unmet.fmt(f),
             Self::Undecided(undecided) => undecided.fmt(f),
             Self::Violated { violation, events } => {

@@ -34,6 +34,14 @@ impl HostError {
     }
 }
 
+/// Finds a path that was typed in this folder. A confined run has no home directory.
+pub(super) fn resolve(folder: &Path, path: &str) -> PathBuf {
+    match confinement::is_confined() {
+        true => folder.join(path),
+        false => jangada_text::resolve(folder, Path::new(path)),
+    }
+}
+
 type Reader = Box<dyn Read + Send>;
 
 /// A file on the host, opened for reading.

@@ -14,10 +14,12 @@ mod host;
 mod jobs;
 mod record;
 mod references;
+mod scenario_file;
 mod screen;
 mod shown_calls;
 #[cfg(test)]
 mod tests;
+mod twins;
 mod watch_files;
 mod workload;
 
@@ -29,15 +31,16 @@ use std::time::Duration;
 
 pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
+pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
-pub use screen::{Progress, Screen, Table};
+pub use screen::{Progress, Screen, Table, show_remarks};
 pub use shown_calls::ShownCall;
 
 use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
 use self::caller::Caller;
 use self::expectations::followed_leader;
-use self::host::{AtomicFile, HostError, Input};
+use self::host::{AtomicFile, HostError};
 use self::jobs::Jobs;
 use self::record::{CommandOutcome, Recording};
 use self::references::{Reference, for_each_reference};
@@ -50,8 +53,8 @@ use jangada_invariants::History;
 use jangada_raft::{Index, ServerId, Time, majority};
 use jangada_script::Time as Text;
 use jangada_script::{
-    Binding, ClusterState, FileCall, FileCommand, LineError, MAX_BYTES, OneServer, Scenario,
-    Setting, Snapshots, Statement, Value, Variables, Wait, help, help_for, parse, pluralize,
+    Binding, ClusterState, FileCall, FileCommand, LineError, OneServer, Scenario, Setting,
+    Snapshots, Statement, Value, Variables, Wait, help, help_for, parse, pluralize,
 };
 use jangada_storage::DiskKind;
 
@@ -72,6 +75,10 @@ pub struct Runner<C = Sandbox> {
     /// The directories of the running scenarios, the innermost last. Their relative paths start
     /// there.
     scenario_dirs: Vec<PathBuf>,
+    /// The scenarios that `submit` has begun and that have not ended.
+    submitted: Vec<PathBuf>,
+    /// How much longer than asked for the `wait`s so far have taken.
+    overslept: Duration,
     /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
     current_line: String,
     /// How many servers the cluster started with.
@@ -121,6 +128,8 @@ impl<C: Cluster> Runner<C> {
             recording: Rc::default(),
             working_dir: PathBuf::new(),
             scenario_dirs: Vec::new(),
+            submitted: Vec::new(),
+            overslept: Duration::ZERO,
             current_line: String::new(),
             violation_reported: false,
             host_writes: Rc::new(Cell::new(true)),
@@ -143,6 +152,8 @@ impl<C: Cluster> Runner<C> {
             recording: self.recording.clone(),
             working_dir: self.working_dir.clone(),
             scenario_dirs: Vec::new(),
+            submitted: Vec::new(),
+            overslept: Duration::ZERO,
             current_line: String::new(),
             founders: self.founders,
             violation_reported: self.violation_reported,
@@ -233,6 +244,9 @@ impl<C: Cluster> Runner<C> {
     }
 
     async fn parse_and_execute(&mut self, text: &str) -> Result<Flow, Failure> {
+        // An interrupted line may have left its scenarios.
+        self.submitted.clear();
+        show_remarks(&*self.screen, &self.current_line, text, &self.variables);
         match parse(text, &self.variables) {
             Ok(None) => Ok(Flow::Next),
             Ok(Some(statement)) => self.execute(&statement).await,
@@ -261,6 +275,7 @@ impl<C: Cluster> Runner<C> {
         for step in &scenario.steps {
             self.screen.step(step);
             self.current_line = format!("{}:{}: ", path.display(), step.number);
+            show_remarks(&*self.screen, &self.current_line, &step.text, &self.variables);
             let at = |cause| Failure::AtLine {
                 file: path.to_owned(),
                 line: step.number,
@@ -287,7 +302,7 @@ impl<C: Cluster> Runner<C> {
         for_each_reference(&mut portable, &mut |reference| match reference {
             Reference::File(file) => *file = self.calls.borrow().name_of(file),
             Reference::Path(path) => {
-                *path = self.base_dir().join(&*path).to_string_lossy().into_owned();
+                *path = self.host_path(path).to_string_lossy().into_owned();
             }
         });
         let outcome = Rc::new(Cell::new(CommandOutcome::Pending));
@@ -418,7 +433,7 @@ impl<C: Cluster> Runner<C> {
                     "`{inquiry}` works only at a prompt; for a scenario, use `jangada why`"
                 )));
             }
-            Statement::Wait(Wait::Time(time)) => self.cluster.clock().sleep(*time).await,
+            Statement::Wait(Wait::Time(time)) => self.wait_time(*time).await,
             Statement::Wait(Wait::Leader(within)) => self.wait_leader(*within).await?,
             Statement::Wait(Wait::Members { voters, within }) => {
                 self.wait_members(voters, *within).await?;
@@ -531,6 +546,10 @@ impl<C: Cluster> Runner<C> {
         self.scenario_dir().unwrap_or(&self.working_dir)
     }
 
+    fn host_path(&self, path: &str) -> PathBuf {
+        host::resolve(self.base_dir(), path)
+    }
+
     fn scenario_dir(&self) -> Option<&Path> {
         self.scenario_dirs.last().map(PathBuf::as_path)
     }
@@ -538,6 +557,14 @@ impl<C: Cluster> Runner<C> {
     #[doc(hidden)]
     pub fn founders(&self) -> u64 {
         self.founders
+    }
+
+    /// Timers count whole milliseconds. What one wait takes too much, the next ones take less.
+    async fn wait_time(&mut self, time: Duration) {
+        let owed = time.saturating_sub(self.overslept);
+        let slept = Duration::from_millis(owed.as_nanos().div_ceil(1_000_000) as u64);
+        self.overslept = self.overslept + slept - time;
+        self.cluster.clock().sleep(slept).await;
     }
 
     async fn wait_leader(&self, within: Option<Duration>) -> Result<(), Failure> {
@@ -612,15 +639,19 @@ impl<C: Cluster> Runner<C> {
     }
 
     async fn submit(&mut self, path: &str) -> Result<(), Failure> {
-        let path = self.base_dir().join(path);
+        let path = self.host_path(path);
+        let real = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if self.submitted.contains(&real) {
+            let message = format!("{} submits itself, which would never end", path.display());
+            return Err(Failure::Other(message));
+        }
         if self.scenario_dirs.len() == MAX_DEPTH {
             return Err(Failure::Other(format!(
-                "{} is nested in {MAX_DEPTH} other scenarios, which is the limit; does one submit \
-                 itself?",
+                "{} is nested in {MAX_DEPTH} other scenarios, which is the limit",
                 path.display()
             )));
         }
-        let scenario = read_scenario(&path)?;
+        let scenario = scenario_file::read_regular(&path)?;
         let settings = self.settings();
         for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
             let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
@@ -635,7 +666,10 @@ impl<C: Cluster> Runner<C> {
                 path.display()
             )));
         }
-        Box::pin(self.run_scenario(&scenario, &path)).await
+        self.submitted.push(real);
+        let done = Box::pin(self.run_scenario(&scenario, &path)).await;
+        self.submitted.pop();
+        done
     }
 
     fn settings(&self) -> Vec<Setting> {
@@ -687,7 +721,7 @@ impl<C: Cluster> Runner<C> {
 
     /// Returns the path of a new file on the host. Fails if it exists.
     fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
-        let path = self.base_dir().join(path);
+        let path = self.host_path(path);
         crate::confinement::check_write(&path).map_err(Failure::Host)?;
         if path.exists() {
             let message = format!("{} exists; choose another name, or remove it", path.display());
@@ -695,19 +729,6 @@ impl<C: Cluster> Runner<C> {
         }
         Ok(path)
     }
-}
-
-/// Reads a scenario file.
-///
-/// # Errors
-/// If it cannot be read, or does not parse.
-pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
-    const MOST: usize = MAX_BYTES;
-    let mut input = Input::open(path)?;
-    let bytes = input.read_all(MOST).map_err(|error| HostError::io("read", path, &error))?;
-    let bytes = bytes.ok_or_else(|| HostError::too_large(path, input.size, MOST as u64))?;
-    let file = path.to_owned();
-    Scenario::parse(&bytes).map_err(|error| Failure::Scenario { file, error })
 }
 
 /// Returns the statement to record, if it is worth repeating.

@@ -742,7 +742,7 @@ fn scenarios_submit_one_another() {
     for (line, part) in [
         ("submit bad.jangada", "inner/bad.jangada:3: there is no S9: the servers are S1 to S3\n"),
         ("submit typo.jangada", "typo.jangada:2: unknown word `lits`; did you mean `list`?"),
-        ("submit itself.jangada", "nested in 8 other scenarios, which is the limit"),
+        ("submit itself.jangada", "itself.jangada submits itself"),
         (
             "submit five.jangada",
             "needs `servers 5`, but this cluster has `servers 3`; `jangada run ",

@@ -1,0 +1,41 @@
+//! Files on the command line, where `-` is standard input or output.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::path::Path;
+
+use jangada_text::{expand_home, is_standard};
+
+pub(super) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    Ok(match is_standard(path) {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(BufReader::new(File::open(expand_home(path))?)),
+    })
+}
+
+pub(super) fn create(path: &Path) -> io::Result<BufWriter<Box<dyn Write>>> {
+    Ok(BufWriter::new(match is_standard(path) {
+        true => Box::new(UntilClosed(io::stdout())),
+        false => Box::new(File::create(expand_home(path))?),
+    }))
+}
+
+/// Standard output, whose reader may have seen enough, as `head` does.
+struct UntilClosed(io::Stdout);
+
+impl Write for UntilClosed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        unless_closed(self.0.write(bytes), bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        unless_closed(self.0.flush(), ())
+    }
+}
+
+fn unless_closed<T>(done: io::Result<T>, instead: T) -> io::Result<T> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(instead),
+        done => done,
+    }
+}

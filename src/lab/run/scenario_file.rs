@@ -1,0 +1,44 @@
+//! Reads scenarios from files and pipes.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use jangada_script::{MAX_BYTES, Scenario};
+
+use super::failure::Failure;
+use super::host::{HostError, Input};
+
+/// Reads a scenario of at most 4 MiB from a file or a pipe, or from standard input for `-`.
+///
+/// # Errors
+/// If it cannot be read, or does not parse.
+pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
+    let path = &jangada_text::expand_home(path);
+    if jangada_text::is_standard(path) {
+        read_stream(Ok(io::stdin()), Path::new(&*jangada_text::name(path)))
+    } else if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        read_stream(File::open(path), path)
+    } else {
+        read_regular(path)
+    }
+}
+
+/// Reads a scenario for `submit`. A pipe would block the servers, and could not be replayed.
+pub(super) fn read_regular(path: &Path) -> Result<Scenario, Failure> {
+    let mut input = Input::open(path)?;
+    let bytes = input.read_all(MAX_BYTES).map_err(|error| HostError::io("read", path, &error))?;
+    parse(&bytes.ok_or_else(|| HostError::too_large(path, input.size, MAX_BYTES as u64))?, path)
+}
+
+fn read_stream(input: io::Result<impl Read>, path: &Path) -> Result<Scenario, Failure> {
+    let mut bytes = Vec::new();
+    // One byte more shows that it is too long.
+    let read = input.and_then(|input| input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| HostError::io("read", path, &error))?;
+    parse(&bytes, path)
+}
+
+fn parse(bytes: &[u8], path: &Path) -> Result<Scenario, Failure> {
+    Scenario::parse(bytes).map_err(|error| Failure::Scenario { file: path.to_owned(), error })
+}
