@@ -1,0 +1,68 @@
+// A run as the fragment of a URL: `#run=SCENARIO&at=MILLISECONDS`, with the scenario deflated and in
+// base64url. `#example=NAME`, `#talk=NAME` and `#lesson=NAME` name those that the page has.
+
+/** @import { Script, Time } from "./protocol.js" */
+
+/** @typedef {{ text?: string, example?: string, lesson?: string, at?: Time }} Source */
+
+const DAMAGED =
+  "This link is damaged, or was cut short. Ask for it again, or for the run as a file.";
+
+/** @param {Script} script */
+export async function encode({ text, at }) {
+  const deflated = new Blob([text]).stream().pipeThrough(new CompressionStream("deflate"));
+  const bytes = new Uint8Array(await new Response(deflated).arrayBuffer());
+  const base64 = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+  return `#run=${base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}&at=${at}`;
+}
+
+/**
+ * What a link or its fragment opens; `null` if it names nothing.
+ * @param {string} link
+ * @param {number} limit of the scenario, in bytes
+ * @returns {Promise<{ source: Source, talk: boolean } | null>}
+ */
+export async function decode(link, limit) {
+  const fields = new URLSearchParams(link.slice(link.indexOf("#") + 1).trim());
+  const [run, lesson, talk, time] = ["run", "lesson", "talk", "at"].map((name) => fields.get(name));
+  const example = talk ?? fields.get("example");
+  if (time != null && !/^\d{1,12}$/.test(time)) throw new Error(DAMAGED);
+  const at = time == null ? undefined : Number(time);
+  if (run != null) return { source: { text: await inflate(run, limit), at }, talk: false };
+  if (lesson) return { source: { lesson }, talk: false };
+  return example ? { source: { example, at }, talk: talk != null } : null;
+}
+
+/**
+ * Stops at the limit: a short link can inflate to a thousand times its size.
+ * @param {string} base64
+ * @param {number} limit
+ */
+async function inflate(base64, limit) {
+  const chunks = [];
+  let size = 0;
+  try {
+    const binary = atob(base64.replaceAll("-", "+").replaceAll("_", "/"));
+    const bytes = Uint8Array.from(binary, (character) => character.charCodeAt(0));
+    const stream = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("deflate"));
+    const reader = stream.getReader();
+    for (let read = await reader.read(); !read.done; read = await reader.read()) {
+      size += read.value.length;
+      if (size > limit) break;
+      chunks.push(read.value);
+    }
+    await reader.cancel();
+  } catch {
+    if (size <= limit) throw new Error(DAMAGED);
+  }
+  if (size > limit) throw new Error(tooLong("The scenario in this link", limit));
+  return new Blob(chunks).text();
+}
+
+/**
+ * @param {string} what
+ * @param {number} limit
+ */
+export function tooLong(what, limit) {
+  return `${what} is longer than ${Math.floor(limit / 1024)} KiB, which is the most that the page opens.`;
+}

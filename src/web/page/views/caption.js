@@ -1,0 +1,31 @@
+// The caption of the talk mode, in large type.
+
+import { h } from "../dom.js";
+import { state } from "../state.js";
+import { endTalk, turn } from "../talk.js";
+import { prose } from "../words.js";
+import { iconButton } from "./controls.js";
+
+/** From this many characters on, a caption is set smaller. */
+const LONG = 200;
+
+export function caption() {
+  const { stop, tape } = state;
+  if (stop === null) return null;
+  const text = tape.captions[stop]?.text ?? "";
+  const count = tape.captions.length;
+  return [
+    h("div.words", { "aria-live": "polite", class: text.length > LONG && "long" }, prose(text)),
+    h(
+      "div.row",
+      {},
+      iconButton("back", "Previous stop", () => turn(-1), { disabled: stop === 0 }),
+      h("span.count", {}, `${stop + 1} of ${count}`),
+      iconButton("on", "Next stop", () => turn(1), {
+        disabled: stop + 1 === count,
+        class: "round primary",
+      }),
+      iconButton("close", "End the talk", endTalk),
+    ),
+  ];
+}

@@ -1,0 +1,20 @@
+// One sentence on what has happened.
+
+/** @import { Frame } from "../protocol.js" */
+import { classes, h } from "../dom.js";
+import { isLive } from "../state.js";
+
+import { seconds } from "../words.js";
+
+/** @param {Frame} frame */
+export function headline({ headline, lamps, leader }) {
+  const violation = lamps.find((lamp) => lamp.violation)?.violation;
+  const shown = violation ?? headline;
+  const quiet = leader === null ? "No server leads yet." : `S${leader} leads.`;
+  return h(
+    "p",
+    { "aria-live": "polite", class: classes({ violated: violation }) },
+    shown && !isLive() && h("time", {}, seconds(shown.at)),
+    h("span", {}, shown?.text ?? quiet),
+  );
+}

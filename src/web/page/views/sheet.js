@@ -1,0 +1,149 @@
+// The sheets that open over the page: lessons, talks, runs, sharing and help.
+
+/** @import { Child } from "../dom.js" */
+/** @import { Frame } from "../protocol.js" */
+/** @import { Sheet } from "../state.js" */
+import { h } from "../dom.js";
+import { isSolved } from "../lessons.js";
+import { open, openFile, openFresh, openLink, openTalk, save } from "../runs.js";
+import { changed, notify, state } from "../state.js";
+import { beginTalk } from "../talk.js";
+import { button, field, fileButton, icon, iconButton, submits } from "./controls.js";
+import { KINDS } from "./lesson.js";
+import { help } from "./sheet-help.js";
+import { share } from "./sheet-share.js";
+
+const DEMO = "demo";
+
+/** @type {Record<Sheet, [string, (frame: Frame) => Child]>} */
+const SHEETS = {
+  lessons: ["Lessons", lessons],
+  talks: ["Talks", talks],
+  runs: ["Runs", runs],
+  share: ["Share this moment", share],
+  help: ["How to read the page", help],
+};
+
+/** @param {Frame} frame */
+export function sheet(frame) {
+  if (!state.sheet) return null;
+  const [title, view] = SHEETS[state.sheet];
+  const close = iconButton("close", "Close", () => changed({ sheet: null }));
+  return h(
+    "div.stack",
+    { key: state.sheet },
+    h("div.heading", {}, h("h2", { id: "sheet-title" }, title), close),
+    view(frame),
+  );
+}
+
+function lessons() {
+  const { lessons = [], museum } = state.hello ?? {};
+  const lacking = !museum && lessons.some(({ bug }) => bug);
+  return [
+    h("p.quiet", {}, "In the order of the paper. The engine itself checks your answer."),
+    h(
+      "div.shelf",
+      {},
+      lessons.map(({ name, title, kind, section, bug }, i) =>
+        button(
+          [
+            h("b.number", {}, isSolved(name) ? icon("check") : i + 1),
+            h(
+              "span",
+              {},
+              title,
+              h("small", {}, `${KINDS[kind]} · §${section}`, isSolved(name) && " · solved"),
+            ),
+          ],
+          () => open({ lesson: name }),
+          {
+            class: isSolved(name) && "solved",
+            "data-lesson": name,
+            disabled: bug !== null && !museum,
+          },
+        ),
+      ),
+    ),
+    lacking &&
+      h(
+        "p.quiet",
+        {},
+        "Lessons with a bug need the single file, or a program built with the feature museum.",
+      ),
+  ];
+}
+
+function talks() {
+  const examples = state.hello?.examples ?? [];
+  const present = () => {
+    changed({ sheet: null });
+    return beginTalk();
+  };
+  return [
+    h(
+      "p.quiet",
+      {},
+      "A scenario’s comments become captions, and the right arrow plays the next stop.",
+    ),
+    h(
+      "div.row",
+      {},
+      button([icon("play"), "Raft in five minutes"], () => openTalk(DEMO), { class: "primary" }),
+      state.tape.captions.length > 0 && button("Present this run", present),
+    ),
+    h("h3", {}, "Classic situations"),
+    h(
+      "div.shelf",
+      {},
+      examples
+        .filter(({ name }) => name !== DEMO)
+        .map(({ name, title }) =>
+          button(h("span", {}, title), () => openTalk(name), { "data-example": name }),
+        ),
+    ),
+  ];
+}
+
+function runs() {
+  const number = (
+    /** @type {string} */ name,
+    /** @type {number} */ value,
+    /** @type {number} */ max,
+  ) => h("input", { name, type: "number", min: 1, max, value, required: true });
+  const algorithm = h(
+    "select",
+    { name: "raft" },
+    h("option", { value: "raft paper\n" }, "as in the paper"),
+    h("option", { value: "" }, "with pre-vote and check-quorum"),
+  );
+  return [
+    h("h3", {}, "A new cluster"),
+    h(
+      "form.fields",
+      submits((value) => {
+        const settings = `servers ${Number(value("servers"))}\nseed ${Number(value("seed"))}\n`;
+        return openFresh({ text: `${settings}${value("raft")}latency 15ms\n` });
+      }),
+      field("Servers", number("servers", 5, 9)),
+      field("Seed", number("seed", 1, 999_999_999)),
+      field("Raft", algorithm),
+      h("button.primary", {}, "Start"),
+    ),
+    h("h3", {}, "A link that you were sent"),
+    h(
+      "form.fields",
+      submits(async (value) => {
+        if (await openLink(value("link"))) return;
+        changed({ sheet: null });
+        if (!state.notice)
+          notify("This link names no run: it should have a part from #run= on.", true);
+      }),
+      field("Link", h("input", { name: "link", required: true, autocomplete: "off" })),
+      h("button", {}, "Open the link"),
+    ),
+    h("h3", {}, "A scenario file"),
+    h("div.row", {}, fileButton("Open a file…", openFile), button("Save this run", save)),
+    h("p.quiet", {}, "You can also drop one anywhere on the page."),
+  ];
+}

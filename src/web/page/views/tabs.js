@@ -1,0 +1,58 @@
+// What is one click away: the state diagram, figure 2, the network, files, events and "why?".
+
+/** @import { Child } from "../dom.js" */
+/** @import { Frame } from "../protocol.js" */
+/** @import { Tab } from "../state.js" */
+import { h } from "../dom.js";
+import { changed, state } from "../state.js";
+import { button } from "./controls.js";
+import { events } from "./tab-events.js";
+import { files } from "./tab-files.js";
+import { network } from "./tab-network.js";
+import { roles } from "./tab-roles.js";
+import { rules } from "./tab-rules.js";
+import { why } from "./tab-why.js";
+
+/** @type {{ id: Tab, label: string, view: (frame: Frame) => Child, not?: string[] }[]} */
+const TABS = [
+  { id: "roles", label: "Roles", view: roles },
+  { id: "rules", label: "Rules", view: rules, not: ["cluster"] },
+  { id: "network", label: "Network", view: network },
+  { id: "files", label: "Files", view: files, not: ["recording"] },
+  { id: "events", label: "Events", view: events },
+  { id: "why", label: "Causes", view: why, not: ["recording"] },
+];
+
+/** @param {Frame} frame */
+export function tabs(frame) {
+  const shown = TABS.filter(({ not }) => !not?.includes(state.hello?.engine ?? ""));
+  const current = shown.findIndex(({ id }) => id === state.tab);
+  /** @param {KeyboardEvent} event */
+  const onkeydown = (event) => {
+    const direction = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+    const next = direction && shown.at((current + direction) % shown.length);
+    if (!next) return;
+    event.preventDefault();
+    changed({ tab: next.id });
+    document.getElementById(`tab-${next.id}`)?.focus();
+  };
+  return [
+    h(
+      "div",
+      { role: "tablist", onkeydown },
+      shown.map(({ id, label }) =>
+        button(label, () => changed({ tab: id }), {
+          id: `tab-${id}`,
+          role: "tab",
+          "aria-selected": id === state.tab,
+          tabindex: id === state.tab ? 0 : -1,
+        }),
+      ),
+    ),
+    h(
+      "div.stack",
+      { key: state.tab, role: "tabpanel", tabindex: 0, "aria-labelledby": `tab-${state.tab}` },
+      shown[current]?.view(frame),
+    ),
+  ];
+}

@@ -1,0 +1,121 @@
+// The tape of terms, elections and orders. It is the scrubber, too.
+
+/** @import { Frame, Tape, Time } from "../protocol.js" */
+import { classes, h } from "../dom.js";
+import { destination, goTo, seek } from "../player.js";
+import { isSandbox, state } from "../state.js";
+import { seconds, termClass } from "../words.js";
+
+/** Of things closer to each other than this part of the tape, one is drawn. */
+const GRAIN = 1 / 400;
+
+/** @param {Frame} frame */
+export function tape(frame) {
+  const { tape, why } = state;
+  const end = Math.max(frame.end, state.clock);
+  const span = spanOf(frame.end);
+  const now = Math.min(destination(), end);
+  /** @type {(from: Time, to?: Time) => Record<string, string>} */
+  const place = (from, to = from) => ({
+    "--from": (from / span).toFixed(4),
+    "--to": (to / span).toFixed(4),
+  });
+  /** @type {<T extends { at: Time }>(things: T[]) => T[]} */
+  const thinned = (things) => [
+    ...new Map(things.map((thing) => [Math.round(thing.at / span / GRAIN), thing])).values(),
+  ];
+  const acts = tape.orders.flatMap(({ at, line, acts }) =>
+    acts && at !== null && !SETTING.test(line) ? [{ at, line, cause: false }] : [],
+  );
+  const causes = why?.causes.map(({ at, line }) => ({ at, line, cause: true })) ?? [];
+  // An order at the same moment says the same, and takes the mark's place.
+  const marks = tape.marks
+    .filter(({ kind }) => kind !== "violation")
+    .map(({ at, kind, server }) => ({ at, line: `S${server} ${kind}`, cause: false }));
+  const violations = tape.marks.filter(({ kind }) => kind === "violation");
+  const orders = thinned([...marks, ...acts, ...causes]).sort((a, b) => a.at - b.at);
+  /** @param {{ target: HTMLInputElement }} event */
+  const chosen = ({ target }) => Math.min(target.valueAsNumber, frame.end);
+  return [
+    h(
+      "div.lanes",
+      { "aria-hidden": true },
+      ticks(span).map((at) => h("span.tick", place(at), `${at / 1000} s`)),
+      thinned(terms(tape, end)).map(({ term, at, elected, to, leader }) => [
+        h(
+          `span.election.${termClass(term)}`,
+          place(at, elected ?? to),
+          !elected && h("b", {}, term),
+        ),
+        elected !== null &&
+          h(
+            `span.reign.${termClass(term)}`,
+            place(elected, to),
+            h("b", {}, `term ${term} · S${leader}`),
+          ),
+      ]),
+      orders.map(({ at, line, cause }, i) =>
+        h(
+          "span.order",
+          { class: classes({ cause }), ...place(at, orders[i + 1]?.at ?? span) },
+          h("code", {}, line),
+        ),
+      ),
+      thinned(violations).map(({ at }) => h("span.violation", place(at), "✕ violated")),
+      why?.chain.map(({ at }) => h("span.step", place(at))),
+      h("span.future", { key: "future", ...place(now, end) }),
+      h("span.handle", {
+        key: "handle",
+        class: state.tour === "back" && "suggested",
+        ...place(now),
+      }),
+    ),
+    h("input", {
+      type: "range",
+      "aria-label": "Time",
+      "aria-valuetext": seconds(now),
+      max: span,
+      value: Math.floor(now),
+      oninput: (event) => seek(chosen(event)),
+      onchange: (event) => goTo(chosen(event)),
+    }),
+    isSandbox() &&
+      frame.now < frame.end &&
+      h("p.past", {}, "An order given now replaces what follows."),
+  ];
+}
+
+/** Lines that say what kind of cluster it is are no moves in it. */
+const SETTING = /^(raft|latency|bug|entries-per-message|election-timeout|heartbeat) /;
+
+/**
+ * The time that the tape has room for. It grows in jumps, so that what is on it keeps still.
+ * @param {Time} end
+ */
+function spanOf(end) {
+  let span = 1000;
+  while (span < end) span = Math.ceil((span * 1.5) / 500) * 500;
+  return span;
+}
+
+/** @param {Time} span */
+function ticks(span) {
+  const decade = 10 ** Math.floor(Math.log10(span / 5));
+  const apart = decade * ([1, 2, 5].find((factor) => span / (factor * decade) <= 6) ?? 10);
+  return Array.from({ length: Math.ceil((0.94 * span) / apart) }, (_, i) => i * apart);
+}
+
+/**
+ * Each term until the next one begins, or until its leader goes down.
+ * @param {Tape} tape
+ * @param {Time} end
+ */
+function terms({ terms, marks }, end) {
+  return terms.map(({ term, from, leader, elected }, i) => {
+    const next = terms[i + 1]?.from ?? end;
+    const fall = marks.find(
+      ({ kind, server, at }) => kind === "down" && server === leader && at >= (elected ?? Infinity),
+    );
+    return { term, at: from, leader, elected, to: Math.min(next, fall?.at ?? next) };
+  });
+}
