@@ -51,6 +51,7 @@ pub use clock::{Clock, ClockSkew};
 pub use event::{Event, EventKind};
 pub use messages::Observation;
 pub use metrics::MetricsSink;
+pub use network::InFlight;
 #[doc(hidden)]
 pub use order::text;
 pub use order::{Meant, Order, OrderError, Servers};
@@ -71,6 +72,10 @@ pub use traffic::Traffic;
 pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use order::{
+    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
+    TimerAction,
+};
 pub use sandbox::VirtualTime;
 pub use state_machine::recover_files;
 

@@ -9,6 +9,7 @@
 //! | [`Tick`] | the server's timer | server | a bug |
 //! | [`Synced`] | the disk's thread | server | a bug |
 //! | [`Wake`], [`Campaign`], [`SetTiming`] | supervisor | server | a bug |
+//! | [`ByHand`], [`BacksLease`] | supervisor | server | a bug |
 //! | [`Observe`], [`AdminCall`], [`TakeSnapshot`], [`End`] | supervisor | server | a bug |
 //! | [`Apply`], [`Query`], [`Wake`], [`End`] | server | state machine | a bug |
 //! | [`Inspect`], [`SetApplyDelay`] | supervisor | state machine | a bug |
@@ -25,7 +26,7 @@ use actix::Message;
 use bytes::Bytes;
 use jangada_net::{Attachment, Audit};
 use jangada_raft::{
-    ChangeRequest, ChunkId, Entries, Index, ServerId, Status, Time, TimeoutNow, Timing,
+    ChangeRequest, ChunkId, Entries, Index, Options, ServerId, Status, Time, TimeoutNow, Timing,
 };
 use tokio::sync::oneshot;
 
@@ -157,6 +158,20 @@ pub(crate) struct Tick;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Campaign;
+
+/// A change to the Raft core that only a sandbox makes.
+#[derive(Clone, Message)]
+#[rtype(result = "()")]
+pub(crate) enum ByHand {
+    SetOptions(Options),
+    RestartTimer,
+    ExpireTimer,
+}
+
+/// Asks whether a leader's lease may rely on the server not standing for election.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub(crate) struct BacksLease;
 
 /// The process of this server has ended. If this message is lost, the election comes later.
 #[derive(Message)]

@@ -2,6 +2,9 @@
 //! servers, and client calls. The supervisor sets the rules; servers and clients send through it.
 
 mod link_orders;
+mod pipe;
+mod rates;
+mod single_messages;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,6 +19,10 @@ use jangada_raft::{
 use jangada_storage::StorageError;
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
+
+use pipe::Pipe;
+pub use single_messages::InFlight;
+use single_messages::{Caught, Trap};
 
 use super::call::{Call, answer};
 use super::client::ClientTransport;
@@ -42,6 +49,14 @@ struct Inner {
     members: Option<(Index, Arc<Configuration>)>,
     /// The rules of links that do not simply pass messages on.
     rules: BTreeMap<(ServerId, ServerId), LinkRule>,
+    /// The latency that every link has, besides that of its rule.
+    latency: Duration,
+    /// The links that have a rate, with the messages that wait on them.
+    pipes: BTreeMap<(ServerId, ServerId), Pipe<PeerMessage>>,
+    /// The orders that wait for messages.
+    traps: Vec<Trap>,
+    /// The messages that orders hold.
+    withheld: BTreeMap<u64, Caught>,
     /// When the latest message on each link arrives. Later ones do not overtake it.
     arrivals: BTreeMap<(ServerId, ServerId), Time>,
     /// Messages and calls in flight with their receivers, by time of arrival, then in the order of
@@ -52,12 +67,13 @@ struct Inner {
     armed: Option<Time>,
     /// Servers that have failed, and why, until the supervisor asks.
     failed: BTreeMap<ServerId, StorageError>,
-    /// Whether nothing delays messages: no rule, no slow or paused server, nothing in flight, and
-    /// only one cluster.
+    /// Whether nothing delays messages: no rule, rate or order, no slow or paused server, nothing
+    /// in flight, and only one cluster.
     fast_path: bool,
     /// Whether servers are notified when another one ends.
     announces_exits: bool,
-    traced: u64,
+    /// The number of the latest Raft message.
+    last_number: u64,
     traffic: Traffic,
     /// The transport to servers of other processes, and the one server that runs in this process.
     transport: Option<(ServerId, Arc<dyn PeerTransport>)>,
@@ -89,12 +105,19 @@ enum PeerMessage {
     Raft {
         message: Message,
         attachment: Attachment,
-        /// Its number in the trace; 0 without one.
+        /// Its number in the trace.
         number: u64,
+        sent: Time,
     },
     Audit(Audit),
     /// The sender's process has ended, which closes its connections.
     Gone,
+}
+
+impl PeerMessage {
+    fn number(&self) -> Option<u64> {
+        if let Self::Raft { number, .. } = self { Some(*number) } else { None }
+    }
 }
 
 /// Most messages held for a paused server, as in a full socket buffer.
@@ -116,6 +139,10 @@ impl Network {
             endpoints: servers.into_iter().map(|server| (server, Endpoint::default())).collect(),
             members: None,
             rules: BTreeMap::new(),
+            latency: Duration::ZERO,
+            pipes: BTreeMap::new(),
+            traps: Vec::new(),
+            withheld: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             last_sequence: 0,
@@ -123,7 +150,7 @@ impl Network {
             failed: BTreeMap::new(),
             fast_path: true,
             announces_exits: false,
-            traced: 0,
+            last_number: 0,
             traffic: Traffic::default(),
             transport: None,
         })))
@@ -137,10 +164,6 @@ impl Network {
     /// Sets whether servers are notified when another one ends.
     pub(crate) fn set_announces_exits(&self, announces: bool) {
         self.0.borrow_mut().announces_exits = announces;
-    }
-
-    pub(crate) fn announces_exits(&self) -> bool {
-        self.0.borrow().announces_exits
     }
 
     /// Adds a server, unless there is one with this number.
@@ -187,12 +210,13 @@ impl Network {
         running.shared.end();
         endpoint.incarnation += 1;
         endpoint.held.clear();
+        inner.close_pipes(id);
         inner.drop_in_flight(id);
         inner.update_fast_path();
         if inner.announces_exits {
             inner.announce_exit(id);
-            self.arm(inner);
         }
+        self.arm(inner);
         Some(running)
     }
 
@@ -276,6 +300,15 @@ impl Network {
         self.arm(inner);
     }
 
+    /// Sets the latency that every link has.
+    pub(crate) fn set_common_latency(&self, latency: Duration) {
+        let inner = &mut *self.0.borrow_mut();
+        inner.latency = latency;
+        inner.reschedule_in_flight();
+        inner.update_fast_path();
+        self.arm(inner);
+    }
+
     /// Pauses a server, or resumes it and delivers what arrived meanwhile.
     pub(crate) fn set_paused(&self, id: ServerId, paused: bool) {
         let inner = &mut *self.0.borrow_mut();
@@ -317,7 +350,9 @@ impl Network {
 
     /// Makes sure that a task wakes when the next delivery is due.
     fn arm(&self, inner: &mut Inner) {
-        let Some((&(due, _), _)) = inner.in_flight.first_key_value() else { return };
+        let arrival = inner.in_flight.first_key_value().map(|(&(due, _), _)| due);
+        let sent = inner.pipes.values().filter_map(Pipe::next_due);
+        let Some(due) = sent.chain(arrival).min() else { return };
         if inner.armed.is_none_or(|armed| due < armed) {
             inner.armed = Some(due);
             // The task must not keep the network alive.
@@ -344,6 +379,7 @@ impl Network {
             let (to, envelope) = next.remove();
             inner.deliver(to, envelope);
         }
+        inner.advance_pipes();
         inner.update_fast_path();
         self.arm(inner);
     }
@@ -356,20 +392,16 @@ impl Links for Network {
         if let Message::RequestVoteReply(reply) = &message {
             inner.recorder.record_vote(from, to, reply);
         }
-        let number = if inner.recorder.has_trace() {
-            inner.traced += 1;
-            let number = inner.traced;
-            inner.recorder.trace(|| TraceKind::Sent { from, to, number, message });
-            number
-        } else {
-            0
-        };
+        inner.last_number += 1;
+        let number = inner.last_number;
+        inner.recorder.trace(|| TraceKind::Sent { from, to, number, message });
         if inner.fast_path
             && inner.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some())
         {
             return inner.deliver_message(from, to, message, attachment, number);
         }
-        inner.send(from, to, PeerMessage::Raft { message, attachment, number });
+        let sent = inner.clock.now();
+        inner.send(from, to, PeerMessage::Raft { message, attachment, number, sent });
         self.arm(inner);
     }
 
@@ -462,7 +494,7 @@ impl Inner {
         if self.fast_path {
             self.deliver(to, Envelope::Peer(from, message));
         } else if self.cluster(from) == self.cluster(to) {
-            self.send_over_link(from, to, message);
+            self.send_at_rate(from, to, message);
         } else {
             // Servers ignore messages from other clusters.
             self.trace_loss(to, &Envelope::Peer(from, message), "is of another cluster");
@@ -472,7 +504,7 @@ impl Inner {
     /// Sends something over a link, subject to its rule.
     fn send_over_link(&mut self, from: ServerId, to: ServerId, message: PeerMessage) {
         let Some(endpoint) = self.endpoints.get(&to) else { return };
-        let latency = endpoint.latency;
+        let latency = endpoint.latency + self.latency;
         let rule = self.rules.get(&(from, to)).copied().unwrap_or_default();
         let rng = &mut self.rng;
         match rule.sample(&mut || rand::Rng::next_u64(rng)) {
@@ -496,6 +528,9 @@ impl Inner {
                 if !reordered {
                     due = due.max(*latest);
                     *latest = due;
+                }
+                if !self.traps.is_empty() {
+                    return self.pass_traps(Caught { from, to, message, due });
                 }
                 let envelope = Envelope::Peer(from, message);
                 if due <= now {
@@ -535,11 +570,12 @@ impl Inner {
     /// applies to messages that were sent before, too.
     fn reschedule_in_flight(&mut self) {
         let now = self.clock.now();
-        let (rules, endpoints) = (&self.rules, &self.endpoints);
+        let (rules, endpoints, common) = (&self.rules, &self.endpoints, self.latency);
         let latest = |from: Option<ServerId>, to: ServerId| {
             let latency = endpoints.get(&to).map_or(Duration::ZERO, |endpoint| endpoint.latency);
             let rule = from.and_then(|from| rules.get(&(from, to)));
-            now + rule.map_or(Duration::ZERO, LinkRule::max_delay) + latency
+            let common = from.map_or(Duration::ZERO, |_| common);
+            now + rule.map_or(Duration::ZERO, LinkRule::max_delay) + latency + common
         };
         for ((from, to), arrival) in &mut self.arrivals {
             *arrival = (*arrival).min(latest(Some(*from), *to));
@@ -587,7 +623,7 @@ impl Inner {
             Envelope::Peer(from, PeerMessage::Gone) => {
                 running.address.do_send(PeerGone(from));
             }
-            Envelope::Peer(from, PeerMessage::Raft { message, attachment, number }) => {
+            Envelope::Peer(from, PeerMessage::Raft { message, attachment, number, .. }) => {
                 self.deliver_message(from, to, message, attachment, number);
             }
         }
@@ -606,9 +642,7 @@ impl Inner {
         else {
             return;
         };
-        if number > 0 {
-            self.recorder.trace(|| TraceKind::Delivered { to, from, number });
-        }
+        self.recorder.trace(|| TraceKind::Delivered { to, from, number });
         if self.recorder.has_monitor() {
             let role = running.shared.role().map(|(role, _)| role);
             self.traffic.deliver(self.clock.now(), from, to, role, &message);
@@ -625,9 +659,7 @@ impl Inner {
     }
 
     fn trace_loss(&self, to: ServerId, envelope: &Envelope, why: &str) {
-        if let Envelope::Peer(from, PeerMessage::Raft { number, .. }) = envelope
-            && *number > 0
-        {
+        if let Envelope::Peer(from, PeerMessage::Raft { number, .. }) = envelope {
             self.recorder.trace(|| TraceKind::Lost {
                 from: *from,
                 to,
@@ -648,7 +680,10 @@ impl Inner {
         let first = clusters.next();
         let one_cluster = clusters.all(|cluster| Some(cluster) == first);
         let endpoints_free = self.endpoints.values().all(free);
-        self.fast_path =
-            self.rules.is_empty() && self.in_flight.is_empty() && one_cluster && endpoints_free;
+        let links_free = self.rules.is_empty()
+            && self.pipes.is_empty()
+            && self.traps.is_empty()
+            && self.latency.is_zero();
+        self.fast_path = links_free && self.in_flight.is_empty() && one_cluster && endpoints_free;
     }
 }

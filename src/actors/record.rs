@@ -206,10 +206,6 @@ impl Recorder {
         self.record.borrow().commands
     }
 
-    pub(crate) fn has_trace(&self) -> bool {
-        self.record.borrow().has_trace()
-    }
-
     /// Adds a line to the trace, if there is one.
     #[inline]
     pub(crate) fn trace(&self, line: impl FnOnce() -> TraceKind) {

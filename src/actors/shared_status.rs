@@ -16,6 +16,7 @@ pub(crate) struct SharedStatus(Rc<StatusCells>);
 struct StatusCells {
     ended: Cell<bool>,
     paused: Cell<bool>,
+    timer_held: Cell<bool>,
     role: Cell<Option<(RoleKind, Term)>>,
     applied: Cell<Index>,
     states: RefCell<StateHashes>,
@@ -66,6 +67,15 @@ impl SharedStatus {
 
     pub(super) fn set_paused(&self, paused: bool) {
         self.0.paused.set(paused);
+    }
+
+    /// Whether the server has an election timer, and an order keeps it from running out.
+    pub(crate) fn is_timer_held(&self) -> bool {
+        self.0.timer_held.get() && !matches!(self.role(), Some((RoleKind::Leader, _)))
+    }
+
+    pub(super) fn set_timer_held(&self, held: bool) {
+        self.0.timer_held.set(held);
     }
 
     /// Returns the server's role and term, as last reported.

@@ -61,7 +61,8 @@ pub struct ServerStatus {
     pub clock: Option<ClockSkew>,
     /// The links from it that do not simply pass messages on, with their rules.
     pub links: Vec<(ServerId, LinkRule)>,
-    /// The time until its timer fires, for an election or a leader's heartbeat.
+    /// The time until its timer fires, for an election or a leader's heartbeat; `None` while an
+    /// order holds it.
     pub timer: Option<Duration>,
     /// What its Raft core reports, if it is running.
     pub raft: Option<Status>,

@@ -51,7 +51,11 @@ const ROLE: usize = 1;
 pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> String {
     let cells: Vec<[String; COLUMNS.len()]> =
         cluster.servers.iter().map(|server| cells(server, cluster)).collect();
-    let is_process = |server: &ServerStatus| server.raft.is_some() && server.timer.is_none();
+    // A server of a sandbox has a deadline even if its timer is held.
+    let is_process = |server: &ServerStatus| {
+        server.timer.is_none()
+            && server.raft.as_ref().is_some_and(|raft| raft.deadline.as_nanos() == 0)
+    };
     let mut left_out = if cluster.servers.iter().any(is_process) { UNREPORTED } else { 0 };
     let snapshots = cluster.servers.iter().any(|server| snapshot(server) > Index(0));
     let lines = loop {

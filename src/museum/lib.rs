@@ -4,7 +4,7 @@
 //! The code asks `enabled` wherever a bug would change its behaviour. In a normal build that is a
 //! constant `false`, and the check is compiled out. With the feature `museum`, each thread can have
 //! one bug enabled. The environment variable `JANGADA_BUG` sets the initial one, `switch_on`
-//! another.
+//! another. The order `bug` of a sandbox enables one for that run alone.
 //!
 //! [`Bug`] lists them. "TRAPS 8" refers to a known mistake of other implementations, which the
 //! tests named `trap_08_...` would catch.
@@ -13,6 +13,7 @@
 
 mod catalogue;
 
+use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
 
@@ -51,6 +52,21 @@ pub fn unavailable() -> Option<&'static str> {
     )
 }
 
+/// Whether this build has the bugs.
+#[doc(hidden)]
+pub const IS_BUILT_IN: bool = cfg!(feature = "museum");
+
+thread_local! {
+    static OF_RUN: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+/// Sets the bug of the run that this thread is executing, which takes the place of the thread's
+/// own. Returns the one before. Whoever switches between runs keeps it for each of them.
+#[doc(hidden)]
+pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
+    OF_RUN.replace(bug)
+}
+
 /// Whether this bug is enabled.
 #[cfg(not(feature = "museum"))]
 #[inline(always)]
@@ -71,7 +87,7 @@ mod switch {
     /// Whether this bug is enabled.
     #[inline]
     pub fn enabled(bug: Bug) -> bool {
-        ON.get() == Some(bug)
+        super::OF_RUN.get().or(ON.get()) == Some(bug)
     }
 
     /// Enables this bug in the current thread, and disables any other.

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use jangada_raft::{Configuration, Entries, Entry, Index, Message, Payload, ServerId, Term};
 use serde::{Deserialize, Serialize};
 
+use super::handshake::Lane;
 use super::{Attachment, Audit, CallError, Consistency, Request, Response};
 
 /// What servers and clients send each other.
@@ -117,8 +118,21 @@ enum EntryHeader {
 }
 
 impl Packet {
+    /// The connection on which it travels between servers.
+    #[doc(hidden)]
+    pub fn lane(&self) -> Lane {
+        match self {
+            Packet::Message { attachment: Attachment::SnapshotData(_), .. }
+            | Packet::Audit(Audit::Chunk(_) | Audit::SnapshotList { .. })
+            | Packet::Call { .. }
+            | Packet::Answer { .. } => Lane::Bulk,
+            _ => Lane::Consensus,
+        }
+    }
+
     /// The approximate memory it takes, for the limits of queues.
-    pub(super) fn size(&self) -> usize {
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
         let payload = match self {
             Packet::Message { attachment, .. } => match attachment {
                 Attachment::Empty => 0,

@@ -105,6 +105,7 @@
 
 #![forbid(unsafe_code)]
 
+mod by_hand;
 mod configuration;
 mod election;
 mod entry;

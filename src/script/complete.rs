@@ -1,5 +1,7 @@
 //! Completion of the word at the cursor.
 
+use jangada_actors::MESSAGE_KINDS;
+use jangada_museum::Bug;
 use jangada_raft::ServerId;
 
 use super::display::MaybeQuoted;
@@ -90,6 +92,10 @@ fn arguments_after(words: &[&str]) -> &'static str {
         | ["expect", "unknown", command @ ..]
         | ["expect", "refused", "because", _, command @ ..] => arguments_after(command),
         ["expect", "refused", first, ..] if *first != "because" => arguments_after(&words[2..]),
+        ["try", order @ ..] if !order.is_empty() => arguments_after(order),
+        ["duplicate"] => "message/next/every",
+        ["drop" | "hold" | "release" | "deliver" | "duplicate", "message", ..] => "",
+        ["duplicate", "next" | "every", ..] => arguments_of(keywords::all(), "drop", &words[1..]),
         ["expect", "no"] => "leader/file/learners",
         ["expect", "no", second, arguments @ ..] => {
             arguments_of(EXPECTATIONS, &format!("no {second}"), arguments)
@@ -129,6 +135,11 @@ impl Completion {
                 self.add_matching(["all", "leader", "followers"], partial);
                 self.add_numbers(partial, context);
             }
+            "KIND" => self.add_matching(MESSAGE_KINDS, partial),
+            "BUG" => {
+                let names = Bug::ALL.iter().map(|bug| bug.name());
+                self.candidates.extend(names.filter(|name| name.starts_with(partial)));
+            }
             "NUMBERS" => self.add_numbers(partial, context),
             "FILE" => {
                 let begun = partial.trim_start_matches(['"', '\'']);
@@ -157,7 +168,8 @@ impl Completion {
 
     fn add_matching(&mut self, words: impl IntoIterator<Item = &'static str>, partial: &str) {
         let partial = partial.to_ascii_lowercase();
-        let matching = words.into_iter().filter(|word| word.starts_with(&partial));
+        let matching =
+            words.into_iter().filter(|word| word.to_ascii_lowercase().starts_with(&partial));
         self.candidates.extend(matching.map(str::to_owned));
     }
 

@@ -319,6 +319,10 @@ impl Display for Statement {
             Self::Order(order) => order.fmt(f),
             Self::BothWays { there, back: _ } => write_order(f, there, "<->"),
             Self::Try(order) => write!(f, "try {order}"),
+            Self::Intervene(order) => order.fmt(f),
+            Self::TryIntervene(order) => write!(f, "try {order}"),
+            Self::Messages(None) => f.write_str("messages"),
+            Self::Messages(Some(number)) => write!(f, "messages {number}"),
             Self::Clients(Clients { count, time, every, at, reading }) => {
                 write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
                 if let Some(server) = at {

@@ -1,5 +1,7 @@
 //! The help texts, generated from the tables of keywords.
 
+use jangada_museum::Bug;
+
 use super::error::quoted;
 use super::expect::EXPECTATIONS;
 use super::keywords::{self, Keyword, SECTIONS};
@@ -13,13 +15,24 @@ pub fn help() -> String {
     let mut text = String::new();
     for (title, words) in SECTIONS {
         text.push_str(&format!("{title}\n"));
-        for line in words.chunks(7) {
-            let names: Vec<_> = line.iter().map(Keyword::name).collect();
-            text.push_str(&format!("  {}\n", names.join(", ")));
-        }
+        let names: Vec<_> = words.iter().map(Keyword::name).collect();
+        text.push_str(&indented(&names.join(", ")));
     }
     text.push_str("`help crash` explains a command, `help all` explains all of them.\n");
     text
+}
+
+/// Breaks a text into indented lines that fit a terminal.
+fn indented(text: &str) -> String {
+    const WIDTH: usize = 79;
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut().filter(|line| line.len() + 1 + word.len() <= WIDTH) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(format!("  {word}")),
+        }
+    }
+    lines.join("\n") + "\n"
 }
 
 /// Returns the help for all keywords by section, one or two lines each.
@@ -46,6 +59,9 @@ fn help_for_all() -> String {
 pub fn help_for(topic: &str) -> Result<String, String> {
     if topic.eq_ignore_ascii_case("all") {
         return Ok(help_for_all());
+    }
+    if topic.eq_ignore_ascii_case("bugs") {
+        return Ok(Bug::ALL.iter().map(|bug| format!("{bug}\n  {}\n", bug.info().what)).collect());
     }
     let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
     let expectation = match command.eq_ignore_ascii_case("expect") {

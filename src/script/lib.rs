@@ -42,6 +42,7 @@ mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
 mod help;
+mod interventions;
 mod keywords;
 mod orders;
 mod parse;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Order, Servers};
+use jangada_actors::{LinkSet, Order, Servers};
 use jangada_raft::ServerId;
 use jangada_storage::DiskFault;
 
@@ -92,67 +92,56 @@ pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// Links in one direction, or in both.
-struct Link {
-    from: Servers,
-    to: Servers,
-    both_ways: bool,
+/// Parses links in one direction, or in both.
+pub(super) fn links(c: &mut Cursor<'_>) -> Result<LinkSet> {
+    let from = value::servers(c)?;
+    let both_ways = c.eat_symbol("<->");
+    if !both_ways && !c.eat_symbol("->") {
+        return Err(c.expected("`->`, or `<->` for both ways"));
+    }
+    let to = value::servers(c)?;
+    Ok(LinkSet { from, to, both_ways })
 }
 
-impl Link {
-    fn parse(c: &mut Cursor<'_>) -> Result<Self> {
-        let from = value::servers(c)?;
-        let both_ways = c.eat_symbol("<->");
-        if !both_ways && !c.eat_symbol("->") {
-            return Err(c.expected("`->`, or `<->` for both ways"));
-        }
-        let to = value::servers(c)?;
-        Ok(Self { from, to, both_ways })
-    }
+/// Parses links; without any, all links are meant.
+pub(super) fn links_or_all(c: &mut Cursor<'_>) -> Result<LinkSet> {
+    if c.at_end() { Ok(LinkSet::ALL) } else { links(c) }
+}
 
-    /// Parses links; without any, all links are meant.
-    fn parse_or_all(c: &mut Cursor<'_>) -> Result<Self> {
-        if c.at_end() {
-            Ok(Self { from: Servers::All, to: Servers::All, both_ways: false })
-        } else {
-            Self::parse(c)
-        }
-    }
-
-    fn order(self, order: impl Fn(Servers, Servers) -> Order) -> Statement {
-        if self.both_ways {
-            let there = order(self.from.clone(), self.to.clone());
-            Statement::BothWays { there, back: order(self.to, self.from) }
-        } else {
-            Statement::Order(order(self.from, self.to))
-        }
+/// Returns the order for each direction of these links.
+fn on(links: LinkSet, order: impl Fn(Servers, Servers) -> Order) -> Statement {
+    if links.both_ways {
+        let there = order(links.from.clone(), links.to.clone());
+        Statement::BothWays { there, back: order(links.to, links.from) }
+    } else {
+        Statement::Order(order(links.from, links.to))
     }
 }
 
 pub(super) fn cut(c: &mut Cursor<'_>) -> Result<Statement> {
-    Ok(Link::parse(c)?.order(|from, to| Order::Cut { from, to }))
+    Ok(on(links(c)?, |from, to| Order::Cut { from, to }))
 }
 
 pub(super) fn delay(c: &mut Cursor<'_>) -> Result<Statement> {
-    let link = Link::parse(c)?;
+    let link = links(c)?;
     let latency = value::duration(c, None)?;
     let jitter = c.optional("jitter", |c| value::duration(c, None))?.unwrap_or_default();
-    Ok(link.order(|from, to| Order::Delay { from, to, latency, jitter }))
+    Ok(on(link, |from, to| Order::Delay { from, to, latency, jitter }))
 }
 
 pub(super) fn loss(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(Link::parse_or_all(c)?.order(|from, to| Order::Loss { from, to, probability }))
+    Ok(on(links_or_all(c)?, |from, to| Order::Loss { from, to, probability }))
 }
 
 pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(Link::parse_or_all(c)?.order(|from, to| Order::Duplicate { from, to, probability }))
+    Ok(on(links_or_all(c)?, |from, to| Order::Duplicate { from, to, probability }))
 }
 
 pub(super) fn reorder(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(Link::parse_or_all(c)?.order(|from, to| Order::Reorder { from, to, probability }))
+    Ok(on(links_or_all(c)?, |from, to| Order::Reorder { from, to, probability }))
 }
 
 pub(super) fn add(c: &mut Cursor<'_>) -> Result<Statement> {
@@ -211,7 +200,7 @@ pub(super) fn heal(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.at_end() {
         return Ok(Statement::Order(Order::Heal));
     }
-    Ok(Link::parse(c)?.order(|from, to| Order::HealLinks { from, to }))
+    Ok(on(links(c)?, |from, to| Order::HealLinks { from, to }))
 }
 
 pub(super) fn clock_rate(c: &mut Cursor<'_>) -> Result<Statement> {

@@ -182,8 +182,10 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     let word = keyword(&token, keywords::all(), "help")?;
     if let Grammar::Order(parse) = word.grammar {
         let parsed = parse(c);
-        if let Statement::Order(order) = finish(c, word, parsed)? {
-            return Ok(Statement::Try(order));
+        match finish(c, word, parsed)? {
+            Statement::Order(order) => return Ok(Statement::Try(order)),
+            Statement::Intervene(order) => return Ok(Statement::TryIntervene(order)),
+            _ => {}
         }
     }
     let message = "`try` can only precede a command on the cluster, such as `crash leader`";

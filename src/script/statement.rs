@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_actors::{Consistency, Intervention, Order, Servers};
 use jangada_raft::{Index, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
@@ -22,6 +22,12 @@ pub enum Statement {
     },
     /// An order that may be refused, in which case nothing happens.
     Try(Order),
+    /// An order that only a sandbox can carry out.
+    Intervene(Intervention),
+    /// The same after `try`.
+    TryIntervene(Intervention),
+    /// Shows the messages in flight, or the one with this number.
+    Messages(Option<u64>),
     Clients(Clients),
     File {
         call: FileCall,

@@ -70,7 +70,12 @@ fn every_keyword_has_help_and_a_valid_example() {
         // Words in capitals in `arguments` are placeholders, which nobody types.
         let offered = |cursor| complete(word.example, cursor, &known()).candidates;
         let mut offered = (0..word.example.len()).flat_map(offered);
-        assert_eq!(offered.find(|it| it.contains(char::is_uppercase)), None, "{}", word.example);
+        assert_eq!(
+            offered.find(|it| it.starts_with(char::is_uppercase) && *it == it.to_uppercase()),
+            None,
+            "{}",
+            word.example
+        );
     }
     for word in keywords::all() {
         for name in word.names {

@@ -6,7 +6,9 @@ use jangada_net::LinkRule;
 use jangada_raft::ServerId;
 
 use super::Network;
-use crate::order::{Order, OrderError, Servers};
+use crate::order::{
+    LinkSet, MessageAction, MessageChoice, MessageFilter, Order, OrderError, Servers,
+};
 
 impl Network {
     /// Carries out an order about links, as far as these `senders` are concerned: the rule of a
@@ -37,7 +39,10 @@ impl Network {
             Ok::<(), E>(())
         };
         match order {
-            Order::Heal => self.heal(),
+            Order::Heal => {
+                self.heal();
+                self.end_interventions(LinkSet::ALL)?;
+            }
             Order::Partition(groups) => {
                 let groups = groups.iter().map(&resolve).collect::<Result<Vec<_>, E>>()?;
                 let sides = sides(&groups).map_err(OrderError::NamedTwice)?;
@@ -50,7 +55,11 @@ impl Network {
                     }
                 }
             }
-            Order::HealLinks { from, to } => change(from, to, &|_| LinkRule::default())?,
+            Order::HealLinks { from, to } => {
+                change(from, to, &|_| LinkRule::default())?;
+                let (from, to) = (resolve(from)?.into(), resolve(to)?.into());
+                self.end_interventions(LinkSet { from, to, both_ways: false })?;
+            }
             Order::Cut { from, to } => change(from, to, &|rule| LinkRule { cut: true, ..rule })?,
             Order::Delay { from, to, latency, jitter } => {
                 let (latency, jitter) = (*latency, *jitter);
@@ -71,6 +80,13 @@ impl Network {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Ends the rates of these links and the orders about their messages.
+    fn end_interventions(&self, links: LinkSet) -> Result<(), OrderError> {
+        self.set_rate(&links, None);
+        let all = MessageChoice::Every(MessageFilter::any(links));
+        self.intercept(MessageAction::Release, &all).map(drop)
     }
 }
 

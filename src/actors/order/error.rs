@@ -102,4 +102,26 @@ pub enum OrderError {
     /// The sandbox has ended.
     #[error("the sandbox has ended")]
     Ended,
+    /// No message in flight has this number.
+    #[error("message {0} is not in flight; `messages` lists those that are")]
+    NoSuchMessage(u64),
+    /// This many orders wait for messages, which is the limit.
+    #[error("{0} orders wait for messages, which is the limit; `release every message` ends them")]
+    TooManyWaiting(usize),
+    /// The order is about the election timer of a leader.
+    #[error("{0} leads, and has no election timer; `timeout {n}` forces an election", n = .0.0)]
+    NoElectionTimer(ServerId),
+    /// The server must not stand for election yet.
+    #[error(
+        "a leader's lease may rely on {0} not standing for election yet; `timeout {n}` forces an \
+         election, and `raft paper` has no leases",
+        n = .0.0
+    )]
+    BacksLease(ServerId),
+    /// The order switches a bug on, and this build has none.
+    #[error(
+        "this program was built without the museum of bugs; `cargo build --release --features \
+         museum` builds one with it"
+    )]
+    NoMuseum,
 }

@@ -1,6 +1,7 @@
 //! The orders that the supervisor of a sandbox carries out.
 
 mod error;
+mod intervention;
 #[doc(hidden)]
 pub mod text;
 
@@ -10,6 +11,11 @@ use jangada_raft::{ServerId, Timing};
 use jangada_storage::DiskFault;
 
 pub use error::OrderError;
+pub(crate) use intervention::kind_of;
+pub use intervention::{
+    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
+    TimerAction,
+};
 
 /// The servers that an order is for, resolved when it is carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,9 +92,15 @@ impl Meant {
         order: &Order,
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
     ) -> Self {
-        let mut order = order.clone();
-        let words = order.servers_mut().into_iter();
-        let words = words.filter(|it| matches!(it, Servers::Leader | Servers::Followers));
+        Self::of(order.clone().servers_mut(), resolve)
+    }
+
+    pub(crate) fn of(
+        words: Vec<&mut Servers>,
+        resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
+    ) -> Self {
+        let words =
+            words.into_iter().filter(|it| matches!(it, Servers::Leader | Servers::Followers));
         let mut meant: Vec<_> =
             words.filter_map(|word| Some((word.clone(), resolve(word).ok()?))).collect();
         // Both sides of a link may be the followers.
@@ -169,7 +181,8 @@ pub enum Order {
         /// it.
         probability: f64,
     },
-    /// Removes every rule from every link: cuts, latency, loss, duplication, reordering.
+    /// Removes every rule from every link: cuts, latency, loss, duplication, reordering, rates, and
+    /// orders about single messages. Held messages go on their way.
     Heal,
     /// Removes every rule from the links from one side to the other.
     HealLinks {

@@ -5,7 +5,7 @@ mod runtime;
 mod virtual_time;
 mod wait;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use actix::{Actor, Addr};
@@ -22,13 +22,15 @@ use super::call::Proposer;
 use super::client::{Client, Requester, StateMachineClient};
 use super::clock::Clock;
 use super::messages::{End, Peek};
-use super::network::Network;
-use super::order::{Meant, Order, OrderError, Servers};
+use super::network::{InFlight, Network};
+use super::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
 use super::panic::install_panic_hook;
 use super::random::{RngStream, seeded_rng};
 use super::record::Recorder;
 use super::status::{ClusterStatus, LogLine};
-use super::supervisor::{ExecuteOrder, GetLog, GetStates, GetStatus, ServerOptions, Supervisor};
+use super::supervisor::{
+    ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, ServerOptions, Staging, Supervisor,
+};
 use super::traffic::Traffic;
 
 /// A cluster in one process, with its supervisor. When it is dropped, its servers end.
@@ -42,6 +44,8 @@ pub struct Sandbox {
     disks: DiskKind,
     /// After how many entries servers take a snapshot, and how many entries stay in their logs.
     snapshots: (u64, u64),
+    announces_exits: bool,
+    staging: Rc<RefCell<Staging>>,
     clients: Cell<u64>,
 }
 
@@ -70,11 +74,24 @@ impl Sandbox {
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
         network.set_announces_exits(options.announces_exits);
-        let SandboxOptions { raft, snapshots: policy, machine, .. } = options;
+        let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
         let options = ServerOptions { seed, raft, disks, snapshots: policy, machine };
-        let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone()).start();
+        let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone());
+        let staging = supervisor.staging();
+        let supervisor = supervisor.start();
         let clients = Cell::new(0);
-        Ok(Self { supervisor, network, recorder, clock, seed, disks, snapshots, clients })
+        Ok(Self {
+            supervisor,
+            network,
+            recorder,
+            clock,
+            seed,
+            disks,
+            snapshots,
+            announces_exits,
+            staging,
+            clients,
+        })
     }
 
     /// Asks the supervisor to carry out an order, which it may do even if the future is dropped.
@@ -90,6 +107,45 @@ impl Sandbox {
     #[doc(hidden)]
     pub async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
         self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Limits what each link from one side to the other carries, as the order `rate` does; `None`
+    /// or zero ends the limit, and so does [`Order::Heal`]. A message waits behind those before it,
+    /// except that snapshots have a connection of their own, which shares the rate.
+    ///
+    /// # Errors
+    /// If a server does not exist, or if the leader is selected and there is none.
+    pub async fn set_rate(
+        &self,
+        from: Servers,
+        to: Servers,
+        bits_per_second: Option<u64>,
+    ) -> Result<(), OrderError> {
+        let links = LinkSet { from, to, both_ways: false };
+        let rate = bits_per_second.and_then(Rate::new);
+        self.intervene(Intervention::Rate { links, rate }).await.map(drop)
+    }
+
+    /// Carries out an intervention. Returns the servers that were meant, and the messages in flight
+    /// that it applied to.
+    #[doc(hidden)]
+    pub async fn intervene(
+        &self,
+        order: Intervention,
+    ) -> Result<(Meant, Vec<InFlight>), OrderError> {
+        self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
+    }
+
+    /// Returns the interventions that are in force.
+    #[doc(hidden)]
+    pub fn interventions(&self) -> Vec<Intervention> {
+        self.staging.borrow().interventions().chain(self.network.interventions()).collect()
+    }
+
+    /// Returns the messages in flight between servers, oldest first. On a link without latency
+    /// there are none.
+    pub fn messages(&self) -> Vec<InFlight> {
+        self.network.messages()
     }
 
     /// Returns the status of every server.
@@ -210,10 +266,10 @@ impl Sandbox {
         self.snapshots
     }
 
-    /// Whether servers are notified when the process of another one ends.
+    /// Whether it was started with servers that are notified when the process of another one ends.
     #[doc(hidden)]
     pub fn announces_exits(&self) -> bool {
-        self.network.announces_exits()
+        self.announces_exits
     }
 
     /// Stops every server gracefully.

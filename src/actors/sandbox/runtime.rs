@@ -1,9 +1,10 @@
 //! The actor system in which servers run, in real or virtual time.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use super::VirtualTime;
+use super::virtual_time::{VirtualTime, with_bug};
 
 /// The clock that drives a sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +30,7 @@ pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
     }
     let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
     let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
-    let done = system.block_on(main);
+    let done = with_bug(&Cell::new(None), || system.block_on(main));
     drop(system);
     // Dropping the runtime would wait for name lookups: half a minute if no name server answers.
     if let Some(runtime) = Arc::into_inner(runtime) {

@@ -1,11 +1,13 @@
 //! Virtual time that passes only while somebody drives it.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use actix_rt::SystemRunner;
+use jangada_museum::{Bug, replace_bug_of_run};
 use jangada_net::lock;
 
 /// An actor system whose virtual time passes only inside [`block_on`](Self::block_on), and stands
@@ -16,6 +18,24 @@ use jangada_net::lock;
 pub struct VirtualTime {
     system: SystemRunner,
     idle: Arc<Mutex<IdleState>>,
+    /// The bug that this run has switched on: runs on one thread take turns, as for `why`.
+    bug: Cell<Option<Bug>>,
+}
+
+/// Calls `run` with the bug that is `kept`, and keeps the one that is on afterwards.
+pub(super) fn with_bug<T>(kept: &Cell<Option<Bug>>, run: impl FnOnce() -> T) -> T {
+    /// Switches back, even after a panic.
+    struct Turn<'a>(&'a Cell<Option<Bug>>);
+
+    impl Drop for Turn<'_> {
+        fn drop(&mut self) {
+            self.0.set(replace_bug_of_run(self.0.get()));
+        }
+    }
+
+    kept.set(replace_bug_of_run(kept.get()));
+    let _turn = Turn(kept);
+    run()
 }
 
 /// Who waits for the runtime to be idle, and how often it was while somebody waited.
@@ -46,12 +66,12 @@ impl VirtualTime {
                 }
             })
             .build()?;
-        Ok(Self { system: actix_rt::System::with_tokio_rt(|| runtime), idle })
+        Ok(Self { system: actix_rt::System::with_tokio_rt(|| runtime), idle, bug: Cell::new(None) })
     }
 
     /// Lets time pass until `main` has completed.
     pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
-        self.system.block_on(main)
+        with_bug(&self.bug, || self.system.block_on(main))
     }
 
     /// Waits until nothing is left to do at the current time. Looking at the actors then, with

@@ -2,9 +2,10 @@
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use jangada_raft::{Input, Time};
+use rand::Rng;
 
 use super::{InputData, Server};
-use crate::messages::Tick;
+use crate::messages::{BacksLease, ByHand, Tick};
 
 impl Handler<Tick> for Server {
     type Result = ();
@@ -14,7 +15,41 @@ impl Handler<Tick> for Server {
     }
 }
 
+impl Handler<ByHand> for Server {
+    type Result = ();
+
+    fn handle(&mut self, change: ByHand, ctx: &mut Context<Self>) {
+        if self.shared.has_ended() {
+            return;
+        }
+        match change {
+            ByHand::SetOptions(options) => self.node.set_options(options),
+            ByHand::RestartTimer => {
+                self.restart_election_timer();
+                self.set_timer(ctx);
+            }
+            ByHand::ExpireTimer => {
+                self.node.expire_election_timer(self.local.at(self.clock.now()));
+                self.step(Input::Deadline, InputData::Nothing, ctx);
+            }
+        }
+    }
+}
+
+impl Handler<BacksLease> for Server {
+    type Result = bool;
+
+    fn handle(&mut self, _: BacksLease, _: &mut Context<Self>) -> bool {
+        self.node.backs_lease(self.local.at(self.clock.now()))
+    }
+}
+
 impl Server {
+    fn restart_election_timer(&mut self) {
+        let (now, rng) = (self.local.at(self.clock.now()), &mut self.rng);
+        self.node.restart_election_timer(now, &mut || rng.next_u64());
+    }
+
     /// Sets the timer to the next deadline of the node or the disk. If it is set to an earlier
     /// time, it is left alone until it fires, because heartbeats postpone the deadline far more
     /// often than it is reached. The timer is a task of its own: one in the actor's context would
@@ -50,6 +85,9 @@ impl Server {
         self.disk_space.expire(now);
         self.poll_repairs(now);
         self.scrub(now);
+        if self.shared.is_timer_held() {
+            self.restart_election_timer();
+        }
         // The node checks whether its deadline has passed: its clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);
         self.audit();

@@ -56,6 +56,9 @@ impl Supervisor {
     fn create_joining(&mut self, id: ServerId) {
         if !self.hosts.contains_key(&id) {
             self.network.add(id);
+            if self.staging.borrow().holds_new_timers {
+                self.staging.borrow_mut().held_timers.insert(id);
+            }
             self.create(id, &PersistentState::joining());
         }
     }
@@ -113,6 +116,7 @@ impl Supervisor {
             black_box: None,
         });
         host.failure = None;
+        running.shared.set_timer_held(self.staging.borrow().held_timers.contains(&id));
         self.network.attach(id, running);
     }
 

@@ -3,11 +3,14 @@
 
 mod faults;
 mod hosts;
+mod interventions;
 mod leader;
 mod reports;
 mod selection;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use actix::prelude::fut::ready;
 use actix::prelude::{
@@ -19,6 +22,7 @@ use jangada_storage::{DiskKind, DiskSpeed};
 use uuid::Uuid;
 
 use hosts::Host;
+pub(crate) use interventions::{Intervene, Staging};
 pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
 use super::clock::{Clock, LocalClock};
@@ -45,6 +49,7 @@ pub struct Supervisor {
     recorder: Recorder,
     /// Every server, running or not.
     hosts: BTreeMap<ServerId, Host>,
+    staging: Rc<RefCell<Staging>>,
 }
 
 /// What the servers of a sandbox are created with.
@@ -123,8 +128,8 @@ impl Supervisor {
         recorder: Recorder,
     ) -> Self {
         let (servers, cluster) = (network.servers(), Uuid::from_u64_pair(0, options.seed));
-        let hosts = BTreeMap::new();
-        let mut supervisor = Self { options, cluster, clock, network, recorder, hosts };
+        let (hosts, staging) = (BTreeMap::new(), Rc::default());
+        let mut supervisor = Self { options, cluster, clock, network, recorder, hosts, staging };
         let founding = PersistentState::founding(Configuration::new(servers.iter().copied()));
         // Servers start here, not when the actor does, so that a client that calls at once finds
         // them up.
@@ -132,6 +137,10 @@ impl Supervisor {
             supervisor.create(id, &founding);
         }
         supervisor
+    }
+
+    pub(crate) fn staging(&self) -> Rc<RefCell<Staging>> {
+        self.staging.clone()
     }
 
     /// Carries out an order, unless the leader had to be asked and refused.

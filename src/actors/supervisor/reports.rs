@@ -33,7 +33,8 @@ impl Handler<GetStatus> for Supervisor {
                 {
                     let deadline = local.when(seen.raft.deadline);
                     let timer = deadline.since(clock.now());
-                    status.update(seen.raft, seen.applied, Some(timer));
+                    let timer = (!running.shared.is_timer_held()).then_some(timer);
+                    status.update(seen.raft, seen.applied, timer);
                 }
                 statuses.push(status);
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jangada_actors::Order;
-use jangada_lab::run::read_scenario;
+use jangada_lab::run::{ONLY_IN_A_SANDBOX, read_scenario};
 use jangada_script::{MAX_BYTES, Scenario, Setting, Statement, Variables, parse};
 use jangada_storage::DiskKind;
 
@@ -53,6 +53,9 @@ fn check(
         let why = match &statement {
             Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
             Statement::BothWays { there, .. } => unsupported_reason(there),
+            Statement::Intervene(_) | Statement::TryIntervene(_) | Statement::Messages(_) => {
+                Some(ONLY_IN_A_SANDBOX)
+            }
             Statement::Submit(other) if depth > 0 => {
                 let folder = path.parent().unwrap_or(Path::new(""));
                 let other = jangada_text::resolve(folder, Path::new(other));
@@ -89,12 +92,17 @@ mod tests {
     #[test]
     fn reports_unsupported_lines() {
         let text = "# a storm\nservers 3\ndisks simulated\nwait leader\nlet a = leader\n\
-                    clock-rate $a 2\ncrash $a\ntry rejoin $a\n";
+                    clock-rate $a 2\ncrash $a\ntry rejoin $a\nbug votes-twice\n";
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("storm.jangada");
         std::fs::write(&path, text).unwrap();
         let found = unsupported_lines(&read_scenario(&path).unwrap(), &path);
-        let expected = [(3, "disks simulated"), (6, "clock-rate $a 2"), (8, "try rejoin $a")];
+        let expected = [
+            (3, "disks simulated"),
+            (6, "clock-rate $a 2"),
+            (8, "try rejoin $a"),
+            (9, "bug votes-twice"),
+        ];
         assert_eq!(found.len(), expected.len());
         for (error, (number, line)) in found.iter().zip(expected) {
             assert!(error.contains(&format!("storm.jangada:{number}: ")), "{error}");

@@ -351,6 +351,7 @@ fn looks(statement: &Statement) -> bool {
         statement,
         Statement::Status
             | Statement::Members
+            | Statement::Messages(_)
             | Statement::Log(_)
             | Statement::Events(_)
             | Statement::Watch

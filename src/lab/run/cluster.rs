@@ -89,6 +89,12 @@ pub trait Cluster: 'static {
         false
     }
 
+    /// Returns it as a sandbox, for what only a sandbox can do.
+    #[doc(hidden)]
+    fn as_sandbox(&self) -> Option<&Sandbox> {
+        None
+    }
+
     /// Shuts it down cleanly.
     fn end(&self) -> impl Future<Output = ()>;
 }
@@ -144,6 +150,10 @@ impl Cluster for Sandbox {
 
     fn announces_exits(&self) -> bool {
         Sandbox::announces_exits(self)
+    }
+
+    fn as_sandbox(&self) -> Option<&Sandbox> {
+        Some(self)
     }
 
     async fn end(&self) {

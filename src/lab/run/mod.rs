@@ -11,6 +11,7 @@ mod cluster;
 mod expectations;
 mod failure;
 mod host;
+mod interventions;
 mod jobs;
 mod record;
 mod references;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
+pub use interventions::ONLY_IN_A_SANDBOX;
 pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
 pub use screen::{Progress, Screen, Table, show_remarks};
@@ -382,10 +384,10 @@ impl<C: Cluster> Runner<C> {
                 self.order(there).await?;
                 self.cluster.order(back.clone()).await?;
             }
-            Statement::Try(order) => match self.order(order).await {
-                Ok(()) | Err(OrderError::Ended) => {}
-                Err(refused) => self.screen.info(&format!("not done: {refused}")),
-            },
+            Statement::Try(order) => self.tolerate(self.order(order).await),
+            Statement::Intervene(order) => self.intervene(order).await?,
+            Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
+            Statement::Messages(number) => self.show_messages(*number)?,
             Statement::Clients(clients) => self.start_clients(clients)?,
             Statement::File { call, background: true }
             | Statement::ExpectUnknownInBackground(call) => {
@@ -399,6 +401,7 @@ impl<C: Cluster> Runner<C> {
             Statement::Submit(path) => self.submit(path).await?,
             Statement::Status => {
                 self.screen.table(&Table::Status(self.cluster.status().await?));
+                self.show_interventions();
             }
             Statement::Members => {
                 self.screen.table(&Table::Members(self.cluster.status().await?));
@@ -465,6 +468,14 @@ impl<C: Cluster> Runner<C> {
             self.screen.info(&meant);
         }
         Ok(())
+    }
+
+    /// Says so if an order after `try` was refused.
+    fn tolerate(&self, done: Result<(), OrderError>) {
+        match done {
+            Ok(()) | Err(OrderError::Ended) => {}
+            Err(refused) => self.screen.info(&format!("not done: {refused}")),
+        }
     }
 
     /// Runs a file command and waits for its outcome.
@@ -747,6 +758,8 @@ fn statement_to_record(
         }
         Statement::Order(_)
         | Statement::Try(_)
+        | Statement::Intervene(_)
+        | Statement::TryIntervene(_)
         | Statement::BothWays { .. }
         | Statement::Clients(_)
         | Statement::File { background: true, .. }

@@ -65,6 +65,7 @@ impl Recording {
     pub(super) fn needs_leader(&self, leader: ServerId, statement: &Statement) -> bool {
         let matters = match statement {
             Statement::Order(_) | Statement::Try(_) | Statement::BothWays { .. } => true,
+            Statement::Intervene(order) | Statement::TryIntervene(order) => !order.is_setting(),
             Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {
                 call.at.is_some()
             }

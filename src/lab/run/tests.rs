@@ -1,5 +1,6 @@
 //! Statements, carried out in virtual time.
 
+mod interventions;
 mod save;
 
 use std::cell::RefCell;

@@ -321,20 +321,14 @@ impl Peers {
 
     /// Sends a Raft message. It may be lost. Not for clients.
     pub fn send(&self, to: ServerId, message: Message, attachment: Attachment) {
-        let lane = match &attachment {
-            Attachment::SnapshotData(_) => Lane::Bulk,
-            Attachment::Empty | Attachment::Entries(_) => Lane::Consensus,
-        };
-        self.shared.send(to, lane, Packet::Message { message, attachment });
+        let packet = Packet::Message { message, attachment };
+        self.shared.send(to, packet.lane(), packet);
     }
 
     /// Sends an [`Audit`]. It may be lost.
     pub fn audit(&self, to: ServerId, audit: Audit) {
-        let lane = match &audit {
-            Audit::Chunk(_) | Audit::SnapshotList { .. } => Lane::Bulk,
-            _ => Lane::Consensus,
-        };
-        self.shared.send(to, lane, Packet::Audit(audit));
+        let packet = Packet::Audit(audit);
+        self.shared.send(to, packet.lane(), packet);
     }
 
     /// Sends a call. The caller chooses the `number`, which no other unanswered call to that server

@@ -1,0 +1,183 @@
+//! A link with a rate, as TCP presents it to a server: bytes take time, and a message waits behind
+//! those before it on its connection. The connection for the protocol and that for bulk data get
+//! half of the rate each while both have something to send.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use jangada_net::handshake::Lane;
+use jangada_raft::Time;
+
+use crate::order::Rate;
+
+/// The most messages that wait on one connection, as between processes.
+const MAX_WAITING: usize = 4096;
+/// Progress is counted in billionths of a bit, so that a rate sends a whole number each nanosecond.
+const PER_BYTE: u128 = 8_000_000_000;
+
+/// The sender's end of one directed link.
+pub(super) struct Pipe<T> {
+    rate: Rate,
+    connections: [Connection<T>; 2],
+    /// The time up to which it has sent.
+    at: Time,
+}
+
+struct Connection<T> {
+    /// The messages with their bytes. The first is being sent.
+    waiting: VecDeque<(u64, T)>,
+    bytes: u64,
+    /// How much of the first is sent.
+    sent: u128,
+}
+
+impl<T> Connection<T> {
+    /// Returns how much of the first message is not sent yet.
+    fn left(&self) -> Option<u128> {
+        let (bytes, _) = self.waiting.front()?;
+        Some((u128::from(*bytes) * PER_BYTE).saturating_sub(self.sent))
+    }
+
+    fn remove(&mut self, place: usize) -> Option<T> {
+        let (bytes, message) = self.waiting.remove(place)?;
+        self.bytes -= bytes;
+        if place == 0 {
+            self.sent = 0;
+        }
+        Some(message)
+    }
+}
+
+impl<T> Pipe<T> {
+    pub(super) fn new(rate: Rate, now: Time) -> Self {
+        let idle = || Connection { waiting: VecDeque::new(), bytes: 0, sent: 0 };
+        Self { rate, connections: [idle(), idle()], at: now }
+    }
+
+    pub(super) fn rate(&self) -> Rate {
+        self.rate
+    }
+
+    pub(super) fn set_rate(&mut self, rate: Rate) {
+        self.rate = rate;
+    }
+
+    /// Queues a message, at the time of the latest [`advance`](Self::advance). Returns the oldest
+    /// messages if there is no room for them any more; the one that is being sent always stays.
+    pub(super) fn push(&mut self, lane: Lane, bytes: u64, message: T) -> Vec<T> {
+        let connection = &mut self.connections[usize::from(lane == Lane::Bulk)];
+        connection.waiting.push_back((bytes, message));
+        connection.bytes += bytes;
+        let mut dropped = Vec::new();
+        while (connection.bytes > self.rate.queue || connection.waiting.len() > MAX_WAITING)
+            && let Some(oldest) = connection.remove(1)
+        {
+            dropped.push(oldest);
+        }
+        dropped
+    }
+
+    /// Returns when the next message will be sent completely, if nothing is added before.
+    pub(super) fn next_due(&self) -> Option<Time> {
+        let left = self.connections.iter().filter_map(Connection::left).min()?;
+        let nanoseconds = (left * self.busy()).div_ceil(self.rate.bits_per_second.get().into());
+        Some(self.at + Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX)))
+    }
+
+    /// Sends until `now`. Returns the messages that were sent completely, in that order.
+    pub(super) fn advance(&mut self, now: Time) -> Vec<T> {
+        let mut done = Vec::new();
+        while let Some(due) = self.next_due() {
+            let until = due.min(now);
+            let rate = u128::from(self.rate.bits_per_second.get());
+            let share = until.since(self.at).as_nanos() * rate / self.busy();
+            self.at = until;
+            for connection in self.connections.iter_mut().filter(|it| !it.waiting.is_empty()) {
+                connection.sent += share;
+                if connection.left() == Some(0) {
+                    done.extend(connection.remove(0));
+                }
+            }
+            if due > now {
+                break;
+            }
+        }
+        self.at = now;
+        done
+    }
+
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &T> {
+        self.connections.iter().flat_map(|it| &it.waiting).map(|(_, message)| message)
+    }
+
+    /// Removes the first message that is `wanted`.
+    pub(super) fn take(&mut self, wanted: impl Fn(&T) -> bool) -> Option<T> {
+        self.connections.iter_mut().find_map(|connection| {
+            let place = connection.waiting.iter().position(|(_, message)| wanted(message))?;
+            connection.remove(place)
+        })
+    }
+
+    /// Removes all messages.
+    pub(super) fn drain(&mut self) -> Vec<T> {
+        std::iter::from_fn(|| self.take(|_| true)).collect()
+    }
+
+    /// Returns how many connections share the rate.
+    fn busy(&self) -> u128 {
+        self.connections.iter().filter(|it| !it.waiting.is_empty()).count() as u128
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(milliseconds: u64) -> Time {
+        Time::from_nanos(milliseconds * 1_000_000)
+    }
+
+    /// A pipe that sends one byte a millisecond.
+    fn pipe(queue: u64) -> Pipe<&'static str> {
+        Pipe::new(Rate { queue, ..Rate::new(8_000).unwrap() }, ms(0))
+    }
+
+    #[test]
+    fn small_message_waits_behind_a_large_one_on_its_connection() {
+        let mut pipe = pipe(Rate::QUEUE);
+        pipe.push(Lane::Consensus, 1_000, "entries");
+        pipe.push(Lane::Consensus, 10, "heartbeat");
+        assert!(pipe.advance(ms(999)).is_empty());
+        assert_eq!(pipe.advance(ms(1_009)), ["entries"]);
+        assert_eq!(pipe.next_due(), Some(ms(1_010)));
+    }
+
+    #[test]
+    fn connections_share_the_rate() {
+        let mut pipe = pipe(Rate::QUEUE);
+        pipe.push(Lane::Bulk, 1_000, "snapshot");
+        pipe.advance(ms(100));
+        pipe.push(Lane::Consensus, 10, "heartbeat");
+        assert_eq!(pipe.next_due(), Some(ms(120)));
+        assert_eq!(pipe.advance(ms(500)), ["heartbeat"]);
+        assert_eq!(pipe.next_due(), Some(ms(1_010)));
+    }
+
+    #[test]
+    fn idle_time_is_not_saved_up() {
+        let mut pipe = pipe(Rate::QUEUE);
+        pipe.advance(ms(5_000));
+        pipe.push(Lane::Consensus, 10, "heartbeat");
+        assert_eq!(pipe.next_due(), Some(ms(5_010)));
+    }
+
+    #[test]
+    fn full_queue_drops_the_oldest_that_waits() {
+        let mut pipe = pipe(250);
+        assert!(pipe.push(Lane::Consensus, 100, "first").is_empty());
+        assert!(pipe.push(Lane::Consensus, 100, "second").is_empty());
+        assert_eq!(pipe.push(Lane::Consensus, 100, "third"), ["second"]);
+        assert!(pipe.push(Lane::Bulk, 1_000, "alone, and larger than the queue").is_empty());
+        assert_eq!(pipe.drain().len(), 3);
+    }
+}

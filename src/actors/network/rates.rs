@@ -1,0 +1,96 @@
+//! Links with a rate. A message is subject to the rule of its link when its last byte has left.
+
+use jangada_net::handshake::Lane;
+use jangada_net::packet::Packet;
+use jangada_raft::ServerId;
+
+use super::pipe::Pipe;
+use super::{Envelope, Inner, Network, PeerMessage};
+use crate::order::{Intervention, LinkSet, Rate};
+
+impl Network {
+    /// Limits the rate of links, or ends the limit; then what waits is sent at once.
+    pub(crate) fn set_rate(&self, links: &LinkSet, rate: Option<Rate>) {
+        let servers = self.servers();
+        let inner = &mut *self.0.borrow_mut();
+        inner.advance_pipes();
+        let now = inner.clock.now();
+        let all = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
+        for (from, to) in all.filter(|(from, to)| links.contains(*from, *to)) {
+            if let Some(rate) = rate {
+                let pipe = inner.pipes.entry((from, to)).or_insert_with(|| Pipe::new(rate, now));
+                pipe.set_rate(rate);
+            } else if let Some(mut pipe) = inner.pipes.remove(&(from, to)) {
+                pipe.drain().into_iter().for_each(|sent| inner.send_over_link(from, to, sent));
+            }
+        }
+        inner.update_fast_path();
+        self.arm(inner);
+    }
+
+    /// Returns orders that would set the rates that links have.
+    pub(super) fn rates(&self) -> Vec<Intervention> {
+        let mut rates: Vec<(ServerId, Rate, Vec<ServerId>)> = Vec::new();
+        for (&(from, to), pipe) in &self.0.borrow().pipes {
+            match rates.last_mut() {
+                Some((sender, rate, others)) if (*sender, *rate) == (from, pipe.rate()) => {
+                    others.push(to);
+                }
+                _ => rates.push((from, pipe.rate(), vec![to])),
+            }
+        }
+        let order = |(from, rate, to): (ServerId, Rate, Vec<ServerId>)| Intervention::Rate {
+            links: LinkSet { from: from.into(), to: to.into(), both_ways: false },
+            rate: Some(rate),
+        };
+        rates.into_iter().map(order).collect()
+    }
+}
+
+impl Inner {
+    /// Sends something as fast as its link allows.
+    pub(super) fn send_at_rate(&mut self, from: ServerId, to: ServerId, message: PeerMessage) {
+        // To a server that is down there is no connection on which anything could wait.
+        let is_up = self.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some());
+        let Some(pipe) = self.pipes.get_mut(&(from, to)).filter(|_| is_up) else {
+            return self.send_over_link(from, to, message);
+        };
+        let sent = pipe.advance(self.clock.now());
+        let load = |packet: Packet| (packet.lane(), packet.size());
+        let (lane, bytes) = match &message {
+            PeerMessage::Raft { message, attachment, .. } => {
+                load(Packet::Message { message: *message, attachment: attachment.clone() })
+            }
+            PeerMessage::Audit(audit) => load(Packet::Audit(audit.clone())),
+            PeerMessage::Gone => (Lane::Consensus, 0),
+        };
+        let dropped = pipe.push(lane, bytes as u64, message);
+        sent.into_iter().for_each(|sent| self.send_over_link(from, to, sent));
+        for message in dropped {
+            self.trace_loss(to, &Envelope::Peer(from, message), "the link's queue is full");
+        }
+    }
+
+    /// Passes on what has been sent by now.
+    pub(super) fn advance_pipes(&mut self) {
+        let now = self.clock.now();
+        let sent: Vec<_> =
+            self.pipes.iter_mut().map(|(link, pipe)| (*link, pipe.advance(now))).collect();
+        for ((from, to), sent) in sent {
+            sent.into_iter().for_each(|sent| self.send_over_link(from, to, sent));
+        }
+    }
+
+    /// Drops what waits on the connections of a server that has ended.
+    pub(super) fn close_pipes(&mut self, id: ServerId) {
+        self.advance_pipes();
+        let own = self.pipes.iter_mut().filter(|((from, to), _)| id == *from || id == *to);
+        let unsent: Vec<_> = own.map(|(link, pipe)| (*link, pipe.drain())).collect();
+        for ((from, to), unsent) in unsent {
+            let why = if id == to { "the server crashed" } else { "its sender crashed" };
+            for message in unsent {
+                self.trace_loss(to, &Envelope::Peer(from, message), why);
+            }
+        }
+    }
+}

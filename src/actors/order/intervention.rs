@@ -1,0 +1,295 @@
+//! The orders that only a sandbox can carry out, and their text. `script/` parses it.
+
+use std::fmt::{self, Display, Formatter};
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use jangada_museum::Bug;
+use jangada_raft::{Index, Message, ServerId};
+
+use super::Servers;
+use super::text::Time;
+
+/// An order that needs the network, the timers or the code of all servers in one process. It is a
+/// line of the trace, but no [`Event`](crate::Event).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Intervention {
+    /// Switches off what the paper does not have: pre-vote, check-quorum with its stickiness, leases
+    /// and fast failover.
+    PaperRaft,
+    /// Switches a bug of the museum on for this run, or off.
+    Bug(Option<Bug>),
+    /// Sets the latency that every link has, besides that of its rule.
+    Latency(Duration),
+    /// Limits the entries in one `AppendEntries`.
+    EntriesPerMessage(NonZeroU64),
+    Timer {
+        servers: Servers,
+        action: TimerAction,
+    },
+    /// Limits the rate of links, or ends the limit.
+    Rate {
+        links: LinkSet,
+        rate: Option<Rate>,
+    },
+    Messages {
+        action: MessageAction,
+        choice: MessageChoice,
+    },
+}
+
+/// What is done to election timers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum TimerAction {
+    /// They do not run out by themselves, not even after a restart.
+    Hold,
+    /// They run again, with a new timeout.
+    Run,
+    /// They run out now. Held ones stay held.
+    Expire,
+}
+
+/// The links from one side to the other, and perhaps back.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct LinkSet {
+    pub from: Servers,
+    pub to: Servers,
+    pub both_ways: bool,
+}
+
+/// What a link carries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct Rate {
+    pub bits_per_second: NonZeroU64,
+    /// The most bytes that wait on each of its two connections.
+    pub queue: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum MessageAction {
+    Drop,
+    /// The message stays in the network, even if its sender or its receiver crashes.
+    Hold,
+    /// A held message goes on its way.
+    Release,
+    /// The message arrives now.
+    Deliver,
+    /// A copy with a number of its own follows the message.
+    Duplicate,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum MessageChoice {
+    /// The message in flight with this number.
+    Number(u64),
+    /// The oldest in flight, or else the next that is sent.
+    Next(MessageFilter),
+    /// All in flight. Dropping, holding and duplicating go on until they are released.
+    Every(MessageFilter),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct MessageFilter {
+    /// One of [`MESSAGE_KINDS`].
+    pub kind: &'static str,
+    /// Only an `AppendEntries` that carries this entry.
+    pub entry: Option<Index>,
+    pub links: LinkSet,
+}
+
+/// The kinds of messages: any, those of the trace, and `AppendEntries` without and with entries.
+#[doc(hidden)]
+pub const MESSAGE_KINDS: [&str; 16] = [
+    "message",
+    "RequestVote",
+    "RequestVoteReply",
+    "RequestPreVote",
+    "RequestPreVoteReply",
+    "AppendEntries",
+    "AppendEntriesReply",
+    "InstallSnapshot",
+    "InstallSnapshotReply",
+    "ReadIndex",
+    "ReadIndexReply",
+    "TimeoutNow",
+    "Rejoin",
+    "RejoinReply",
+    "heartbeat",
+    "entries",
+];
+
+/// Returns the name of a message, as in the trace.
+pub(crate) fn kind_of(message: &Message) -> &'static str {
+    match message {
+        Message::RequestVote(request) if request.pre_vote => "RequestPreVote",
+        Message::RequestVote(_) => "RequestVote",
+        Message::RequestVoteReply(reply) if reply.pre_vote => "RequestPreVoteReply",
+        Message::RequestVoteReply(_) => "RequestVoteReply",
+        Message::AppendEntries(_) => "AppendEntries",
+        Message::AppendEntriesReply(_) => "AppendEntriesReply",
+        Message::InstallSnapshot(_) => "InstallSnapshot",
+        Message::InstallSnapshotReply(_) => "InstallSnapshotReply",
+        Message::ReadIndex(_) => "ReadIndex",
+        Message::ReadIndexReply(_) => "ReadIndexReply",
+        Message::TimeoutNow(_) => "TimeoutNow",
+        Message::Rejoin(_) => "Rejoin",
+        Message::RejoinReply(_) => "RejoinReply",
+    }
+}
+
+impl Intervention {
+    /// Returns every selection of servers in it.
+    pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
+        match self {
+            Self::Timer { servers, .. } => vec![servers],
+            Self::Rate { links, .. }
+            | Self::Messages {
+                choice:
+                    MessageChoice::Next(MessageFilter { links, .. })
+                    | MessageChoice::Every(MessageFilter { links, .. }),
+                ..
+            } => vec![&mut links.from, &mut links.to],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether it says how the whole cluster works, rather than what happens to it.
+    pub fn is_setting(&self) -> bool {
+        !matches!(self, Self::Timer { .. } | Self::Rate { .. } | Self::Messages { .. })
+    }
+}
+
+impl LinkSet {
+    pub const ALL: Self = Self { from: Servers::All, to: Servers::All, both_ways: false };
+
+    /// Whether this link is one of them. `leader` and `followers` must have been resolved.
+    pub(crate) fn contains(&self, from: ServerId, to: ServerId) -> bool {
+        let has = |side: &Servers, id| !matches!(side, Servers::Only(ids) if !ids.contains(&id));
+        let leads = |from, to| has(&self.from, from) && has(&self.to, to);
+        from != to && (leads(from, to) || self.both_ways && leads(to, from))
+    }
+}
+
+impl Rate {
+    /// The queue of a connection between processes.
+    pub const QUEUE: u64 = 24 << 20;
+    /// The units of rates in bits per second, and those of queues in bytes, from the largest.
+    pub const UNITS: [(&str, u64); 4] =
+        [("Gbit", 1_000_000_000), ("Mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];
+    const QUEUE_UNITS: [(&str, u64); 3] = [("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+
+    /// Returns this rate with the usual queue; `None` for zero.
+    pub fn new(bits_per_second: u64) -> Option<Self> {
+        Some(Self { bits_per_second: NonZeroU64::new(bits_per_second)?, queue: Self::QUEUE })
+    }
+}
+
+impl MessageFilter {
+    /// Matches every message on these links.
+    pub fn any(links: LinkSet) -> Self {
+        Self { kind: "message", entry: None, links }
+    }
+
+    pub(crate) fn matches(&self, from: ServerId, to: ServerId, message: &Message) -> bool {
+        let entries = match message {
+            Message::AppendEntries(append) => Some(append.prev_log.index.next()..=append.last),
+            _ => None,
+        };
+        let is_of_kind = match self.kind {
+            "message" => true,
+            "heartbeat" => entries.as_ref().is_some_and(|entries| entries.is_empty()),
+            "entries" => entries.as_ref().is_some_and(|entries| !entries.is_empty()),
+            kind => kind == kind_of(message),
+        };
+        let carries = |index| entries.is_some_and(|entries| entries.contains(&index));
+        is_of_kind && self.entry.is_none_or(carries) && self.links.contains(from, to)
+    }
+
+    /// Whether this matches all that `other` does, between these servers.
+    pub(crate) fn covers(&self, other: &Self, servers: &[ServerId]) -> bool {
+        let is_of_kind = match (self.kind, other.kind) {
+            ("message", _) | ("AppendEntries", "heartbeat" | "entries") => true,
+            (own, other) => own == other,
+        };
+        let mut links = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
+        is_of_kind
+            && self.entry.is_none_or(|entry| other.entry == Some(entry))
+            && links.all(|(a, b)| self.links.contains(a, b) || !other.links.contains(a, b))
+    }
+}
+
+impl Display for Intervention {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PaperRaft => f.write_str("raft paper"),
+            Self::Bug(Some(bug)) => write!(f, "bug {bug}"),
+            Self::Bug(None) => f.write_str("bug none"),
+            Self::Latency(latency) => write!(f, "latency {}", Time(*latency)),
+            Self::EntriesPerMessage(count) => write!(f, "entries-per-message {count}"),
+            Self::Timer { servers, action } => {
+                let action = match action {
+                    TimerAction::Hold => "hold",
+                    TimerAction::Run => "run",
+                    TimerAction::Expire => "expire",
+                };
+                write!(f, "timer {servers} {action}")
+            }
+            Self::Rate { links, rate: Some(rate) } => write!(f, "rate {links} {rate}"),
+            Self::Rate { links, rate: None } => write!(f, "rate {links} unlimited"),
+            Self::Messages { action, choice } => write!(f, "{action} {choice}"),
+        }
+    }
+}
+
+impl Display for LinkSet {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.from, if self.both_ways { "<->" } else { "->" }, self.to)
+    }
+}
+
+impl Display for Rate {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let in_units = |amount: u64, units: &[(&str, u64)]| {
+            let unit = units.iter().find(|(_, unit)| amount.is_multiple_of(*unit));
+            let (name, unit) = unit.expect("invariant: the last unit is 1");
+            format!("{}{name}", amount / unit)
+        };
+        f.write_str(&in_units(self.bits_per_second.get(), &Self::UNITS))?;
+        match self.queue {
+            Self::QUEUE => Ok(()),
+            queue => write!(f, " queue {}", in_units(queue, &Self::QUEUE_UNITS)),
+        }
+    }
+}
+
+impl Display for MessageAction {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Drop => "drop",
+            Self::Hold => "hold",
+            Self::Release => "release",
+            Self::Deliver => "deliver",
+            Self::Duplicate => "duplicate",
+        })
+    }
+}
+
+impl Display for MessageChoice {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (word, MessageFilter { kind, entry, links }) = match self {
+            Self::Number(number) => return write!(f, "message {number}"),
+            Self::Next(filter) => ("next", filter),
+            Self::Every(filter) => ("every", filter),
+        };
+        write!(f, "{word} {kind}")?;
+        entry.map_or(Ok(()), |entry| write!(f, " with {entry}"))?;
+        if *links == LinkSet::ALL { Ok(()) } else { write!(f, " {links}") }
+    }
+}

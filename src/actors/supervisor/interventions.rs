@@ -1,0 +1,173 @@
+//! The orders that only a sandbox can carry out.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+
+use actix::prelude::{Context, Handler, Message as ActixMessage, ResponseFuture};
+use jangada_museum::Bug;
+use jangada_raft::{RoleKind, ServerId};
+
+use super::Supervisor;
+use crate::messages::{BacksLease, ByHand};
+use crate::network::InFlight;
+use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
+use crate::{Recorder, TraceKind};
+
+/// What orders have changed in the servers, which outlasts their restarts.
+#[derive(Default)]
+pub(crate) struct Staging {
+    paper: bool,
+    bug: Option<Bug>,
+    entries_per_message: Option<NonZeroU64>,
+    pub(super) held_timers: BTreeSet<ServerId>,
+    /// Whether servers that are added later have held timers, too.
+    pub(super) holds_new_timers: bool,
+}
+
+impl Staging {
+    /// Returns the orders that would bring it about.
+    pub(crate) fn interventions(&self) -> impl Iterator<Item = Intervention> {
+        let servers = Servers::Only(self.held_timers.iter().copied().collect());
+        let timers = Intervention::Timer { servers, action: TimerAction::Hold };
+        let orders = [
+            self.paper.then_some(Intervention::PaperRaft),
+            self.bug.map(|bug| Intervention::Bug(Some(bug))),
+            self.entries_per_message.map(Intervention::EntriesPerMessage),
+            (!self.held_timers.is_empty()).then_some(timers),
+        ];
+        orders.into_iter().flatten()
+    }
+}
+
+/// Asks the supervisor to carry out an intervention. The answer has the servers that were meant,
+/// and the messages in flight that it applied to.
+#[derive(ActixMessage)]
+#[rtype(result = "Result<(Meant, Vec<InFlight>), OrderError>")]
+pub(crate) struct Intervene(pub(crate) Intervention);
+
+impl Handler<Intervene> for Supervisor {
+    type Result = ResponseFuture<Result<(Meant, Vec<InFlight>), OrderError>>;
+
+    fn handle(&mut self, Intervene(mut order): Intervene, _: &mut Context<Self>) -> Self::Result {
+        self.collect_failures();
+        self.recorder.trace(|| TraceKind::OrderIssued { order: order.to_string() });
+        let meant = Meant::of(order.servers_mut(), |servers| self.network.resolve(servers));
+        let expiring = match &order {
+            Intervention::Timer { servers, action: TimerAction::Expire } => self.expiring(servers),
+            _ => Ok(Vec::new()),
+        };
+        let done = expiring.and_then(|expiring| Ok((expiring, self.intervene(order)?)));
+        let (network, recorder) = (self.network.clone(), self.recorder.clone());
+        let work = async move {
+            let (expiring, messages) = done?;
+            let expiring = expiring.into_iter().filter_map(|id| Some((id, network.running(id)?)));
+            let expiring: Vec<_> = expiring.collect();
+            for (id, server) in &expiring {
+                if server.address.send(BacksLease).await.unwrap_or_default() {
+                    return Err(OrderError::BacksLease(*id));
+                }
+            }
+            expiring.iter().for_each(|(_, server)| server.address.do_send(ByHand::ExpireTimer));
+            Ok((meant, messages))
+        };
+        Box::pin(async move { work.await.inspect_err(|error| trace_refusal(&recorder, error)) })
+    }
+}
+
+fn trace_refusal(recorder: &Recorder, error: &OrderError) {
+    recorder.trace(|| TraceKind::OrderRefused { why: error.to_string() });
+}
+
+impl Supervisor {
+    fn intervene(&mut self, mut order: Intervention) -> Result<Vec<InFlight>, OrderError> {
+        // An order that waits means the leader of now, but with `all` also servers added later.
+        let mut sides = order.servers_mut();
+        for servers in sides.iter_mut().filter(|servers| ***servers != Servers::All) {
+            **servers = self.network.resolve(servers)?.into();
+        }
+        if let [Servers::Only(from), Servers::Only(to)] = &sides[..]
+            && let [one] = from[..]
+            && from == to
+        {
+            return Err(OrderError::OwnLink(one));
+        }
+        match order {
+            Intervention::PaperRaft => {
+                let raft = &mut self.options.raft;
+                (raft.pre_vote, raft.check_quorum, raft.leases) = (false, false, false);
+                self.network.set_announces_exits(false);
+                self.staging.borrow_mut().paper = true;
+                self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
+            }
+            Intervention::EntriesPerMessage(count) => {
+                self.options.raft.limits.message_entries = count.get();
+                self.staging.borrow_mut().entries_per_message = Some(count);
+                self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
+            }
+            Intervention::Bug(bug) => {
+                if bug.is_some() && !jangada_museum::IS_BUILT_IN {
+                    return Err(OrderError::NoMuseum);
+                }
+                jangada_museum::replace_bug_of_run(bug);
+                self.staging.borrow_mut().bug = bug;
+                if bug == Some(Bug::TimersDrawnAlike) {
+                    // The servers drew their first timeouts before any order.
+                    self.tell_all(&ByHand::RestartTimer);
+                }
+            }
+            Intervention::Latency(latency) => self.network.set_common_latency(latency),
+            Intervention::Timer { action: TimerAction::Expire, .. } => {}
+            Intervention::Timer { servers, action } => {
+                self.hold_timers(&servers, action == TimerAction::Hold)?;
+            }
+            Intervention::Rate { links, rate } => self.network.set_rate(&links, rate),
+            Intervention::Messages { action, choice } => {
+                return self.network.intercept(action, &choice);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Returns the servers whose election timers are to run out. `all` skips those that have none.
+    fn expiring(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
+        let named = matches!(servers, Servers::Leader | Servers::Only(_));
+        let mut expiring = Vec::new();
+        for (id, server) in self.resolve_running(servers)? {
+            let refusal = match server.shared.role() {
+                _ if server.shared.is_paused() => OrderError::Paused(id),
+                Some((RoleKind::Leader, _)) => OrderError::NoElectionTimer(id),
+                _ => {
+                    expiring.push(id);
+                    continue;
+                }
+            };
+            if named {
+                return Err(refusal);
+            }
+        }
+        self.network.check_eligible(&expiring)?;
+        Ok(expiring)
+    }
+
+    fn hold_timers(&self, servers: &Servers, held: bool) -> Result<(), OrderError> {
+        let staging = &mut *self.staging.borrow_mut();
+        for id in self.network.resolve(servers)? {
+            let changed =
+                if held { staging.held_timers.insert(id) } else { staging.held_timers.remove(&id) };
+            if let Some(server) = self.network.running(id).filter(|_| changed) {
+                server.shared.set_timer_held(held);
+                server.address.do_send(ByHand::RestartTimer);
+            }
+        }
+        if *servers == Servers::All {
+            staging.holds_new_timers = held;
+        }
+        Ok(())
+    }
+
+    fn tell_all(&self, change: &ByHand) {
+        for server in self.network.servers().into_iter().filter_map(|id| self.network.running(id)) {
+            server.address.do_send(change.clone());
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Carries out the orders that only a sandbox can, and shows the messages in flight.
+
+use jangada_actors::{InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox};
+use jangada_script::pluralize;
+
+use super::{Cluster, Failure, Runner};
+
+/// Why a cluster of processes refuses them.
+#[doc(hidden)]
+pub const ONLY_IN_A_SANDBOX: &str = "this needs the network, the timers and the code of all \
+                                     servers in one process; `jangada --virtual` has them";
+/// How many messages `messages` lists.
+const SHOWN_MESSAGES: usize = 50;
+
+impl<C: Cluster> Runner<C> {
+    fn sandbox(&self) -> Result<&Sandbox, OrderError> {
+        self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
+    }
+
+    /// Carries out an intervention, and shows which servers and messages it meant.
+    pub(super) async fn intervene(&self, order: &Intervention) -> Result<(), OrderError> {
+        let (meant, messages) = self.sandbox()?.intervene(order.clone()).await?;
+        let meant = meant.to_string();
+        if !meant.is_empty() {
+            self.screen.info(&meant);
+        }
+        match order {
+            Intervention::Bug(Some(bug)) => self.screen.info(bug.info().what),
+            Intervention::Messages { action, choice } => {
+                let now = match &messages[..] {
+                    [] if *action == MessageAction::Release => "none is held".to_owned(),
+                    [] => "none is in flight".to_owned(),
+                    [message] => message.to_string(),
+                    several => pluralize(several.len(), "message"),
+                };
+                let later = match (choice, action) {
+                    (MessageChoice::Next(_), _) if messages.is_empty() => {
+                        "; the order waits for one"
+                    }
+                    (MessageChoice::Every(_), MessageAction::Release | MessageAction::Deliver) => {
+                        ""
+                    }
+                    (MessageChoice::Every(_), _) => "; later ones too, until `release` or `heal`",
+                    _ => "",
+                };
+                self.screen.info(&format!("{now}{later}"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Shows what the table of the servers has no place for.
+    pub(super) fn show_interventions(&self) {
+        let Ok(sandbox) = self.sandbox() else { return };
+        for order in sandbox.interventions() {
+            self.screen.print(&format!("in force: {order}"));
+        }
+        let held = sandbox.messages().iter().filter(|message| message.held).count();
+        if held > 0 {
+            self.screen.print(&format!("held: {}", pluralize(held, "message")));
+        }
+    }
+
+    /// Shows the messages in flight, or the one with this number.
+    pub(super) fn show_messages(&self, number: Option<u64>) -> Result<(), Failure> {
+        let mut messages = self.sandbox()?.messages();
+        if let Some(number) = number {
+            let message = messages.iter().find(|message| message.number == number);
+            let message = message.ok_or(OrderError::NoSuchMessage(number))?;
+            self.screen.print(&format!("{message}\nsent at {} s, {}", message.sent, fate(message)));
+            return Ok(());
+        }
+        if messages.is_empty() {
+            self.screen.print(
+                "no message is in flight; `latency 15ms` makes each take time, and `hold every \
+                 message` stops them",
+            );
+            return Ok(());
+        }
+        let more = messages.split_off(messages.len().min(SHOWN_MESSAGES)).len();
+        let line = |it: &InFlight| {
+            format!("{:>6}  {} -> {}  {:<17}  {}", it.number, it.from, it.to, fate(it), it.message)
+        };
+        let mut lines: Vec<String> = messages.iter().map(line).collect();
+        lines.extend((more > 0).then(|| format!("and {}", pluralize(more, "later message"))));
+        self.screen.print(&lines.join("\n"));
+        Ok(())
+    }
+}
+
+fn fate(message: &InFlight) -> String {
+    match message.due {
+        Some(due) => format!("due at {due} s"),
+        None if message.held => "held".to_owned(),
+        None => "waits on its link".to_owned(),
+    }
+}

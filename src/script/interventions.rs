@@ -1,0 +1,135 @@
+//! Parsers of the orders that only a sandbox can carry out.
+
+use std::num::NonZeroU64;
+
+use jangada_actors::{
+    Intervention, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate, TimerAction,
+};
+use jangada_museum::Bug;
+
+use super::cursor::{Cursor, Result};
+use super::error::quoted;
+use super::{Statement, keywords, orders, value};
+
+pub(super) fn raft(c: &mut Cursor<'_>) -> Result<Statement> {
+    c.expect_keyword("paper")?;
+    Ok(Statement::Intervene(Intervention::PaperRaft))
+}
+
+pub(super) fn bug(c: &mut Cursor<'_>) -> Result<Statement> {
+    if c.eat_keyword("none") {
+        return Ok(Statement::Intervene(Intervention::Bug(None)));
+    }
+    let token = c.next_word("the name of a bug, such as votes-twice, or `none`")?;
+    let bug = token.text.to_ascii_lowercase().parse().map_err(|_| {
+        let names: Vec<String> = Bug::ALL.iter().map(|bug| bug.name()).collect();
+        let advice = match keywords::nearest(&token.text, names.iter().map(String::as_str)) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None => "`help bugs` lists them".to_owned(),
+        };
+        token.error(format!("there is no bug {} in the museum; {advice}", quoted(&token.text)))
+    })?;
+    Ok(Statement::Intervene(Intervention::Bug(Some(bug))))
+}
+
+pub(super) fn latency(c: &mut Cursor<'_>) -> Result<Statement> {
+    value::duration(c, None).map(Intervention::Latency).map(Statement::Intervene)
+}
+
+pub(super) fn entries_per_message(c: &mut Cursor<'_>) -> Result<Statement> {
+    let most = jangada_raft::Limits::default().message_entries;
+    let count = NonZeroU64::new(value::number(c, "a number of entries", 1, most)?);
+    let count = count.expect("invariant: it is at least 1");
+    Ok(Statement::Intervene(Intervention::EntriesPerMessage(count)))
+}
+
+pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
+    use TimerAction::{Expire, Hold, Run};
+    let servers = value::servers(c)?;
+    let action = c.eat_one_of(&[("hold", Hold), ("run", Run), ("expire", Expire)]);
+    let action = action.ok_or_else(|| c.expected("hold, run or expire"))?;
+    Ok(Statement::Intervene(Intervention::Timer { servers, action }))
+}
+
+pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
+    let links = orders::links(c)?;
+    if c.eat_keyword("unlimited") {
+        return Ok(Statement::Intervene(Intervention::Rate { links, rate: None }));
+    }
+    let (mut rate, _) = c.value("a rate, such as 3Mbit, or `unlimited`", |text| {
+        parse_rate(text).ok_or_else(|| {
+            format!(
+                "{} is not a rate: write bits per second, from 1bit to 1000Gbit, like 3Mbit or \
+                 500kbit, or `unlimited`",
+                quoted(text)
+            )
+        })
+    })?;
+    if c.eat_keyword("queue") {
+        let (size, token) = c.value("a size, such as 1MiB", jangada_text::size)?;
+        if size > Rate::QUEUE {
+            return Err(token.error(format!("a queue has at most {}MiB", Rate::QUEUE >> 20)));
+        }
+        rate.queue = size;
+    }
+    Ok(Statement::Intervene(Intervention::Rate { links, rate: Some(rate) }))
+}
+
+fn parse_rate(text: &str) -> Option<Rate> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let unit = unit.strip_suffix("/s").unwrap_or(unit);
+    let (_, unit) = Rate::UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
+    let bits = value::plain_number::<f64>(number.trim_end())? * *unit as f64;
+    Rate::new(bits.round() as u64).filter(|_| (1.0..=1e12).contains(&bits))
+}
+
+/// Parses `[NUMBER]` after `messages`.
+pub(super) fn messages(c: &mut Cursor<'_>) -> Result<Statement> {
+    Ok(Statement::Messages(if c.at_end() { None } else { Some(message_number(c)?) }))
+}
+
+/// The trace writes a `#` before it, which here would begin a comment.
+fn message_number(c: &mut Cursor<'_>) -> Result<u64> {
+    value::number(c, "the number of a message, without #", 1, u64::MAX)
+}
+
+/// `duplicate` is for single messages, and for a probability.
+pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
+    match ["message", "next", "every"].iter().any(|word| c.clone().eat_keyword(word)) {
+        true => on_messages(c, MessageAction::Duplicate),
+        false => orders::duplicate(c),
+    }
+}
+
+/// Parses `message NUMBER`, or `next` or `every` and a filter. A bare number could be a server.
+pub(super) fn on_messages(c: &mut Cursor<'_>, action: MessageAction) -> Result<Statement> {
+    let choice = if c.eat_keyword("message") {
+        MessageChoice::Number(message_number(c)?)
+    } else if c.eat_keyword("next") {
+        MessageChoice::Next(filter(c)?)
+    } else if c.eat_keyword("every") {
+        MessageChoice::Every(filter(c)?)
+    } else {
+        return Err(c.expected("`message` and its number, or `next` or `every` and a kind"));
+    };
+    Ok(Statement::Intervene(Intervention::Messages { action, choice }))
+}
+
+/// `KIND [with INDEX] [FROM -> TO]`.
+fn filter(c: &mut Cursor<'_>) -> Result<MessageFilter> {
+    let token = c.next_word("a kind of message, such as RequestVote, or `message` for any")?;
+    let kind = MESSAGE_KINDS.into_iter().find(|kind| kind.eq_ignore_ascii_case(&token.text));
+    let kind = kind.ok_or_else(|| {
+        let advice = match keywords::nearest(&token.text, MESSAGE_KINDS.into_iter()) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None => "`help kind` lists them".to_owned(),
+        };
+        token.error(format!("{} is not a kind of message; {advice}", quoted(&token.text)))
+    })?;
+    let entry = c.optional("with", value::index)?;
+    if entry.is_some() && !matches!(kind, "message" | "AppendEntries" | "entries") {
+        return Err(token.error(format!("`with` names an entry, and a {kind} carries none")));
+    }
+    let links = orders::links_or_all(c)?;
+    Ok(MessageFilter { kind, entry, links })
+}
