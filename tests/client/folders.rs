@@ -168,3 +168,44 @@ fn naming_a_folder_suggests_the_recursive_flag() {
     assert_eq!(run(&["rm", "-r", "/"]).code, 2);
     assert_eq!(run(&["ls", "--names"]).good().text().lines().count(), 2);
 }
+
+#[test]
+fn twins_of_names_are_pointed_out() {
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    let folder = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| run(&endpoints, folder.path(), arguments, b"");
+    let (composed, decomposed) = ("d/\u{e9}/a", "d/e\u{301}/a");
+    let twin = format!("there is a file `{composed}` whose name looks the same");
+    assert!(!run(&["put", "-", composed]).good().error.contains("warning"));
+    for arguments in [
+        &["cat", decomposed][..],
+        &["get", decomposed],
+        &["stat", decomposed],
+        &["rm", decomposed],
+        &["mv", decomposed, "b"],
+        &["append", "-", decomposed],
+        &["get", "-r", "d/e\u{301}"],
+    ] {
+        let failed = run(arguments);
+        assert!(
+            failed.code == 3 && failed.error.contains(&twin),
+            "{arguments:?}: {}",
+            failed.error
+        );
+    }
+    fs::create_dir_all(folder.path().join("d/e\u{301}")).unwrap();
+    fs::write(folder.path().join(decomposed), "").unwrap();
+    run(&["put", "-", "b"]).good();
+    for arguments in
+        [&["mv", "b", decomposed][..], &["put", decomposed, decomposed], &["put", "-r", "d"]]
+    {
+        let warned = run(arguments).good().error;
+        assert_eq!(
+            warned.matches(&format!("warning: {twin}")).count(),
+            1,
+            "{arguments:?}: {warned}"
+        );
+    }
+    assert_eq!(run(&["ls", "--names"]).good().text(), format!("{decomposed}\n{composed}\n"));
+}

@@ -1,6 +1,7 @@
 //! `jangada ls`, `rm`, `mv` and `stat`.
 
 use std::io::{self, Write};
+use std::slice;
 
 use clap::Args;
 use jangada::actors::Consistency;
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use super::failure::{Failure, code_of};
 use super::options::{ConsistencyArguments, PreconditionArguments};
-use super::{ClientCommand, Screen, folder, print_error};
+use super::{ClientCommand, Names, Screen, folder, print_error};
 
 #[derive(Args)]
 pub(crate) struct Ls {
@@ -102,6 +103,10 @@ impl ClientCommand for Ls {
 }
 
 impl ClientCommand for Rm {
+    fn names(&self) -> Names<'_> {
+        Names::wanted(&self.names)
+    }
+
     /// Continues after a file that cannot be deleted, unless the others would fail for the same
     /// reason.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
@@ -155,6 +160,10 @@ impl ClientCommand for Rm {
 }
 
 impl ClientCommand for Mv {
+    fn names(&self) -> Names<'_> {
+        Names { given: Some(&self.new), ..Names::wanted(slice::from_ref(&self.old)) }
+    }
+
     /// Completes the new name of a file if it is only a folder.
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.old.ends_with('/') {
@@ -206,6 +215,10 @@ impl ClientCommand for Mv {
 }
 
 impl ClientCommand for Stat {
+    fn names(&self) -> Names<'_> {
+        Names::wanted(slice::from_ref(&self.name))
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let file = client.stat(&self.name, self.at, self.reads.consistency()).await?;
         if screen.is_json() {

@@ -28,6 +28,11 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    /// The common prefix of the names, and the names.
+    pub(super) fn names(&self) -> (&str, &[String]) {
+        (&self.prefix, &self.names)
+    }
+
     /// Finds the files below `dir`, and their names below `name`.
     pub(super) fn read(dir: &Path, name: &str) -> Result<Self, Failure> {
         let prefix = prefix(name)?;

@@ -8,6 +8,7 @@ mod folder;
 mod options;
 mod screen;
 mod transfer;
+mod twins;
 mod watch;
 
 use std::process::ExitCode;
@@ -18,6 +19,7 @@ use jangada::client::Client;
 use self::failure::Failure;
 use self::options::Options;
 use self::screen::Screen;
+use self::twins::Names;
 use super::{print_error, print_result};
 
 const EXIT_CODES: &str = "\
@@ -97,6 +99,11 @@ pub(crate) trait ClientCommand: Args {
         false
     }
 
+    /// The names whose twins are worth a remark.
+    fn names(&self) -> Names<'_> {
+        Names::default()
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure>;
 }
 
@@ -143,8 +150,12 @@ impl<T: ClientCommand> WithOptions<T> {
         jangada::client::run(async {
             let client = Client::new(options)?;
             let screen = Screen::new(&self.options);
+            let run = async {
+                let done = self.command.run(&client, &screen).await;
+                self.command.names().report(&client, done).await
+            };
             tokio::select! {
-                done = self.command.run(&client, &screen) => done,
+                done = run => done,
                 signal = options::signal(), if !self.command.only_prints() => {
                     let signal = signal?;
                     let in_doubt = match client.is_in_doubt() {

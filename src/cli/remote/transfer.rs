@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::slice;
 
 use clap::Args;
 use jangada::client::{Client, Content, Download, Error, Precondition, ReadOptions};
@@ -15,7 +16,7 @@ use tempfile::TempPath;
 
 use super::folder::{self, Tree};
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
-use super::{ClientCommand, Failure, Screen};
+use super::{ClientCommand, Failure, Names, Screen};
 
 /// What is sent: a file, or standard input.
 #[derive(Args)]
@@ -126,6 +127,11 @@ impl Source {
 }
 
 impl ClientCommand for Put {
+    fn names(&self) -> Names<'_> {
+        let given = self.name.as_deref().filter(|_| !self.recursive);
+        Names { given, tree: self.tree.as_ref().map(Tree::names), ..Names::default() }
+    }
+
     fn prepare(&mut self) -> Result<(), Failure> {
         let (path, standard) = (&self.source.path, self.source.path == Path::new(STANDARD));
         if self.recursive && standard {
@@ -186,6 +192,10 @@ impl ClientCommand for Put {
 }
 
 impl ClientCommand for Append {
+    fn names(&self) -> Names<'_> {
+        Names::wanted(slice::from_ref(&self.name))
+    }
+
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.name == STANDARD {
             return Err(Failure::Usage(format!("`-` is standard input, and {APPEND_ORDER}")));
@@ -224,6 +234,10 @@ impl ReadArguments {
 }
 
 impl ClientCommand for Get {
+    fn names(&self) -> Names<'_> {
+        Names::wanted(slice::from_ref(&self.name))
+    }
+
     fn only_prints(&self) -> bool {
         self.dest.as_deref().is_some_and(|dest| is_standard_output(dest) || is_stream(dest))
     }
@@ -279,6 +293,10 @@ impl ClientCommand for Get {
 }
 
 impl ClientCommand for Cat {
+    fn names(&self) -> Names<'_> {
+        Names::wanted(&self.names)
+    }
+
     fn only_prints(&self) -> bool {
         true
     }
