@@ -237,13 +237,13 @@ impl<'a> Cursor<'a> {
         let mut token = self.next_word(what)?;
         let mut best = (parse(&token.text), token.clone());
         let mut ahead = self.clone();
-        for _ in 1..MOST_WORDS {
+        for count in 2..=MOST_WORDS {
             let Ok(next) = ahead.next_word(what) else { break };
             token.text = format!("{} {}", token.text, next.text);
             token.span.end = next.span.end;
             let parsed = parse(&token.text);
             // A unit belongs to its number, even if they are wrong together.
-            if parsed.is_ok() || jangada_text::is_unit_of_time(&next.text) {
+            if parsed.is_ok() || count == 2 && jangada_text::is_unit_of_time(&next.text) {
                 (best, self.at) = ((parsed, token.clone()), ahead.at);
             }
         }

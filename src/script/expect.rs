@@ -213,7 +213,7 @@ fn unknown(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 fn content(c: &mut Cursor<'_>) -> Result<Statement> {
-    let (file, content) = files::file_and_content(c)?;
+    let (file, content) = files::file_and_expected_content(c)?;
     expected(Expectation::Content { file, content })
 }
 

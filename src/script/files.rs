@@ -158,8 +158,20 @@ pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::WatchFiles(WatchFiles { from, time }))
 }
 
-/// `FILE TEXT` or `FILE @PATH`.
+/// `FILE TEXT` or `FILE @PATH`, which a condition may follow.
 pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
+    checked_content(c, remark::refuse_condition)
+}
+
+/// The same where no condition can follow.
+pub(super) fn file_and_expected_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
+    checked_content(c, |_| Ok(()))
+}
+
+fn checked_content(
+    c: &mut Cursor<'_>,
+    check_unquoted: fn(&Token) -> Result<()>,
+) -> Result<(String, Content)> {
     let file = file(c)?;
     let mut unquoted = c.clone();
     if c.eat_symbol("@") {
@@ -177,7 +189,7 @@ pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> 
     }
     let text = unquoted.verbatim("a text, or @ and a path")?;
     *c = unquoted;
-    remark::refuse_condition(&text)?;
+    check_unquoted(&text)?;
     c.remark(remark::on_verbatim(&text.text, c.variables()));
     Ok((file, Content::Text(text.text.into_bytes())))
 }

@@ -193,6 +193,7 @@ mod tests {
             ("heartbeat 50 ms", "heartbeat 50ms"),
             ("election-timeout 150 - 300 ms", "election-timeout 150ms..300ms"),
             ("~crash~1,~2~#~x", "crash 1,2"),
+            ("expect content a x if revision 3", "expect content a \"x if revision 3\""),
             ("cat a~", "cat a"),
             ("cat a~b", "cat \"a~b\""),
             ("append~a~x~y", "append a \"x~y\""),

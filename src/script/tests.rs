@@ -253,7 +253,7 @@ fn lines_have_one_canonical_form() {
         ("stat a at 3", "stat a at 3"),
         ("append a \"x\" IF revision 3 # why", "append a \"x\" if revision 3"),
         ("append a @p if revision 0", "append a @p if revision 0"),
-        ("append a x if revision 3", "append a \"x if revision 3\""),
+        ("append a x if revision 3 helps", "append a \"x if revision 3 helps\""),
         ("delete a if revision 3", "delete a if revision 3"),
         ("rename a b if revision 3", "rename a b if revision 3"),
         ("load p as a replace if revision 3", "load p as a replace if revision 3"),

@@ -24,7 +24,7 @@ pub(crate) const MAX_SERVERS: u64 = MAX_MEMBERS as u64;
 
 /// Parses a duration. A plain number is in `unit`; if there is none, it is an error.
 pub(crate) fn duration(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
-    let is_plain = |text: &str| plain_number::<f64>(text).is_some();
+    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (time, token) = c.value("a duration, such as 200ms or 2s", |text| match unit {
         Some(unit) if is_plain(text) => parse_duration(&format!("{text}{unit}")),
         _ => parse_duration(text),
