@@ -27,8 +27,10 @@ fn unknown_host_names_are_refused() {
         ("Host: \r\n", 403, "host_refused"),
         ("Host: localhost\r\nHost: localhost\r\n", 400, "bad_request"),
         ("", 400, "bad_request"),
-        ("Host: \u{e9}\r\n", 403, "host_refused"),
-        ("Host: localhost@evil.example:1\r\n", 403, "host_refused"),
+        ("Host: \u{e9}\r\n", 400, "bad_request"),
+        ("Host: evil.example@localhost\r\n", 400, "bad_request"),
+        ("Host: localhost:x\r\n", 400, "bad_request"),
+        ("Host: [::1\r\n", 400, "bad_request"),
     ] {
         let refused = raw(&cluster, headers);
         assert_eq!((refused.status, refused.problem().as_str()), (status, code), "{headers:?}");
@@ -37,6 +39,8 @@ fn unknown_host_names_are_refused() {
     let mut wire = RawClient::connect(&cluster, 1);
     wire.send("GET http://evil.example/v1/files HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert_eq!(wire.answer().unwrap().problem(), "host_refused");
+    wire.send("GET https://localhost/v1/files HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    assert_eq!(wire.answer().unwrap().problem(), "host_refused", "it came without TLS");
 }
 
 #[test]
@@ -128,6 +132,19 @@ fn token_roles_limit_what_is_allowed() {
         let stranger = request(Some("stranger"), method, target, body);
         assert_eq!(stranger.problem(), "unauthorized");
         assert!(stranger.json()["detail"].as_str().unwrap().ends_with(" on SIGHUP"));
+    }
+    // Monitors may use any name.
+    for (path, token, status) in [
+        ("/livez", "none", 200),
+        ("/metrics", "watcher", 200),
+        ("/metrics", "writer", 403),
+        ("/metrics", "none", 403),
+        ("/v1/files", "reader", 403),
+    ] {
+        let mut wire = RawClient::connect(&cluster, 1);
+        let headers = format!("Host: store-0.store\r\nAuthorization: Bearer {token}-secret");
+        wire.send(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n"));
+        assert_eq!(wire.answer().unwrap().status, status, "{path} {token}");
     }
     // A page can read the 401 to its old token, and what needs no token works all the same.
     let page = ["Origin: https://app.example", "Authorization: Bearer old"];

@@ -134,6 +134,26 @@ fn slow_requests_time_out() {
     assert_eq!(get(&cluster, 1, "/v1/files/slow").problem(), "no_such_file");
 }
 
+/// One of them stalls, and its refusal shows that it was given all of `http-silence`.
+#[test]
+fn running_requests_get_the_shutdown_timeout() {
+    let mut cluster = Cluster::alone(&["--shutdown-timeout", "1m", "--http-silence", "4s"]);
+    let [mut finishes, mut stalls] = ["a", "b"].map(|name| {
+        let mut wire = RawClient::connect(&cluster, 1);
+        let headers = "Host: localhost\r\nExpect: 100-continue\r\nContent-Length: 5";
+        wire.send(format!("PUT /v1/files/{name} HTTP/1.1\r\n{headers}\r\n\r\n"));
+        while wire.line().unwrap() != "\r\n" {}
+        wire
+    });
+    cluster.signal(1, "TERM");
+    until("it accepts no more", || std::net::TcpStream::connect(cluster.http(1)).err());
+    finishes.send("hello");
+    assert_eq!(finishes.answer().unwrap().status, 201);
+    assert_eq!(stalls.answer().unwrap().problem(), "too_slow");
+    drop((finishes, stalls));
+    assert!(cluster.wait(1).0.success());
+}
+
 /// Pipelined requests wait for their turn, and none is lost.
 #[test]
 fn pipelined_requests_are_answered_in_order() {

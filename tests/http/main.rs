@@ -20,4 +20,6 @@ mod manual;
 #[allow(dead_code, reason = "the tests of the servers use the rest of it")]
 mod process;
 mod properties;
+mod protocol;
 mod raw_client;
+mod watch;

@@ -220,9 +220,9 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
     }
     for name in DOCUMENT["components"]["headers"].as_object().unwrap().keys() {
         let sent = answer.header(&name.to_lowercase()).is_some();
-        // The hash is missing for older versions.
+        // The hash of a file is missing for older versions, that of a body unless it is asked for.
         let fits =
-            sent == listed["headers"].get(name).is_some() || (!sent && name == "X-Jangada-Hash");
+            sent == listed["headers"].get(name).is_some() || (!sent && name.ends_with("-Hash"));
         assert!(fits, "{method} {target}, {name}: {answer:?}");
     }
 }

@@ -109,6 +109,7 @@ pub struct ChangeMembers {
     /// Add this server.
     pub add: Option<NewMember>,
     /// Remove this server.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 99))]
     pub remove: Option<u64>,
     /// Change the priority of a server.
     pub priority: Option<Priority>,
@@ -123,6 +124,7 @@ pub struct ChangeMembers {
 #[serde(deny_unknown_fields)]
 pub struct NewMember {
     /// The number of the server.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 99))]
     pub id: u64,
     /// Add it as a learner, which receives the log and never votes.
     #[serde(default)]
@@ -135,7 +137,9 @@ pub struct NewMember {
 #[serde(deny_unknown_fields)]
 pub struct Priority {
     /// The number of the server.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 99))]
     pub id: u64,
     /// 1 by default. A server with priority 0 never leads.
+    #[cfg_attr(feature = "openapi", schema(maximum = 255))]
     pub priority: u8,
 }

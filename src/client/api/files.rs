@@ -165,6 +165,7 @@ pub fn etag((uuid, revision): Version) -> String {
 
 /// The beginning of the path of every file.
 pub const FILES: &str = "/v1/files/";
+const VERBATIM: &str = "?verbatim=true";
 
 /// Encodes a name for use in a path. Everything but letters, digits and `-._~` is percent-encoded,
 /// so that no proxy or client interprets any of it.
@@ -179,6 +180,34 @@ pub fn encode(name: &str) -> String {
         }
     }
     encoded
+}
+
+/// Returns the path of a file, or of an `action` on it such as `/stat`, with a query if that is
+/// needed. It has no `%2F`, which some proxies decode and others refuse.
+pub fn file_target(name: &str, action: &str) -> String {
+    let segments: Vec<_> = name.split('/').map(encode).collect();
+    let end = if action.is_empty() { verbatim(name) } else { action };
+    format!("{FILES}{}{end}", segments.join("/"))
+}
+
+/// Returns the `Location` of a file. It means the same if `%2F` is decoded.
+pub fn file_location(name: &str) -> String {
+    format!("{FILES}{}{}", encode(name), verbatim(name))
+}
+
+/// Rewrites a target for a server that does not know `verbatim`; `None` if it needs no change.
+pub fn without_verbatim(target: &str) -> Option<String> {
+    let (path, more) = target.split_once(VERBATIM)?;
+    let (front, last) = path.rsplit_once('/')?;
+    Some(format!("{front}%2F{last}{}", more.replacen('&', "?", 1)))
+}
+
+/// The query that keeps the end of a name from being taken for an action, if it could be.
+fn verbatim(name: &str) -> &'static str {
+    match name.rsplit_once('/') {
+        Some((_, "append" | "rename" | "stat")) => VERBATIM,
+        _ => "",
+    }
 }
 
 /// Returns the path of the file with this name.

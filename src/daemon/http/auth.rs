@@ -1,6 +1,6 @@
 //! Access control: host names, origins, tokens and rate limits.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use actix_web::http::Method;
@@ -17,6 +17,7 @@ use super::tokens::Token;
 use super::worker::Shared;
 
 /// The sender of a request.
+#[derive(Default)]
 pub(super) struct AuthContext {
     pub(super) token: Option<Arc<Token>>,
     /// The request has a token that is not valid.
@@ -30,10 +31,28 @@ impl AuthContext {
     ///
     /// # Errors
     /// If its host is not a name of this server, or its origin is not allowed.
-    pub(super) fn from_request(request: &HttpRequest, shared: &Shared) -> Result<Self, Problem> {
+    pub(super) fn from_request(
+        request: &HttpRequest,
+        route: Option<&Route>,
+        shared: &Shared,
+    ) -> Result<Self, Problem> {
+        let shown = shared.config.tokens.as_ref().zip(bearer_token(request));
+        let token = shown.and_then(|(tokens, token)| tokens.find(token));
+        // Monitors use names that nobody foresees. A page that comes by DNS rebinding learns nothing
+        // from a probe, and has no token.
+        let takes_any_host = match route {
+            Some(Route::Live | Route::Ready) => true,
+            Some(Route::Metrics) => token.is_some(),
+            _ => false,
+        };
+        // RFC 9110, section 7.4.
+        if request.uri().scheme_str() == Some("https") && shared.config.tls.is_none() {
+            let detail = "this request is for `https`, and came without TLS";
+            return Err(Problem::new(Code::HostRefused, detail));
+        }
         let host = request_host(request)?;
-        if let Some(host) = host
-            && !is_allowed_host(without_port(host), &shared.config.hosts)
+        if let Some(host) = host.filter(|_| !takes_any_host)
+            && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config.hosts))
         {
             let detail = format!(
                 "`{}` is not a name of this server: add it to the server's `http-hosts`, or use \
@@ -56,8 +75,6 @@ impl AuthContext {
             );
             return Err(Problem::new(Code::OriginRefused, detail));
         }
-        let shown = shared.config.tokens.as_ref().zip(bearer_token(request));
-        let token = shown.and_then(|(tokens, token)| tokens.find(token));
         Ok(Self { has_unknown_token: shown.is_some() && token.is_none(), token, origin })
     }
 
@@ -131,27 +148,37 @@ fn bearer_token(request: &HttpRequest) -> Option<&str> {
 
 /// The host, and port if there is one, that the request is addressed to. Headers that proxies add,
 /// such as `X-Forwarded-Host`, are ignored.
+///
+/// # Errors
+/// If it is malformed (RFC 9112, section 3.2). actix-web has refused a repeated or missing one.
 fn request_host(request: &HttpRequest) -> Result<Option<&str>, Problem> {
-    if let Some(authority) = request.uri().authority() {
-        return Ok(Some(authority.as_str()));
+    let header = request.headers().get(HOST).map(HeaderValue::as_bytes);
+    let target = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    let mut counts = None;
+    for host in header.into_iter().chain(target) {
+        counts = str::from_utf8(host).ok().filter(|host| host_name(host).is_some());
+        if counts.is_none() {
+            let detail = format!("`{}` is not a host with an optional port", host.escape_ascii());
+            return Err(Problem::new(Code::BadRequest, detail));
+        }
     }
-    let mut hosts = request.headers().get_all(HOST);
-    match (hosts.next(), hosts.next()) {
-        (None, _) => Ok(None),
-        (Some(host), None) => match host.to_str() {
-            Ok(host) => Ok(Some(host)),
-            Err(_) => Err(Problem::new(Code::HostRefused, "the host is not ASCII")),
-        },
-        (Some(_), Some(_)) => Err(Problem::new(Code::BadHeader, "there is more than one `Host`")),
-    }
+    Ok(counts)
 }
 
-fn without_port(host: &str) -> &str {
-    let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-    if let Some(rest) = host.strip_prefix('[') {
-        return rest.split_once(']').map_or(rest, |(address, _)| address);
-    }
-    host.rsplit_once(':').map_or(host, |(name, _)| name)
+/// The name or address in `HOST[:PORT]`; `None` if it has another form (RFC 3986, section 3.2.2).
+fn host_name(host: &str) -> Option<&str> {
+    let (name, port) = match host.strip_prefix('[') {
+        Some(rest) => {
+            // A zone follows a `%`.
+            let (address, port) = rest.split_once(']')?;
+            address.split('%').next()?.parse::<Ipv6Addr>().ok()?;
+            (address, port)
+        }
+        None => host.split_at(host.find(':').unwrap_or(host.len())),
+    };
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:".contains(&byte);
+    let digits = if port.is_empty() { port } else { port.strip_prefix(':')? };
+    (name.bytes().all(fits) && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
 }
 
 /// Whether the server may be addressed by this name. IP addresses are always allowed: unlike a

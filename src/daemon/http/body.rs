@@ -11,7 +11,7 @@ use actix_web::HttpRequest;
 use actix_web::dev::Payload;
 use actix_web::error::PayloadError;
 use actix_web::http::header::{
-    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, TRANSFER_ENCODING,
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING,
 };
 use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
@@ -52,7 +52,7 @@ impl Body {
     /// The body of a request, with at most `limit` bytes.
     ///
     /// # Errors
-    /// If the headers announce more bytes, a content encoding, or a partial content.
+    /// If the headers announce more bytes, a content encoding, a form, or a partial content.
     pub(super) fn new(
         request: &HttpRequest,
         payload: Payload,
@@ -60,9 +60,17 @@ impl Body {
         limit: u64,
     ) -> Result<Self, Problem> {
         let headers = request.headers();
-        if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+        let mut encodings = headers.get_all(CONTENT_ENCODING);
+        if encodings.any(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
             let detail = "bodies are stored as they are: send it without `Content-Encoding`";
             return Err(Problem::new(Code::BadHeader, detail));
+        }
+        // Not `x-www-form-urlencoded`: curl says that of any data.
+        let is_form = |kind: &[u8]| kind.to_ascii_lowercase().starts_with(b"multipart/form-data");
+        if headers.get_all(CONTENT_TYPE).any(|kind| is_form(kind.as_bytes())) {
+            let detail = "this is a form, whose wrapping would be taken for content: send the \
+                          content alone (with curl, `-T FILE` instead of `-F`)";
+            return Err(Problem::new(Code::FormRefused, detail));
         }
         // `curl -C -` resumes an upload this way: the rest would replace the whole file.
         if headers.contains_key(CONTENT_RANGE) {
@@ -166,6 +174,10 @@ impl Body {
 
     /// Waits for the next piece, of any size; `None` at the end.
     async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
+        // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
+        if self.read > 0 && self.length == Some(self.read) {
+            return Ok(None);
+        }
         // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
         if let Some(requests) = &self.requests {
             requests.read_body();
@@ -184,7 +196,6 @@ impl Body {
             }
         };
         self.read += part.len() as u64;
-        // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
         let limit = self.length.unwrap_or(self.limits.body);
         if self.read > limit {
             return Err(too_large(limit));

@@ -26,6 +26,7 @@ use super::worker::Worker;
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct HandOver {
     /// The number of the new leader. Without it, the leader selects the best candidate.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 99))]
     to: Option<u64>,
 }
 

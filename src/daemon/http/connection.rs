@@ -27,6 +27,7 @@ use tokio_util::either::Either;
 
 use super::connection_permit::ConnectionPermit;
 use super::problem::{Code, Problem};
+use super::read_pace::ReadPace;
 
 /// A client's connection, with timeouts for reading and writing.
 pub(super) struct Connection {
@@ -38,12 +39,23 @@ pub(super) struct Connection {
     forwarded_bytes: u64,
     /// When writing became blocked, if it is.
     blocked: Option<Instant>,
-    /// How long writing may stay blocked. Time spent blocked uses it up, written bytes restore it.
-    credit: Duration,
+    /// How long writing may stay blocked.
+    pace: ReadPace,
+    /// How long the system waits for the client to accept what was written.
+    system_timeout: Duration,
+    /// What is known of the request whose headers are arriving.
+    arriving: Arriving,
     /// The problem that is being sent, in place of a bare response of actix-web or because the
     /// headers are too large.
     replacement: Bytes,
-    permit: ConnectionPermit,
+    _permit: ConnectionPermit,
+}
+
+/// The beginning of a request that actix-web may never pass on.
+#[derive(Default)]
+struct Arriving {
+    is_head: bool,
+    has_first_line: bool,
 }
 
 /// A socket, or TLS over one.
@@ -132,19 +144,26 @@ impl Connection {
             writing: Timer::default(),
             forwarded_bytes: 0,
             blocked: None,
-            credit: limits.silence,
+            pace: ReadPace::new(limits),
+            system_timeout: limits.silence,
+            arriving: Arriving::default(),
             replacement: Bytes::new(),
-            permit,
+            _permit: permit,
         }
     }
 
-    /// Records that `bytes` were written, and restores some credit for them.
+    /// Records that `bytes` were written.
     fn on_written(&mut self, bytes: usize) {
         let waited = self.unblock();
-        let limits = &self.permit.shared.config.limits;
-        let earned =
-            Duration::from_secs_f64(bytes as f64 / limits.min_bytes_per_second.max(1) as f64);
-        self.credit = (self.credit.saturating_sub(waited) + earned).min(limits.silence);
+        let timeout = self.pace.on_written(bytes, waited);
+        if mem::replace(&mut self.system_timeout, timeout) != timeout {
+            let socket = match &self.io {
+                Either::Left(socket) => socket,
+                Either::Right(tls) => tls.get_ref().0,
+            };
+            // If that fails, the connection has ended.
+            let _ = limit_unacknowledged(&socket2::SockRef::from(socket), timeout);
+        }
         self.requests.on_written();
     }
 
@@ -155,10 +174,10 @@ impl Connection {
         since.elapsed()
     }
 
-    /// Records that writing is blocked. Fails when that has lasted longer than the credit.
+    /// Records that writing is blocked. Fails when that has lasted too long.
     fn poll_write_stalled<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
         let since = *self.blocked.get_or_insert_with(Instant::now);
-        self.writing.poll_expired(since + self.credit, context).map(|()| Err(too_slow()))
+        self.writing.poll_expired(self.pace.deadline(since), context).map(|()| Err(too_slow()))
     }
 
     /// Reads some input, if it may be passed on now.
@@ -182,6 +201,18 @@ impl Connection {
         ready!(Pin::new(&mut some).poll_read(context, buffer))?;
         self.forwarded_bytes = most - some.limit();
         Poll::Ready(Ok(()))
+    }
+
+    /// Records input. Returns whether it makes the headers of a request too large.
+    fn on_read(&mut self, input: &[u8]) -> bool {
+        if self.requests.header_bytes.get() == 0 {
+            self.arriving =
+                Arriving { is_head: input.starts_with(b"HEAD "), has_first_line: false };
+        }
+        self.requests.on_read(input.len());
+        let header_bytes = self.requests.header_bytes.get();
+        self.arriving.has_first_line |= header_bytes > 0 && input.contains(&b'\n');
+        header_bytes > MAX_HEADER_BYTES
     }
 
     fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -299,13 +330,29 @@ impl Timer {
 }
 
 /// The problem to send instead, if this is a bare response of actix-web.
-fn problem_for_bare_response(answer: &[u8]) -> Option<Bytes> {
+fn problem_for_bare_response(answer: &[u8]) -> Option<Problem> {
     let (_, code, detail) =
         BARE_RESPONSES.iter().find(|(begins, ..)| answer.starts_with(begins))?;
     let bare = answer.len() <= MAX_BARE_RESPONSE
         && answer.ends_with(b"\r\n\r\n")
         && answer.windows(ZERO_LENGTH_HEADER.len()).any(|part| part == ZERO_LENGTH_HEADER);
-    bare.then(|| Problem::new(*code, *detail).to_raw_response())
+    bare.then(|| Problem::new(*code, *detail))
+}
+
+/// Has the system close a connection if the client does not accept sent data for this long.
+#[cfg(target_os = "linux")]
+pub(super) fn limit_unacknowledged(socket: &socket2::Socket, limit: Duration) -> io::Result<()> {
+    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
+    /// when less than half of this is unsent.
+    const NOTSENT_LOWAT: u32 = 32 * 1024;
+    socket.set_tcp_user_timeout(Some(limit.min(Duration::from_millis(i32::MAX as u64))))?;
+    // Keep the kernel's send buffer small, so that a slow client is noticed.
+    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn limit_unacknowledged(_: &socket2::Socket, _: Duration) -> io::Result<()> {
+    Ok(())
 }
 
 fn too_slow() -> io::Error {
@@ -324,20 +371,23 @@ impl AsyncRead for Connection {
         if read.is_ready() {
             let bytes = buffer.filled().len() - before;
             if bytes > 0 {
-                this.requests.on_read(bytes);
-                if this.requests.header_bytes.get() > MAX_HEADER_BYTES {
+                if this.on_read(&buffer.filled()[before..]) {
                     // actix-web takes this for the end of the input: it flushes, and closes the
                     // connection.
                     buffer.set_filled(before);
-                    this.replacement =
-                        Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE).to_raw_response();
+                    let problem = match this.arriving.has_first_line {
+                        true => Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE),
+                        false => Problem::new(Code::UriTooLong, "the URL is too long"),
+                    };
+                    this.replacement = problem.to_raw_response(this.arriving.is_head);
                 }
             } else if this.requests.is_watch.get() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             return read;
         }
-        match this.requests.deadline.get() {
+        // While the client takes a response, its pace alone decides.
+        match this.requests.deadline.get().filter(|_| this.blocked.is_none()) {
             Some(deadline) => {
                 this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
             }
@@ -358,7 +408,7 @@ impl AsyncWrite for Connection {
             && let Some(problem) = problem_for_bare_response(buffer)
         {
             // actix-web only flushes after this. That sends the replacement.
-            this.replacement = problem;
+            this.replacement = problem.to_raw_response(this.arriving.is_head);
             return Poll::Ready(Ok(buffer.len()));
         }
         ready!(this.poll_replacement(context))?;
@@ -487,6 +537,18 @@ mod tests {
         assert!(answer.ends_with("false, then true"), "{answer}");
     }
 
+    /// Linux counts the time in which a client's buffer is full, too.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_system_is_as_patient_with_a_slow_reader() {
+        let (mut stream, _client) = connected(b"").await;
+        stream.on_written(1 << 20);
+        let Either::Left(socket) = &stream.io else { unreachable!() };
+        let timeout = socket2::SockRef::from(socket).tcp_user_timeout().unwrap().unwrap();
+        let now = Instant::now();
+        assert!(now + timeout >= stream.pace.deadline(now) && timeout > Limits::default().silence);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn timer_follows_later_and_earlier_deadlines() {
         let (start, mut timer) = (Instant::now(), Timer::default());
@@ -518,7 +580,8 @@ mod tests {
             tokio::time::advance(Duration::from_secs(10)).await;
             stream.write_all(b"x").await.unwrap();
             stream.write_all(&vec![7; more]).await.unwrap();
-            assert_eq!(stream.credit, Limits::default().silence, "{more}");
+            let now = Instant::now();
+            assert_eq!(stream.pace.deadline(now) - now, Limits::default().silence, "{more}");
         }
     }
 }

@@ -22,16 +22,22 @@ pub(super) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 /// The most memory that a download takes: the page that is being sent, and the next one.
 pub(super) const DOWNLOAD_MEMORY: usize = 2 * CHUNK_BYTES;
 
-/// A range of a file's content. Fetches one page while the previous one is sent.
-pub(super) struct PagedBody {
+/// Where a content is read.
+#[derive(Clone)]
+pub(super) struct ContentSource {
     /// Reads from this server, which keeps a content that is being read here even if the file is
     /// replaced or deleted.
-    local: Client,
+    pub(super) local: Client,
     /// Reads from the cluster what this server lacks, because it may be behind.
-    client: Client,
+    pub(super) client: Client,
     /// Identifies the content. It only grows, so the bytes within the size of a version belong to
     /// that version.
-    uuid: Uuid,
+    pub(super) uuid: Uuid,
+}
+
+/// A range of a file's content. Fetches one page while the previous one is sent.
+pub(super) struct PagedBody {
+    source: ContentSource,
     size: u64,
     /// The range that is still to be fetched.
     remaining: Range<u64>,
@@ -71,9 +77,7 @@ pub(super) fn without_body(response: HttpResponse) -> HttpResponse {
 impl PagedBody {
     /// A body with this range of a content. `loaded` is its beginning, or empty.
     pub(super) fn new(
-        local: Client,
-        client: Client,
-        uuid: Uuid,
+        source: ContentSource,
         range: Range<u64>,
         loaded: Bytes,
         memory: MemoryPermits,
@@ -83,9 +87,7 @@ impl PagedBody {
         let remaining = range.start + loaded.len() as u64..range.end;
         let loaded = Some(loaded).filter(|loaded| !loaded.is_empty());
         let mut pages = Self {
-            local,
-            client,
-            uuid,
+            source,
             size,
             remaining,
             loaded,
@@ -102,23 +104,42 @@ impl PagedBody {
         if self.remaining.is_empty() {
             return;
         }
-        let offset = self.remaining.start;
-        let limit = (self.remaining.end - offset).min(PAGE_BYTES);
+        let (source, range) = (self.source.clone(), self.remaining.clone());
+        self.pending = Some(actix_web::rt::spawn(async move { source.page(range).await }));
+    }
+}
+
+impl ContentSource {
+    /// Reads the first bytes of a range that is not empty.
+    async fn page(&self, range: Range<u64>) -> Result<Bytes, String> {
+        let (offset, limit) = (range.start, (range.end - range.start).min(PAGE_BYTES));
         let query = Query::Read { uuid: self.uuid, offset, limit };
-        let (local, client) = (self.local.clone(), self.client.clone());
-        self.pending = Some(actix_web::rt::spawn(async move {
-            match local.query(query.clone()).await {
-                Ok(ClientResponse { answer: Answer::Content { bytes, .. }, .. })
-                    if !bytes.is_empty() =>
-                {
-                    Ok(bytes)
-                }
-                _ => match client.query(query).await.map_err(|error| error.to_string())?.answer {
-                    Answer::Content { bytes, .. } if !bytes.is_empty() => Ok(bytes),
-                    _ => Err("the content ended before its size".to_owned()),
-                },
+        match self.local.query(query.clone()).await {
+            Ok(ClientResponse { answer: Answer::Content { bytes, .. }, .. })
+                if !bytes.is_empty() =>
+            {
+                Ok(bytes)
             }
-        }));
+            _ => match self.client.query(query).await.map_err(|error| error.to_string())?.answer {
+                Answer::Content { bytes, .. } if !bytes.is_empty() => Ok(bytes),
+                _ => Err("the content ended before its size".to_owned()),
+            },
+        }
+    }
+
+    /// Hashes a range, which begins with `loaded`.
+    pub(super) async fn hash(
+        &self,
+        loaded: &[u8],
+        range: Range<u64>,
+    ) -> Result<blake3::Hash, String> {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(loaded);
+        while range.start + hasher.count() < range.end {
+            let page = self.page(range.start + hasher.count()..range.end).await?;
+            hasher.update(&page);
+        }
+        Ok(hasher.finalize())
     }
 }
 

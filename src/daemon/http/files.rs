@@ -14,7 +14,7 @@ use actix_web::http::header::{
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use jangada_actors::{Client, ClientResponse, Consistency};
-use jangada_client::api::file_path;
+use jangada_client::api::file_location;
 use jangada_client::api::{Appended, File, Page, Renamed};
 use jangada_client::api::{Version, etag};
 use jangada_files::{Answer, CHUNK_BYTES, Command, FileName, MAX_PAGE, Query};
@@ -24,11 +24,11 @@ use uuid::Uuid;
 use super::auth::AuthContext;
 use super::body::{Body, Upload};
 use super::connection::RequestTracker;
-use super::content::{DOWNLOAD_MEMORY, HeadBody, PagedBody};
+use super::content::{ContentSource, DOWNLOAD_MEMORY, HeadBody, PagedBody};
 use super::idempotency::RequestId;
 use super::parameters::{self, By, Change, Get, List, Put};
 use super::preconditions::{Preconditions, if_range_matches, parse_version};
-use super::prefer::with_wait;
+use super::prefer::{wants_hash, with_wait};
 use super::problem::{Code, Problem};
 use super::tokens::Token;
 use super::worker::Worker;
@@ -39,8 +39,10 @@ use super::worker::Worker;
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewName {
     /// The new name. No file may have it, except the one to be replaced.
+    #[cfg_attr(test, schema(min_length = 1, max_length = 1024))]
     pub(super) to: String,
-    /// The version of the file to be replaced, as its ETag names it.
+    /// The version of the file to be replaced, as its ETag names it. Not with `folder`.
+    #[cfg_attr(test, schema(pattern = r"^[0-9a-fA-F-]{32,36}\.[0-9]+$"))]
     pub(super) replace: Option<String>,
     /// Rename all files whose names begin with the name in the path and a `/`.
     #[serde(default)]
@@ -69,6 +71,8 @@ const REVISION: &str = "x-jangada-revision";
 const INDEX: &str = "x-jangada-index";
 /// The blake3 hash of a content.
 const HASH: &str = "x-jangada-hash";
+/// The same of the bytes in a response.
+const BODY_HASH: &str = "x-jangada-body-hash";
 
 impl ChangeHeaders {
     fn from_request(request: &HttpRequest, auth: &AuthContext) -> Result<Self, Problem> {
@@ -129,7 +133,7 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Put { replace, redirect } = parameters::from_request(request)?;
+        let Put { replace, redirect, .. } = parameters::from_request(request)?;
         let headers = ChangeHeaders::from_request(request, auth)?;
         let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
         let change = ContentChange { file, headers, create };
@@ -140,7 +144,7 @@ impl Worker {
         let status = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
         let mut response = HttpResponse::build(status);
         if replaced.is_none() {
-            response.insert_header((LOCATION, file_path(file.name.as_str())));
+            response.insert_header((LOCATION, file_location(file.name.as_str())));
         }
         insert_version_headers(&mut response, (file.uuid, file.revision), index);
         Ok(json(response, &File { replaced, ..file.into() }))
@@ -153,7 +157,7 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect } = parameters::from_request(request)?;
+        let Change { by, redirect, .. } = parameters::from_request(request)?;
         let headers = ChangeHeaders::from_request(request, auth)?;
         let change = ContentChange { file: file_reference(name, by), headers, create: None };
         self.check_redirect(request, redirect)?;
@@ -218,7 +222,7 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect } = parameters::from_request(request)?;
+        let Change { by, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let ChangeHeaders { conditions, request_id } = ChangeHeaders::from_request(request, auth)?;
         let file = file_reference(name, by);
@@ -234,7 +238,7 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect } = parameters::from_request(request)?;
+        let Change { by, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let ChangeHeaders { conditions, request_id } = ChangeHeaders::from_request(request, auth)?;
         let new_name: NewName = parameters::json(&self.small_body(request, payload).await?)?;
@@ -267,7 +271,7 @@ impl Worker {
             return Err(unexpected());
         };
         let mut response = HttpResponse::Ok();
-        response.insert_header((LOCATION, file_path(name.as_str())));
+        response.insert_header((LOCATION, file_location(name.as_str())));
         insert_version_headers(&mut response, (uuid, revision), index);
         let (from, name) = (from.to_string(), name.to_string());
         Ok(json(response, &Renamed { uuid, from, name, revision, index }))
@@ -293,7 +297,7 @@ impl Worker {
         token: Option<&Token>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Get { at, consistency, by, redirect } = parameters::from_request(request)?;
+        let Get { at, consistency, by, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let conditions = Preconditions::from_headers(request.headers())?;
         let with_body = request.method() != actix_web::http::Method::HEAD;
@@ -350,8 +354,8 @@ impl Worker {
         };
         response.insert_header((CONTENT_TYPE, "application/octet-stream"));
         response.insert_header((ACCEPT_RANGES, "bytes"));
-        if let Some(hash) = hash {
-            response.insert_header((HASH, hash));
+        if let Some(hash) = &hash {
+            response.insert_header((HASH, hash.as_str()));
         }
         let length = range.end - range.start;
         if !with_body {
@@ -362,16 +366,28 @@ impl Worker {
         let loaded = if offset == range.start { loaded } else { Bytes::new() };
         let loaded =
             loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
-        if loaded.len() as u64 == length {
-            return self.shared.buffered_response(token, response, loaded);
-        }
         let memory = length.min(DOWNLOAD_MEMORY as u64) as usize;
-        let memory = self.shared.reserve_for_response(token, memory)?;
+        let is_paged = (loaded.len() as u64) < length;
+        let memory =
+            is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
+        let source = ContentSource { local, client, uuid: version.0 };
+        if wants_hash(request) {
+            let hash = match hash.filter(|_| length == size) {
+                Some(known) => known,
+                None => {
+                    let hash = source.hash(&loaded, range.clone()).await;
+                    hash.map_err(|reason| Problem::new(Code::Unavailable, reason))?.to_string()
+                }
+            };
+            response.insert_header((BODY_HASH, hash));
+        }
+        let Some(memory) = memory else {
+            return self.shared.buffered_response(token, response, loaded);
+        };
         let in_flight =
             request.conn_data::<Rc<RequestTracker>>().cloned().map(RequestTracker::begin);
-        let uuid = version.0;
-        Ok(response.body(PagedBody::new(local, client, uuid, range, loaded, memory, in_flight)))
+        Ok(response.body(PagedBody::new(source, range, loaded, memory, in_flight)))
     }
 
     pub(super) async fn stat(
@@ -379,7 +395,7 @@ impl Worker {
         request: &HttpRequest,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Get { at, consistency, by, redirect } = parameters::from_request(request)?;
+        let Get { at, consistency, by, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let conditions = Preconditions::from_headers(request.headers())?;
         let client = with_wait(self.reader(consistency), request);
@@ -406,10 +422,15 @@ impl Worker {
         let is_known = conditions.evaluate(version)?;
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, done.index.0);
-        Ok(match is_known {
-            true => response.status(StatusCode::NOT_MODIFIED).finish(),
-            false => json(response, &file),
-        })
+        if is_known {
+            return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+        }
+        // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by
+        // this that it has not got a content.
+        if let Some(hash) = &file.hash {
+            response.insert_header((HASH, hash.as_str()));
+        }
+        Ok(json(response, &file))
     }
 
     pub(super) async fn list(

@@ -4,6 +4,7 @@ use actix_web::http::Method;
 use jangada_client::api::ChangeMembers;
 use jangada_client::api::etag;
 use jangada_files::FileName;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::cluster::HandOver;
@@ -20,7 +21,7 @@ pub fn http_path(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
     for method in [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE] {
-        match Route::parse(&method, path) {
+        match Route::parse(&method, path, query) {
             Ok(route) => drop(route.role()),
             Err(problem) => check(&problem),
         }
@@ -63,7 +64,7 @@ fn read<T: DeserializeOwned>(query: &str) {
     }
 }
 
-fn body<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
+fn body<T: DeserializeOwned + Serialize>(data: &[u8]) -> Option<T> {
     parameters::json(data).map_err(|problem| check(&problem)).ok()
 }
 

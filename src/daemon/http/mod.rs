@@ -32,6 +32,7 @@ mod parameters;
 mod preconditions;
 mod prefer;
 mod problem;
+mod read_pace;
 mod route;
 mod server;
 #[cfg(test)]

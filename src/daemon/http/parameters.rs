@@ -6,8 +6,9 @@ use actix_web::HttpRequest;
 use actix_web::error::QueryPayloadError;
 use actix_web::web::Query;
 use jangada_actors::Consistency;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::problem::{Code, Problem};
 use super::route::percent_decode;
@@ -29,6 +30,9 @@ pub(super) enum By {
 pub(super) struct Put {
     pub(super) replace: bool,
     pub(super) redirect: bool,
+    /// The route has acted on it.
+    #[serde(rename = "verbatim")]
+    _verbatim: bool,
 }
 
 /// Parameters of `append`, `rename` and `DELETE`.
@@ -37,6 +41,9 @@ pub(super) struct Put {
 pub(super) struct Change {
     pub(super) by: By,
     pub(super) redirect: bool,
+    /// The route has acted on it.
+    #[serde(rename = "verbatim")]
+    _verbatim: bool,
 }
 
 /// Parameters of `GET` and `stat`.
@@ -47,6 +54,9 @@ pub(super) struct Get {
     pub(super) consistency: Consistency,
     pub(super) by: By,
     pub(super) redirect: bool,
+    /// The route has acted on it.
+    #[serde(rename = "verbatim")]
+    _verbatim: bool,
 }
 
 /// Parameters of the list of files.
@@ -88,8 +98,18 @@ pub(super) struct NoParameters {}
 
 impl Default for Put {
     fn default() -> Self {
-        Self { replace: true, redirect: false }
+        Self { replace: true, redirect: false, _verbatim: false }
     }
+}
+
+/// Whether a query says that all of the path is the name of a file. A malformed one is refused
+/// later, with the other parameters.
+pub(super) fn is_verbatim(query: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Name {
+        verbatim: Option<bool>,
+    }
+    Query::<Name>::from_query(query).is_ok_and(|name| name.verbatim == Some(true))
 }
 
 /// Parses the query parameters of a request.
@@ -124,9 +144,26 @@ pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
 ///
 /// # Errors
 /// If it does not match `T`.
-pub(crate) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(body).map_err(|error| {
-        Problem::new(Code::BadBody, format!("the body is not the JSON that is expected: {error}"))
+pub(crate) fn json<T: DeserializeOwned + Serialize>(body: &[u8]) -> Result<T, Problem> {
+    let bad = |reason: String| {
+        Problem::new(Code::BadBody, format!("the body is not the JSON that is expected: {reason}"))
+    };
+    let sent: Value = serde_json::from_slice(body).map_err(|error| bad(error.to_string()))?;
+    let array = |what: &str| bad(format!("{what} is an array, and must be an object"));
+    if sent.is_array() {
+        return Err(array("it"));
+    }
+    let parsed: T = serde_json::from_slice(body).map_err(|error| bad(error.to_string()))?;
+    let meant = serde_json::to_value(&parsed).expect("invariant: requests serialize");
+    array_for_object(&sent, &meant).map_or(Ok(parsed), |field| Err(array(&format!("`{field}`"))))
+}
+
+/// Finds a field that was `sent` as an array, and `meant` as an object: serde takes the elements
+/// for the fields, in the order in which they happen to be declared.
+fn array_for_object<'a>(sent: &'a Value, meant: &Value) -> Option<&'a str> {
+    sent.as_object()?.iter().find_map(|(field, sent)| match &meant[field] {
+        meant if meant.is_object() && sent.is_array() => Some(field.as_str()),
+        meant => array_for_object(sent, meant),
     })
 }
 

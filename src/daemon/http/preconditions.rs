@@ -1,5 +1,6 @@
 //! Versions of files as ETags, and conditional requests (RFC 9110, section 13).
 
+use actix_web::HttpRequest;
 use actix_web::http::header::{
     HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_RANGE,
 };
@@ -120,6 +121,23 @@ impl Preconditions {
             return Err(Problem::new(Code::PreconditionFailed, detail));
         }
         Ok(self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+    }
+
+    /// The same for a request for something that always exists, and has no ETag.
+    ///
+    /// # Errors
+    /// If a condition does not hold, except that a read is answered with 304 then.
+    pub(super) fn evaluate_without_version(request: &HttpRequest) -> Result<bool, Problem> {
+        let failed = |detail| Err(Problem::new(Code::PreconditionFailed, detail));
+        match Self::from_headers(request.headers())? {
+            Self { if_match: Some(Versions::These(_)), .. } => {
+                failed("only files have ETags, so `If-Match` cannot hold here")
+            }
+            Self { if_none_match: Some(Versions::Any), .. } if !request.method().is_safe() => {
+                failed("this always exists, so `If-None-Match: *` cannot hold here")
+            }
+            Self { if_none_match, .. } => Ok(if_none_match == Some(Versions::Any)),
+        }
     }
 }
 

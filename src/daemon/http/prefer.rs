@@ -1,4 +1,4 @@
-//! The `Prefer` header (RFC 7240). Only `wait` is understood.
+//! The `Prefer` header (RFC 7240). `wait` is understood, and our own `hash`.
 
 use std::time::Duration;
 
@@ -12,6 +12,12 @@ pub(super) fn with_wait(client: Client, request: &HttpRequest) -> Client {
         Some(wait) => client.with_patience(wait),
         None => client,
     }
+}
+
+/// Whether the request prefers a response with the hash of its body.
+pub(super) fn wants_hash(request: &HttpRequest) -> bool {
+    let headers = request.headers().get_all("prefer").filter_map(|it| it.to_str().ok());
+    headers.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case("hash"))
 }
 
 /// Finds `wait=SECONDS` among the preferences. One that cannot be read is ignored (section 2).

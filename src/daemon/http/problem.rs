@@ -7,7 +7,7 @@ use std::ops::Deref;
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
-    ALLOW, CONTENT_RANGE, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER,
+    ALLOW, CONTENT_RANGE, CONTENT_TYPE, HeaderName, HeaderValue, HttpDate, LOCATION, RETRY_AFTER,
     WWW_AUTHENTICATE,
 };
 use bytes::Bytes;
@@ -51,6 +51,8 @@ codes! {
     BadRequest: BAD_REQUEST;
     /// The headers are larger than allowed.
     HeadersTooLarge: REQUEST_HEADER_FIELDS_TOO_LARGE;
+    /// The path and the query are longer than allowed.
+    UriTooLong: URI_TOO_LONG;
     /// The name in the path, or the new name, is not allowed.
     BadName: BAD_REQUEST;
     /// A query parameter is unknown, missing, repeated or invalid.
@@ -59,6 +61,8 @@ codes! {
     BadHeader: BAD_REQUEST;
     /// The body is invalid.
     BadBody: BAD_REQUEST;
+    /// The body is a form (`multipart/form-data`).
+    FormRefused: UNSUPPORTED_MEDIA_TYPE;
     /// The request has no body, not even an empty one.
     LengthRequired: LENGTH_REQUIRED;
     /// A token is needed, or the server does not know this one.
@@ -290,8 +294,14 @@ impl Problem {
         StatusCode::from_u16(self.status).unwrap_or(self.code.status())
     }
 
-    /// The raw response, after which the connection is closed.
-    pub(super) fn to_raw_response(&self) -> Bytes {
+    /// The raw response, after which the connection is closed. That to `HEAD` has no body.
+    pub(super) fn to_raw_response(&self, is_head: bool) -> Bytes {
+        #[expect(
+            clippy::disallowed_types,
+            clippy::disallowed_methods,
+            reason = "HTTP demands the date (RFC 9110, section 6.6.1), and nothing depends on it"
+        )]
+        let date = HttpDate::from(std::time::SystemTime::now());
         let mut response = Vec::new();
         let status = self.status();
         let body = serde_json::to_vec(self).expect("invariant: problems serialize");
@@ -299,10 +309,12 @@ impl Problem {
         let _ = write!(
             response,
             "HTTP/1.1 {status}\r\ncontent-length: {}\r\ncontent-type: {MEDIA_TYPE}\r\n\
-             x-content-type-options: nosniff\r\nconnection: close\r\n\r\n",
+             x-content-type-options: nosniff\r\ndate: {date}\r\nconnection: close\r\n\r\n",
             body.len()
         );
-        response.extend(body);
+        if !is_head {
+            response.extend(body);
+        }
         response.into()
     }
 

@@ -5,6 +5,7 @@ use actix_web::http::header::ALLOW;
 use jangada_client::api::FILES;
 use jangada_files::FileName;
 
+use super::parameters;
 use super::problem::{Code, Problem};
 use super::tokens::Role;
 
@@ -33,13 +34,13 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    /// Parses a raw path: without the query, and still percent-encoded.
+    /// Parses a path and its query, both still percent-encoded.
     ///
     /// # Errors
     /// If there is no such path, it does not support the method, or it has an invalid file name.
-    pub(crate) fn parse(method: &Method, path: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(method: &Method, path: &str, query: &str) -> Result<Self, Problem> {
         if let Some(tail) = path.strip_prefix(FILES) {
-            return Self::of_file(method, tail);
+            return Self::of_file(method, tail, parameters::is_verbatim(query));
         }
         let (route, allowed) = match path {
             "/v1/files" => (Route::List, Method::GET),
@@ -67,9 +68,10 @@ impl Route {
 
     /// Parses the part of the path behind `FILES`. `/append`, `/rename` or `/stat` at its end is an
     /// action, whatever the method: otherwise `PUT` would store a file at a path where `GET`
-    /// returns something else. It belongs to the name if the `/` is encoded.
-    fn of_file(method: &Method, tail: &str) -> Result<Self, Problem> {
-        let (front, last) = tail.rsplit_once('/').unwrap_or((tail, ""));
+    /// returns something else. It belongs to the name if that is `verbatim`, or if the `/` is
+    /// encoded, which proxies may undo.
+    fn of_file(method: &Method, tail: &str, verbatim: bool) -> Result<Self, Problem> {
+        let (front, last) = tail.rsplit_once('/').filter(|_| !verbatim).unwrap_or((tail, ""));
         match (method, last) {
             (&Method::POST, "append") => Ok(Route::Append(decode_name(front)?)),
             (&Method::POST, "rename") => Ok(Route::Rename(decode_name(front)?)),
@@ -100,6 +102,12 @@ impl Route {
             Route::Members | Route::Transfer | Route::Snapshot => Some(Role::Admin),
             Route::Chaos => Some(Role::Chaos),
         }
+    }
+
+    /// Whether it is about one file, whose version conditions can name.
+    pub(super) fn has_versions(&self) -> bool {
+        use Route::{Append, Delete, Get, Put, Rename, Stat};
+        matches!(self, Put(_) | Get(_) | Delete(_) | Append(_) | Rename(_) | Stat(_))
     }
 
     /// Whether it is for monitoring, and exempt from rate and request limits.
@@ -137,7 +145,7 @@ impl Route {
 fn action_not_allowed(action: &str, methods: &str) -> Problem {
     let detail = format!(
         "`/{action}` at the end of a path is an action, which takes {methods} alone; if the name \
-         of a file ends so, write `%2F{action}`"
+         of a file ends so, add `?verbatim=true`"
     );
     Problem::new(Code::MethodNotAllowed, detail).with_header(ALLOW, methods)
 }
@@ -175,11 +183,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use jangada_client::api::file_path;
+    use jangada_client::api::{file_location, file_target};
 
     fn parse(method: &str, path: &str) -> Result<Route, Code> {
         let method = Method::from_bytes(method.as_bytes()).unwrap();
-        Route::parse(&method, path).map_err(|problem| problem.code)
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        Route::parse(&method, path, query).map_err(|problem| problem.code)
     }
 
     fn file(text: &str) -> FileName {
@@ -247,10 +256,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_name_round_trips_through_its_path(text in "\\PC{1,60}") {
+        fn any_name_round_trips_whether_or_not_slashes_are_decoded(
+            text in "\\PC{1,60}(/(stat|append|rename)){0,2}"
+        ) {
             if let Ok(file) = FileName::new(&text) {
-                let route = Route::parse(&Method::GET, &file_path(&text));
-                prop_assert_eq!(route.ok(), Some(Route::Get(file)));
+                let (target, location) = (file_target(&text, ""), file_location(&text));
+                for target in [target, location.replace("%2F", "/"), location] {
+                    prop_assert_eq!(parse("GET", &target), Ok(Route::Get(file.clone())));
+                }
+                let stat = file_target(&text, "/stat");
+                prop_assert_eq!(parse("GET", &stat), Ok(Route::Stat(file)));
             }
         }
     }

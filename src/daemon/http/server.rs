@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::admin::Admin;
 use super::config::Config;
-use super::connection::{Connection, LINGER, MaybeTlsStream};
+use super::connection::{Connection, LINGER, MaybeTlsStream, limit_unacknowledged};
 use super::connection_permit::ConnectionPermit;
 use super::expect_continue;
 use super::worker::{Shared, Worker};
@@ -33,8 +33,6 @@ pub(crate) struct Http {
 /// How far the clock that actix-web uses for the header timeout may lag. It is added to the
 /// timeout, so that no client has less time than configured.
 const HEADER_TIMER_RESOLUTION: Duration = Duration::from_millis(500);
-/// How long requests may still take when the server stops.
-const SHUTDOWN_TIMEOUT_SECONDS: u64 = 3;
 /// The most connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
@@ -49,6 +47,7 @@ pub(crate) fn start(
     listeners: Vec<(SocketAddr, TcpListener)>,
     client: impl Fn() -> Client + Send + Sync + 'static,
     admin: Arc<dyn Admin>,
+    shutdown_timeout: Duration,
 ) -> io::Result<Http> {
     config.limits.header_timeout += HEADER_TIMER_RESOLUTION;
     let (limits, workers) = (config.limits.clone(), config.workers.max(1));
@@ -58,7 +57,7 @@ pub(crate) fn start(
     let mut server = Server::build()
         .workers(workers)
         .max_concurrent_connections(limits.connections.div_ceil(workers))
-        .shutdown_timeout(SHUTDOWN_TIMEOUT_SECONDS)
+        .shutdown_timeout(shutdown_timeout.as_secs().max(1))
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
     let addresses = listeners.iter().map(|(address, _)| *address).collect();
@@ -110,8 +109,8 @@ impl Http {
         &self.addresses
     }
 
-    /// Stops accepting connections, and gives requests in flight 3 s to complete. Watches end with
-    /// [`Admin::is_stopping`].
+    /// Stops accepting connections, and waits for the requests in flight, up to the shutdown
+    /// timeout. Watches end with [`Admin::is_stopping`].
     pub(crate) async fn stop(&self) {
         self.handle.stop(true).await;
     }
@@ -164,19 +163,4 @@ pub(crate) fn listen(
     socket.listen(BACKLOG)?;
     let listener = TcpListener::from(socket);
     Ok((listener.local_addr()?, listener))
-}
-
-#[cfg(target_os = "linux")]
-fn limit_unacknowledged(socket: &Socket, silence: Duration) -> io::Result<()> {
-    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
-    /// when less than half of this is unsent.
-    const NOTSENT_LOWAT: u32 = 32 * 1024;
-    socket.set_tcp_user_timeout(Some(silence))?;
-    // Keep the kernel's send buffer small, so that a slow client is noticed.
-    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn limit_unacknowledged(_: &Socket, _: Duration) -> io::Result<()> {
-    Ok(())
 }

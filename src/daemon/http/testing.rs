@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use jangada_actors::{Client, Sandbox, SandboxOptions};
 use jangada_client::api::{ChangeMembers, Status};
@@ -12,11 +13,29 @@ use super::config::{Config, Limits};
 use super::problem::{Code, Problem};
 use super::worker::{Shared, Worker};
 
-/// Refuses all operations, and never stops.
-struct StubAdmin;
+/// Refuses all operations. It is ready until a test says otherwise.
+#[derive(Default)]
+pub(super) struct StubAdmin {
+    unready: AtomicBool,
+    stopping: AtomicBool,
+}
+
+impl StubAdmin {
+    pub(super) fn set_ready(&self, ready: bool) {
+        self.unready.store(!ready, Relaxed);
+    }
+
+    pub(super) fn stop(&self) {
+        self.stopping.store(true, Relaxed);
+    }
+}
 
 /// The state that workers share, with these limits.
 pub(super) fn shared(limits: Limits) -> Arc<Shared> {
+    shared_with(limits, Arc::default())
+}
+
+fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
     let config = Config {
         server: ServerId(1),
         tls: None,
@@ -26,11 +45,17 @@ pub(super) fn shared(limits: Limits) -> Arc<Shared> {
         workers: 1,
         limits,
     };
-    Arc::new(Shared::new(config, Arc::new(StubAdmin)))
+    Arc::new(Shared::new(config, admin))
 }
 
 pub(super) fn worker(client: Client) -> Rc<Worker> {
-    Rc::new(Worker::new(shared(Limits::default()), client))
+    steered(client).0
+}
+
+/// A worker, and the state of its server.
+pub(super) fn steered(client: Client) -> (Rc<Worker>, Arc<StubAdmin>) {
+    let admin = Arc::<StubAdmin>::default();
+    (Rc::new(Worker::new(shared_with(Limits::default(), Arc::clone(&admin)), client)), admin)
 }
 
 /// A sandbox with one server.
@@ -74,7 +99,11 @@ impl Admin for StubAdmin {
     }
 
     fn ready(&self) -> HealthResult {
-        Ok(())
+        match (self.is_stopping(), self.unready.load(Relaxed)) {
+            (true, _) => Err(vec!["shutting down".to_owned()]),
+            (_, true) => Err(vec!["no leader".to_owned()]),
+            _ => Ok(()),
+        }
     }
 
     fn metrics(&self) -> String {
@@ -82,6 +111,6 @@ impl Admin for StubAdmin {
     }
 
     fn is_stopping(&self) -> bool {
-        false
+        self.stopping.load(Relaxed)
     }
 }

@@ -4,16 +4,16 @@
 //! watches, and keeps the latest ones. A watch takes changes from there when its connection accepts
 //! more data. If it is further behind, it queries the server itself. If the server no longer has
 //! the changes it needs, it sends a `gone` event and ends. So a slow client holds one page in
-//! memory.
+//! memory. Watches end, and new ones are refused, when the server is not [current](currency).
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+mod currency;
+mod feed;
+
 use std::convert::Infallible;
 use std::fmt::Write;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use actix_web::body::{self, BodySize, MessageBody};
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -22,33 +22,18 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_actors::{ClientError, Consistency};
 use jangada_client::api::ChangeEvent;
-use jangada_files::{Answer, Change, ChangeKind, MAX_PAGE, Query, Refusal};
+use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+pub(super) use feed::Feed;
+use feed::{ChangePage, Head, POLL_INTERVAL};
 
 use super::auth::AuthContext;
 use super::connection::RequestTracker;
 use super::parameters;
 use super::problem::{Code, Problem};
 use super::worker::{WatchPermits, Worker};
-
-/// The latest changes, shared by the watches of one worker.
-#[derive(Default)]
-pub(super) struct Feed {
-    /// The latest changes, in contiguous pages.
-    pages: RefCell<VecDeque<Rc<ChangePage>>>,
-    /// Whether a task polls for changes.
-    is_running: Cell<bool>,
-    /// The index up to which changes are known; `u64::MAX` when the server stops.
-    head: watch::Sender<u64>,
-}
-
-/// The changes after index `after`, up to and including `next`.
-struct ChangePage {
-    after: u64,
-    next: u64,
-    changes: Vec<Change>,
-}
 
 struct Watch {
     worker: Rc<Worker>,
@@ -59,9 +44,10 @@ struct Watch {
     part: usize,
     /// The latest index that was sent to the client.
     last_sent: u64,
-    /// The index that the server had applied when the watch began.
+    /// The index that the leader had applied when the watch began.
     began: u64,
-    head: watch::Receiver<u64>,
+    feed: Rc<Feed>,
+    head: watch::Receiver<Head>,
     /// When the next heartbeat is due, counted from the last data sent.
     heartbeat: Instant,
     /// The step that is being waited for.
@@ -78,12 +64,10 @@ enum Step {
     Nothing,
     /// The server no longer has the next changes, only those after this index.
     Gone(u64),
-    /// The server stops.
-    Stop,
+    /// No more changes will come from this server, for this reason.
+    End(String),
 }
 
-/// How often the server is polled for changes, unless it had a whole page of them.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// After this many log entries without a matching change, a watch sends the current index. A server
 /// keeps many times as many changes, so that the client can resume from that index at another
 /// server.
@@ -91,19 +75,16 @@ const PROGRESS_ENTRIES: u64 = 1024;
 /// The most changes that a watch sends at a time, and that it queries itself while it is further
 /// behind. They are not counted towards the memory for bodies, and names may be long.
 const PIECE_CHANGES: usize = 64;
-/// The most pages kept for watches that are a little behind, each with 500 changes at the most, and
-/// the rest of those of one entry.
-const MAX_PAGES: usize = 64;
 
-impl Feed {
+impl Worker {
     /// Responds with the changes after `Last-Event-ID`, or else `from`, or else the current index.
     pub(super) async fn watch(
-        worker: &Rc<Worker>,
+        self: &Rc<Self>,
         request: &HttpRequest,
         auth: &AuthContext,
     ) -> Result<HttpResponse, Problem> {
         let parameters::Watch { from, prefix } = parameters::from_request(request)?;
-        let permits = worker.shared.acquire_watch(auth.token.as_deref())?;
+        let permits = self.shared.acquire_watch(auth.token.as_deref())?;
         let start = match request.headers().get("last-event-id") {
             None => from,
             Some(id) => {
@@ -115,13 +96,17 @@ impl Feed {
                 Some(index.ok_or_else(bad)?)
             }
         };
-        // If these changes are gone, fail now, while the status of the response can still say so.
-        let client = worker.reader(Consistency::Stale);
-        let query = Query::Changes { after: start.unwrap_or(u64::MAX), limit: 0 };
-        let done = client.query(query).await?;
-        if let Some(start) = start.filter(|start| *start > done.index.0) {
-            Self::check_reached(worker, start).await?;
+        let last = currency::confirm(self).await?;
+        // The client would miss all changes up to there.
+        if let Some(start) = start.filter(|start| *start > last) {
+            let detail = format!(
+                "the log ends at index {last}, before {start}: is that from another cluster?"
+            );
+            return Err(Problem::new(Code::NotYet, detail));
         }
+        // If these changes are gone, fail now, while the status of the response can still say so.
+        let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
+        let applied = self.reader(Consistency::Stale).query(query).await?.index.0;
         let mut response = HttpResponse::Ok();
         response.insert_header((CONTENT_TYPE, "text/event-stream"));
         response.insert_header((CACHE_CONTROL, "no-store"));
@@ -131,14 +116,14 @@ impl Feed {
             // actix-http would read the body to its end without sending it, and a watch has none.
             return Ok(response.body(body::None::new()));
         }
-        let mut watch = Watch::new(worker, prefix, start.unwrap_or(done.index.0), permits);
-        watch.began = done.index.0;
+        let mut watch =
+            Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
+        watch.began = last;
         if start.is_none() {
             // Send the starting index at once: if the connection breaks before the first change,
             // the client must be able to resume from there.
             watch.heartbeat = Instant::now();
         }
-        Self::run(worker, done.index.0);
         if let Some(requests) = request.conn_data::<Rc<RequestTracker>>() {
             requests.watch();
         }
@@ -151,87 +136,17 @@ impl Feed {
         }
         Ok(response)
     }
-
-    /// Refuses an index that the log has not reached, for example because it is from another
-    /// cluster: the client would miss all changes up to there. This server alone may just lag
-    /// behind. Without a leader, nobody knows, and the watch waits.
-    async fn check_reached(worker: &Worker, start: u64) -> Result<(), Problem> {
-        let query = Query::Changes { after: start, limit: 0 };
-        match worker.reader(Consistency::Linearizable).query(query).await {
-            Ok(done) if done.index.0 < start => {
-                let last = done.index;
-                let detail = format!(
-                    "the log ends at index {last}, before {start}: is that from another cluster?"
-                );
-                Err(Problem::new(Code::NotYet, detail))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Starts the task that polls for changes, from `index` on, unless it is running.
-    fn run(worker: &Rc<Worker>, index: u64) {
-        let feed = Rc::clone(&worker.feed);
-        if feed.is_running.replace(true) {
-            return;
-        }
-        feed.pages.borrow_mut().clear();
-        feed.head.send_replace(index);
-        let worker = Rc::clone(worker);
-        actix_web::rt::spawn(async move {
-            while feed.head.receiver_count() > 0 {
-                if !feed.poll_changes(&worker).await {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-                if worker.shared.admin.is_stopping() {
-                    // All watches see this, because they wait for the head to change.
-                    feed.head.send_replace(u64::MAX);
-                    return;
-                }
-            }
-            feed.is_running.set(false);
-        });
-    }
-
-    /// Fetches the next page of changes. Returns whether the server has more already.
-    async fn poll_changes(&self, worker: &Worker) -> bool {
-        let after = *self.head.borrow();
-        let query = Query::Changes { after, limit: MAX_PAGE as u64 };
-        match worker.reader(Consistency::Stale).query(query).await {
-            Ok(done) => {
-                let Answer::Changes { changes, next } = done.answer else { return false };
-                if next > after {
-                    let pages = &mut *self.pages.borrow_mut();
-                    if pages.len() == MAX_PAGES {
-                        pages.pop_front();
-                    }
-                    pages.push_back(Rc::new(ChangePage { after, next, changes }));
-                    self.head.send_replace(next);
-                }
-                after < next && next < done.index.0
-            }
-            Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
-                // The server has discarded the next changes. Let each watch query for itself.
-                self.pages.borrow_mut().clear();
-                self.head.send_replace(first);
-                false
-            }
-            // The server is down. Keep polling: it may come back.
-            Err(_) => false,
-        }
-    }
-
-    /// The page with the first changes after `position`, if it is among the latest.
-    fn page_after(&self, position: u64) -> Option<Rc<ChangePage>> {
-        let pages = self.pages.borrow();
-        let page = pages.partition_point(|page| page.next <= position);
-        pages.get(page).filter(|page| page.after <= position).cloned()
-    }
 }
 
 impl Watch {
     /// Creates a watch for the changes after `position`.
-    fn new(worker: &Rc<Worker>, prefix: String, position: u64, permits: WatchPermits) -> Self {
+    fn new(
+        worker: &Rc<Worker>,
+        feed: Rc<Feed>,
+        prefix: String,
+        position: u64,
+        permits: WatchPermits,
+    ) -> Self {
         worker.shared.metrics.watches.inc();
         Self {
             worker: Rc::clone(worker),
@@ -240,7 +155,8 @@ impl Watch {
             part: 0,
             last_sent: position,
             began: position,
-            head: worker.feed.head.subscribe(),
+            head: feed.head.subscribe(),
+            feed,
             heartbeat: Instant::now() + worker.shared.config.limits.heartbeat,
             next: None,
             ended: false,
@@ -250,7 +166,8 @@ impl Watch {
 
     /// Waits for the next step: until there are changes, or a heartbeat is due.
     fn step(&self) -> Pin<Box<dyn Future<Output = Step>>> {
-        let (worker, position) = (Rc::clone(&self.worker), self.position);
+        let (worker, feed, position) =
+            (Rc::clone(&self.worker), Rc::clone(&self.feed), self.position);
         let (mut head, heartbeat) = (self.head.clone(), self.heartbeat);
         Box::pin(async move {
             if heartbeat <= Instant::now() {
@@ -258,17 +175,18 @@ impl Watch {
                 return Step::Nothing;
             }
             let news = async {
-                // Cannot fail: the worker keeps the sender.
-                let _ = head.wait_for(|head| *head > position || *head == u64::MAX).await;
+                // Cannot fail: the feed keeps the sender.
+                let _ = head.wait_for(|head| head.index > position || head.end.is_some()).await;
             };
             if tokio::time::timeout_at(heartbeat, news).await.is_err() {
                 return Step::Nothing;
             }
-            if *head.borrow() == u64::MAX {
-                return Step::Stop;
-            }
-            if let Some(page) = worker.feed.page_after(position) {
+            if let Some(page) = feed.page_after(position) {
                 return Step::Page(page);
+            }
+            let (index, end) = (head.borrow().index, head.borrow().end.clone());
+            if let Some(reason) = end.clone().filter(|_| index <= position) {
+                return Step::End(reason);
             }
             let query = Query::Changes { after: position, limit: PIECE_CHANGES as u64 };
             match worker.reader(Consistency::Stale).query(query).await {
@@ -282,7 +200,7 @@ impl Watch {
                 Err(_) => {
                     // The server is down or busy: do not retry in a busy loop.
                     tokio::time::sleep(POLL_INTERVAL).await;
-                    Step::Nothing
+                    end.map_or(Step::Nothing, Step::End)
                 }
             }
         })
@@ -322,15 +240,20 @@ impl Watch {
                 let _ = write!(text, "event: gone\ndata: {{\"first\":{first}}}\n\n");
                 self.ended = true;
             }
-            Step::Stop => self.ended = true,
+            Step::End(reason) => {
+                let _ = writeln!(text, ": {reason}");
+                self.ended = true;
+            }
         }
         // A client that asked for past changes needs to know when it has all of them.
         let caught_up = self.last_sent < self.began && self.position >= self.began;
-        if matches!(step, Step::Nothing)
+        if matches!(step, Step::Nothing | Step::End(_))
             || caught_up
             || self.position - self.last_sent >= PROGRESS_ENTRIES
         {
-            let _ = write!(text, ": nothing new\nid: {}\n\n", self.position);
+            // Some clients take ids only from events with a `data` field. Others take any data for
+            // a change, so the field is empty.
+            let _ = write!(text, "event: progress\nid: {}\ndata:\n\n", self.position);
             self.last_sent = self.position;
         }
         text
@@ -385,13 +308,15 @@ fn matches_prefix(change: &Change, prefix: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
+    use std::time::Duration;
 
     use actix_web::test::TestRequest;
 
     use super::super::testing;
     use super::*;
-    use jangada_actors::{Client, ClockKind, run};
-    use jangada_files::Command;
+    use jangada_actors::{Client, ClockKind, Order, Sandbox, SandboxOptions, run};
+    use jangada_files::{Command, MAX_PAGE};
+    use jangada_raft::ServerId;
 
     /// The first two events of a watch, with their times in seconds, while the log grows by
     /// `entries` every 3 s, none of which match.
@@ -401,14 +326,12 @@ mod tests {
             let sandbox = testing::sandbox();
             let worker = testing::worker(sandbox.client());
             let permits = worker.shared.acquire_watch(None).unwrap();
-            let mut watch = Watch::new(&worker, "a/".to_owned(), 0, permits);
-            let feed = Rc::clone(&worker.feed);
+            let feed = Rc::<Feed>::default();
+            let mut watch = Watch::new(&worker, Rc::clone(&feed), "a/".to_owned(), 0, permits);
             actix_web::rt::spawn(async move {
                 for after in (0..).step_by(entries as usize) {
                     tokio::time::sleep(3 * SECOND).await;
-                    let page = ChangePage { after, next: after + entries, changes: Vec::new() };
-                    feed.pages.borrow_mut().push_back(Rc::new(page));
-                    feed.head.send_replace(after + entries);
+                    feed.push(ChangePage { after, next: after + entries, changes: Vec::new() });
                 }
             });
             let (start, mut events) = (Instant::now(), Vec::new());
@@ -423,13 +346,20 @@ mod tests {
         events.unwrap()
     }
 
+    async fn open(worker: &Rc<Worker>, path: &str) -> Result<body::BoxBody, Problem> {
+        let request = TestRequest::get().uri(path).to_http_request();
+        Ok(Rc::clone(worker).watch(&request, &AuthContext::default()).await?.into_body())
+    }
+
+    /// Everything that a watch sends until it ends, which must be within a minute.
+    async fn rest(body: body::BoxBody) -> String {
+        let all = tokio::time::timeout(Duration::from_secs(60), body::to_bytes(body)).await;
+        String::from_utf8(all.expect("it ends").unwrap().into()).unwrap()
+    }
+
     /// The first pieces that are sent for a request of this path.
     async fn first_pieces(client: Client, path: &str, count: usize) -> Vec<String> {
-        let worker = testing::worker(client);
-        let request = TestRequest::get().uri(path).insert_header(("host", "localhost"));
-        let request = request.to_http_request();
-        let auth = AuthContext::from_request(&request, &worker.shared).unwrap();
-        let mut body = Feed::watch(&worker, &request, &auth).await.unwrap().into_body();
+        let mut body = open(&testing::worker(client), path).await.unwrap();
         let mut pieces = Vec::new();
         for _ in 0..count {
             let piece = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await;
@@ -439,22 +369,66 @@ mod tests {
     }
 
     fn nothing_up_to(index: u64) -> String {
-        format!(": nothing new\nid: {index}\n\n")
+        format!("event: progress\nid: {index}\ndata:\n\n")
     }
 
-    /// It delayed the end of the server.
+    /// The last change is made in the same instant, so no poll has fetched it yet.
     #[test]
-    fn watch_after_the_last_possible_index_ends_with_the_server() {
-        let ended = run(ClockKind::Virtual, async {
+    fn a_stop_sends_the_last_changes_and_the_position() {
+        let test = async {
             let sandbox = testing::sandbox();
-            let worker = testing::worker(sandbox.client());
-            let permits = worker.shared.acquire_watch(None).unwrap();
-            let mut watch = Watch::new(&worker, String::new(), u64::MAX, permits);
-            worker.feed.head.send_replace(u64::MAX);
-            let next = poll_fn(|context| Pin::new(&mut watch).poll_next(context));
-            next.await.is_none()
-        });
-        assert!(ended.unwrap());
+            let (client, (worker, state)) = (sandbox.client(), testing::steered(sandbox.client()));
+            let watch = open(&worker, "/v1/watch?prefix=a").await.unwrap();
+            client.load_bytes("a", "x").await.unwrap();
+            let last = client.load_bytes("b", "x").await.unwrap().index.0;
+            state.stop();
+            let sent = rest(watch).await;
+            assert!(sent.contains(r#""name":"a""#) && sent.contains("shutting down"), "{sent}");
+            assert!(sent.ends_with(&nothing_up_to(last)), "{sent}");
+            assert!(open(&worker, "/v1/watch").await.is_err());
+        };
+        run(ClockKind::Virtual, test).unwrap();
+    }
+
+    #[test]
+    fn watches_outlast_an_election_but_not_a_lasting_lack_of_a_leader() {
+        let test = async {
+            let sandbox = testing::sandbox();
+            let (worker, state) = testing::steered(sandbox.client());
+            let watch = open(&worker, "/v1/watch").await.unwrap();
+            for (ready, time) in [(false, currency::GRACE / 2), (true, currency::GRACE * 2)] {
+                state.set_ready(ready);
+                tokio::time::sleep(time).await;
+            }
+            state.set_ready(false);
+            let since = Instant::now();
+            assert!(rest(watch).await.contains("S1 is not current (no leader)"));
+            assert!((currency::GRACE / 2..currency::GRACE * 2).contains(&since.elapsed()));
+            assert_eq!(open(&worker, "/v1/watch").await.unwrap_err().code, Code::NoLeader);
+            state.set_ready(true);
+            let watch = open(&worker, "/v1/watch").await.unwrap();
+            sandbox.client().load_bytes("later", "x").await.unwrap();
+            state.stop();
+            assert!(rest(watch).await.contains("later"));
+        };
+        run(ClockKind::Virtual, test).unwrap();
+    }
+
+    #[test]
+    fn a_server_that_seems_ready_but_gets_no_entries_is_not_current() {
+        let test = async {
+            let options = SandboxOptions { servers: 3, ..SandboxOptions::default() };
+            let sandbox = Sandbox::start(options).unwrap();
+            let (client, worker) = (sandbox.client(), testing::worker(sandbox.client()));
+            let watch = open(&worker, "/v1/watch").await.unwrap();
+            let alone = [1, 2, 3].map(ServerId).to_vec();
+            let sides = vec![alone[..1].to_vec().into(), alone[1..].to_vec().into()];
+            sandbox.order(Order::Partition(sides)).await.unwrap();
+            client.load_bytes("a", "x").await.unwrap();
+            assert!(rest(watch).await.contains("S1 is not current"));
+            assert!(open(&worker, "/v1/watch").await.is_err());
+        };
+        run(ClockKind::Virtual, test).unwrap();
     }
 
     /// Otherwise the client would take the connection for dead.
@@ -491,9 +465,8 @@ mod tests {
             for _ in 0..3 * MAX_PAGE {
                 last = client.append_bytes("a", "x").await.unwrap().index;
             }
-            let (mut head, start) = (worker.feed.head.subscribe(), Instant::now());
-            Feed::run(&worker, 0);
-            head.wait_for(|head| *head == last.0).await.unwrap();
+            let (mut head, start) = (Feed::of(&worker, 0).head.subscribe(), Instant::now());
+            head.wait_for(|head| head.index == last.0).await.unwrap();
             start.elapsed()
         });
         assert!(took.unwrap() < POLL_INTERVAL);

@@ -23,6 +23,7 @@ use super::auth::AuthContext;
 use super::body;
 use super::connection::RequestTracker;
 use super::content::without_body;
+use super::preconditions::Preconditions;
 use super::problem::{Code, Problem};
 use super::route::Route;
 use super::watch::Feed;
@@ -35,7 +36,8 @@ pub(super) struct Worker {
     /// For changes, each with its own session. There are enough of them that none has more changes
     /// in flight than its session keeps answers.
     writers: RefCell<Vec<Client>>,
-    pub(super) feed: Rc<Feed>,
+    /// The changes for its watches, while it has some.
+    pub(super) feed: RefCell<Option<Rc<Feed>>>,
 }
 
 /// The most clients of one worker for changes: enough for some 3,000 at a time.
@@ -44,7 +46,7 @@ const MAX_WRITERS: usize = 16;
 impl Worker {
     pub(super) fn new(shared: Arc<Shared>, client: Client) -> Self {
         client.set_timeout(shared.config.limits.request_timeout);
-        Self { shared, client, writers: RefCell::default(), feed: Rc::default() }
+        Self { shared, client, writers: RefCell::default(), feed: RefCell::default() }
     }
 
     pub(super) async fn answer(
@@ -59,9 +61,9 @@ impl Worker {
         let in_flight = InFlightGuard(&self.shared);
         let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
         let _connection = requests.clone().map(RequestTracker::begin);
-        let route = Route::parse(request.method(), request.uri().path());
+        let route = Route::parse(request.method(), request.uri().path(), request.query_string());
         let label = route.as_ref().map_or("none", Route::label);
-        let auth = AuthContext::from_request(&request, &self.shared);
+        let auth = AuthContext::from_request(&request, route.as_ref().ok(), &self.shared);
         let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
         let answer = match auth {
             Ok(auth) if auth.is_preflight(&request) => Ok(auth.preflight()),
@@ -110,6 +112,9 @@ impl Worker {
         }
         auth.check_rate(&self.shared)?;
         let _permit = self.shared.acquire_request()?;
+        if !route.has_versions() && Preconditions::evaluate_without_version(request)? {
+            return Ok(HttpResponse::NotModified().finish());
+        }
         let token = auth.token.as_deref();
         match route {
             Route::Put(name) => self.put(request, payload, auth, &name).await,
@@ -119,7 +124,7 @@ impl Worker {
             Route::Rename(name) => self.rename(request, payload, auth, &name).await,
             Route::Stat(name) => self.stat(request, &name).await,
             Route::List => self.list(request, token).await,
-            Route::Watch => Feed::watch(self, request, auth).await,
+            Route::Watch => self.watch(request, auth).await,
             Route::Cluster => self.status(request).await,
             Route::Members => self.members(request, payload).await,
             Route::Transfer => self.transfer(request, payload).await,
@@ -169,7 +174,8 @@ fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
     if let Some(origin) = origin {
         // Lets cross-origin pages read these headers, and caches keep responses apart by origin.
         const EXPOSED: &str = "accept-ranges, content-range, etag, location, retry-after, \
-                               x-jangada-revision, x-jangada-index, x-jangada-hash";
+                               x-jangada-revision, x-jangada-index, x-jangada-hash, \
+                               x-jangada-body-hash";
         headers.insert(VARY, HeaderValue::from_static("origin"));
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));

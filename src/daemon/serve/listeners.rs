@@ -62,7 +62,13 @@ pub(super) fn start_http(
         workers,
         limits,
     };
-    http::start(config, listeners, move || handle.client(), Arc::new(control))
+    http::start(
+        config,
+        listeners,
+        move || handle.client(),
+        Arc::new(control),
+        settings.shutdown_timeout,
+    )
 }
 
 /// Limits the HTTP connections to half of the `files` that the process may open. The rest is needed

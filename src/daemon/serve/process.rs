@@ -190,9 +190,9 @@ impl Process {
     pub(crate) async fn stop(self) -> Result<(), ServerError> {
         // Ends open watches.
         self.stopping.send_replace(true);
-        let patience = self.settings.shutdown_timeout;
+        let (patience, began) = (self.settings.shutdown_timeout, Instant::now());
         self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
-        let rest = patience.min(SHUTDOWN_RESERVE).saturating_sub(DISK_RESERVE);
+        let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
         if tokio::time::timeout(rest, self.http.stop()).await.is_err() {
             log::warn!("some HTTP requests were not answered in time");
         }

@@ -9,7 +9,8 @@ use actix_web::http::{Method, StatusCode};
 use jangada_client::api::ChangeEvent;
 use jangada_client::api::{Appended, File, Page, Renamed};
 use jangada_client::api::{ChangeMembers, Status};
-use utoipa::ToSchema;
+use jangada_files::MAX_PAGE;
+use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::schema::{KnownFormat, SchemaFormat, Type};
@@ -18,6 +19,7 @@ use utoipa::openapi::{
     ComponentsBuilder, ContentBuilder, HeaderBuilder, HttpMethod, InfoBuilder, LicenseBuilder,
     ObjectBuilder, OpenApi, OpenApiBuilder, Paths, Ref, RefOr, Required, ResponseBuilder, Schema,
 };
+use utoipa::{PartialSchema, ToSchema};
 
 use super::super::cluster::{HandOver, Health, Version};
 use super::super::files::NewName;
@@ -47,7 +49,11 @@ struct Parameter {
 #[derive(Clone, Copy)]
 enum Kind {
     Text,
+    /// Text that is not empty, with at most this many characters.
+    Short(usize),
     Number,
+    /// A number from 1 to this.
+    Count(usize),
     Flag,
     OneOf(&'static [&'static str]),
 }
@@ -78,9 +84,15 @@ const fn header(name: &'static str, description: &'static str, kind: Kind) -> Pa
 const NAME: Parameter = Parameter {
     location: ParameterIn::Path,
     name: "name",
-    description: "The name of the file, percent-encoded. A `/` need not be encoded.",
-    kind: Kind::Text,
+    description: "The name of the file, percent-encoded. A `/` need not be encoded. No segment is \
+                  empty, `.` or `..`, and there are no control characters.",
+    kind: Kind::Short(1024),
 };
+const VERBATIM: Parameter = query(
+    "verbatim",
+    "Whether `/append`, `/rename` or `/stat` at the end of the path is part of the name.",
+    Kind::Flag,
+);
 const BY: Parameter = query(
     "by",
     "How to read the name in the path. With `any`, it may also be a uuid, or at least \
@@ -108,8 +120,11 @@ const CONSISTENCY: Parameter = query(
 );
 const AFTER: Parameter =
     query("after", "Only names after this one: `next` of the previous page.", Kind::Text);
-const LIMIT: Parameter =
-    query("limit", "The maximum number of files, from 1 to 500; 100 by default.", Kind::Number);
+const LIMIT: Parameter = query(
+    "limit",
+    "The maximum number of files, from 1 to 500; 100 by default.",
+    Kind::Count(MAX_PAGE),
+);
 const FROM: Parameter =
     query("from", "Only changes after this log index; by default, new changes.", Kind::Number);
 const PREFIX: Parameter =
@@ -119,13 +134,14 @@ const QUESTION: Parameter =
 const KEY: Parameter = header(
     "Idempotency-Key",
     "Retries with the same key make the change only once. `CLIENT-UUID:NUMBER`, or \
-     any text that is unique to this request.",
-    Kind::Text,
+     any text that is unique to this request, in visible ASCII.",
+    Kind::Short(256),
 );
 const PREFER: Parameter = header(
     "Prefer",
     "`wait=SECONDS`: how long the server retries while the cluster refuses the request, for \
-     example because it has no leader; 5 s by default, and at most.",
+     example because it has no leader; 5 s by default, and at most. `hash`: a content is to come \
+     with `X-Jangada-Body-Hash`.",
     Kind::Text,
 );
 const IF_MATCH: Parameter = header(
@@ -157,6 +173,11 @@ const RESPONSE_HEADERS: &[Parameter] = &[
         "The BLAKE3 hash of the whole file, in hexadecimal. Missing for older versions.",
         Kind::Text,
     ),
+    header(
+        "X-Jangada-Body-Hash",
+        "The BLAKE3 hash of the body, in hexadecimal. Only with `Prefer: hash`.",
+        Kind::Text,
+    ),
     header("Content-Range", "Which bytes of the file these are, and its size.", Kind::Text),
     header(
         "Location",
@@ -172,16 +193,16 @@ const FILES: &[Code] = &[Code::NotLeader, Code::NoLeader, Code::NoQuorum, Code::
 const NAMES: &[Code] = &[Code::BadName];
 /// Errors of operations on a file that has to exist.
 const EXISTING: &[Code] = &[Code::NoSuchFile];
-const CHANGES: &[Code] = &[
+const CHANGES: &[Code] =
+    &[Code::KeyReused, Code::KeyForgotten, Code::OutcomeUnknown, Code::StoreFull];
+const BODIES: &[Code] = &[
+    Code::TooLarge,
+    Code::TooSlow,
+    Code::Incomplete,
+    Code::BadBody,
     Code::BadHeader,
-    Code::PreconditionFailed,
-    Code::KeyReused,
-    Code::KeyForgotten,
-    Code::OutcomeUnknown,
-    Code::StoreFull,
+    Code::FormRefused,
 ];
-const BODIES: &[Code] =
-    &[Code::TooLarge, Code::TooSlow, Code::Incomplete, Code::BadBody, Code::BadHeader];
 const UPLOADS: &[Code] = &[Code::LengthRequired, Code::UploadLost];
 /// Errors of operations that the leader alone can carry out.
 const LEADING: &[Code] =
@@ -189,7 +210,13 @@ const LEADING: &[Code] =
 /// Errors of operations that require a role.
 const AUTHORIZATION: &[Code] = &[Code::Unauthorized, Code::Forbidden];
 /// Errors of all operations except those for monitoring.
-const ALWAYS: &[Code] = &[Code::TooManyRequests, Code::Overloaded, Code::Internal];
+const ALWAYS: &[Code] = &[
+    Code::TooManyRequests,
+    Code::Overloaded,
+    Code::Internal,
+    Code::PreconditionFailed,
+    Code::BadHeader,
+];
 /// Errors of all operations: these checks come first.
 const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
 
@@ -238,13 +265,7 @@ const OPERATIONS: &[Operation] = &[
             ("206", "The requested range", Some(Media::Bytes)),
             ("304", "Not modified: the client has this version", None),
         ],
-        codes: &[
-            Code::RangeNotSatisfiable,
-            Code::PreconditionFailed,
-            Code::BadHeader,
-            Code::HistoryGone,
-            Code::NotYet,
-        ],
+        codes: &[Code::RangeNotSatisfiable, Code::HistoryGone, Code::NotYet],
         ..DEFAULT
     },
     Operation {
@@ -256,7 +277,7 @@ const OPERATIONS: &[Operation] = &[
             ("200", "The file exists", None),
             ("304", "Not modified: the client has this version", None),
         ],
-        codes: &[Code::PreconditionFailed, Code::BadHeader, Code::HistoryGone, Code::NotYet],
+        codes: &[Code::HistoryGone, Code::NotYet],
         ..DEFAULT
     },
     Operation {
@@ -296,7 +317,7 @@ const OPERATIONS: &[Operation] = &[
             ("200", "The file exists", Some(Media::Json("FileMetadata"))),
             ("304", "Not modified: the client has this version", None),
         ],
-        codes: &[Code::PreconditionFailed, Code::BadHeader, Code::HistoryGone, Code::NotYet],
+        codes: &[Code::HistoryGone, Code::NotYet],
         ..DEFAULT
     },
     Operation {
@@ -312,10 +333,11 @@ const OPERATIONS: &[Operation] = &[
         parameters: &[&FROM, &PREFIX, &LAST_EVENT],
         answers: &[(
             "200",
-            "Events, until the server stops, or forgets the next changes (event `gone`)",
+            "Changes as unnamed events, and `progress` events with an id and empty data, until the \
+             server stops, is no longer current, or forgets the next changes (event `gone`)",
             Some(Media::Events),
         )],
-        codes: &[Code::HistoryGone, Code::NotYet, Code::BadHeader, Code::Unavailable],
+        codes: &[Code::HistoryGone, Code::NotYet, Code::Unavailable, Code::NoLeader],
         ..DEFAULT
     },
     Operation {
@@ -420,7 +442,8 @@ fn document() -> String {
     add::<Page>(&mut schemas);
     add::<ChangeEvent>(&mut schemas);
     add::<Status>(&mut schemas);
-    add::<ChangeMembers>(&mut schemas);
+    schemas.push((ChangeMembers::name().into_owned(), change_of_members()));
+    ChangeMembers::schemas(&mut schemas);
     add::<HandOver>(&mut schemas);
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
@@ -447,6 +470,19 @@ fn document() -> String {
     let mut text = document.to_pretty_json().expect("invariant: the document serializes");
     text.push('\n');
     text
+}
+
+/// The schema of a change of members, with what the server demands and its type cannot express.
+fn change_of_members() -> RefOr<Schema> {
+    let mut schema = ChangeMembers::schema();
+    if let RefOr::T(Schema::Object(change)) = &mut schema
+        && let Some(RefOr::T(Schema::Array(voters))) = change.properties.get_mut("voters")
+    {
+        change.min_properties = Some(1);
+        voters.unique_items = true;
+        voters.items = Kind::Count(ServerId::MAX_NUMBER as usize).schema().into();
+    }
+    schema
 }
 
 /// Adds the schema of a type, and those it refers to.
@@ -476,7 +512,8 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
     }
     let of_all_files = operation.path.starts_with("/v1/files").then_some(&&PREFER);
-    for parameter in operation.parameters.iter().chain(of_all_files) {
+    let of_one_file = (operation.path == FILE).then_some(&&VERBATIM);
+    for parameter in operation.parameters.iter().chain(of_one_file).chain(of_all_files) {
         let required = matches!(parameter.location, ParameterIn::Path) || parameter.name == "q";
         let required = if required { Required::True } else { Required::False };
         let parameter = ParameterBuilder::new()
@@ -505,6 +542,10 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
         }
         built = built.response(*status, operation.with_headers(answer, status));
     }
+    if method(operation).is_safe() && !route.has_versions() && !route.is_monitoring() {
+        let answer = ResponseBuilder::new().description("Only with `If-None-Match: *`");
+        built = built.response("304", answer);
+    }
     for (status, codes) in operation.problems() {
         let mut answer = ResponseBuilder::new().description(codes.join(", "));
         if !is_head {
@@ -521,7 +562,7 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
 
 impl Operation {
     fn route(&self) -> Route {
-        let route = Route::parse(&method(self), &self.path.replace("{name}", "name"));
+        let route = Route::parse(&method(self), &self.path.replace("{name}", "name"), "");
         route.expect("invariant: every operation has a route")
     }
 
@@ -532,10 +573,11 @@ impl Operation {
         let has = |name: &str| match name {
             "ETag" | "X-Jangada-Revision" => of_version,
             "X-Jangada-Index" => of_version || status == "204",
-            "X-Jangada-Hash" => {
-                self.path == FILE
-                    && !matches!(self.method, HttpMethod::Put)
-                    && matches!(status, "200" | "206")
+            "X-Jangada-Hash" => of_version && method(self).is_safe() && status != "304",
+            "X-Jangada-Body-Hash" => {
+                matches!(self.route(), Route::Get(_))
+                    && method(self) == Method::GET
+                    && status.starts_with('2')
             }
             "Content-Range" => matches!(status, "206" | "416"),
             "Location" => {
@@ -567,7 +609,12 @@ impl Operation {
             if matches!(self.body, Some(Media::Bytes)) { UPLOADS } else { none },
             if route.role().is_some() { AUTHORIZATION } else { none },
             if route.is_monitoring() { none } else { ALWAYS },
-            HOST_CHECKS,
+            if matches!(route, Route::Live | Route::Ready) {
+                &[Code::OriginRefused]
+            } else {
+                HOST_CHECKS
+            },
+            &[Code::BadRequest],
             // This document is returned whatever the parameters are.
             if self.path == "/openapi.json" { none } else { &[Code::BadParameter] },
         ];
@@ -591,6 +638,13 @@ impl Kind {
     fn schema(self) -> RefOr<Schema> {
         let schema = match self {
             Kind::Text => ObjectBuilder::new().schema_type(Type::String),
+            Kind::Short(most) => ObjectBuilder::new()
+                .schema_type(Type::String)
+                .min_length(Some(1))
+                .max_length(Some(most)),
+            Kind::Count(most) => {
+                ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1)).maximum(Some(most))
+            }
             Kind::Number => ObjectBuilder::new()
                 .schema_type(Type::Integer)
                 .format(Some(SchemaFormat::KnownFormat(KnownFormat::Int64)))
