@@ -2,31 +2,30 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::io;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix_http::error::ParseError;
 use awc::error::{ConnectError, SendRequestError};
-use awc::http::header::{CONTENT_TYPE, EXPECT, HeaderMap, HeaderName};
-use awc::http::{Method, StatusCode};
+use awc::http::Method;
+use awc::http::header::{CONTENT_TYPE, EXPECT, HeaderName};
 use awc::{ClientResponse, SendClientRequest};
-use bytes::{Bytes, BytesMut};
-use futures_core::Stream;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::{self, CertificateError, InvalidMessage};
 use uuid::Uuid;
 
+use super::answer::Answer;
+use super::api::without_verbatim;
 use super::body::{AttemptState, ProgressFn, UploadBody};
 use super::connector;
 use super::content::Content;
 use super::endpoint::Endpoint;
-use super::error::{Error, FailureKind, Refusal};
+use super::error::{Error, FailureKind};
 use super::probe;
 use super::retry::{AttemptError, RetryState};
 
@@ -35,8 +34,8 @@ use super::retry::{AttemptError, RetryState};
 pub struct Options {
     /// The servers to use, which need not be all of the cluster.
     pub endpoints: Vec<Endpoint>,
-    /// The certificate, in PEM, of the authority that signs the servers' certificates. Needed for
-    /// `https`.
+    /// The certificate, in PEM, of the authority that signs the servers' certificates. Without
+    /// it, `https` trusts the authorities of the system.
     pub authority: Option<PathBuf>,
     /// The token that it sends.
     pub token: Option<String>,
@@ -101,16 +100,30 @@ struct PendingGuard<'a> {
 pub(super) struct Request {
     method: Method,
     /// The path and the query.
-    target: String,
+    target: RefCell<String>,
     headers: Vec<(HeaderName, String)>,
     body: Body,
     pub(super) idempotency: Idempotency,
     /// It continues an interrupted response. It is retried even if no server can be reached,
     /// because the one that sent the beginning may be restarting.
     pub(super) begun: bool,
-    /// The caller reads the body of the response, which may be large. Otherwise an attempt does.
-    is_streamed: bool,
+    wanted: Media,
+    /// The server may have to read all of the content before it answers.
+    wants_hash: bool,
+    /// Its content waits for `100 Continue`.
+    asks_first: Cell<bool>,
     progress: ProgressFn,
+}
+
+/// What a response is to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Media {
+    Json,
+    Text,
+    /// The bytes of a file, which the caller reads piece by piece.
+    Content,
+    /// Server-sent events, which the caller reads, too.
+    Events,
 }
 
 enum Body {
@@ -132,48 +145,32 @@ pub(super) enum Idempotency {
     Unkeyed,
 }
 
-/// A successful response.
-pub(super) struct Answer {
-    pub(super) endpoint: Endpoint,
-    pub(super) status: StatusCode,
-    /// The hash of the body that was sent.
-    pub(super) sent: blake3::Hash,
-    silence: Duration,
-    /// Since when the caller has waited for the next bytes of the body.
-    waiting_since: Option<Instant>,
-    /// Its body, unless the caller reads it.
-    body: BytesMut,
-    response: ClientResponse,
-}
-
 /// How long a server may be silent before the next one is tried, unless it is known to hang: longer
 /// than the server's own timeout for requests.
 const SILENCE: Duration = Duration::from_secs(8);
-/// The same once it has begun to take a large content, as long as it answers probes: the system
-/// buffers megabytes, which a busy cluster takes slowly.
-const BUSY: Duration = Duration::from_secs(120);
+/// The lowest rate, in bytes per second, at which a server that answers probes is expected to work
+/// through a content. Systems and proxies buffer megabytes of it, so the client sees no progress
+/// while the cluster replicates them. A server whose cluster makes none says so itself.
+const SLOWEST_CLUSTER: u64 = 4096;
 /// How long a refusal may take to arrive after the time that a server was asked to try for.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
 /// The longest pause before the next round over all servers; the first is a sixteenth of that.
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
 /// A larger content is sent with `Expect: 100-continue`.
 const LARGE_BODY: u64 = 1 << 20;
-/// The largest response body that is not a content, in bytes.
-const MAX_ANSWER: usize = 8 << 20;
-/// The lowest rate at which such a body may arrive, in bytes per second. Otherwise a byte now and
-/// then could keep the client waiting for weeks.
-const MIN_RATE: u64 = 1024;
 
 impl Request {
     fn new(method: Method, target: String, idempotency: Idempotency) -> Self {
         Self {
             method,
-            target,
+            target: RefCell::new(target),
             headers: Vec::new(),
             body: Body::Nothing,
             idempotency,
             begun: false,
-            is_streamed: false,
+            wanted: Media::Json,
+            wants_hash: false,
+            asks_first: Cell::new(false),
             progress: Rc::new(|_| {}),
         }
     }
@@ -182,9 +179,14 @@ impl Request {
         Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
     }
 
-    /// A read whose response the caller takes piece by piece.
-    pub(super) fn stream(target: impl Into<String>) -> Self {
-        Self { is_streamed: true, ..Self::get(target) }
+    /// A read of something else than JSON.
+    pub(super) fn read(wanted: Media, target: impl Into<String>) -> Self {
+        Self { wanted, ..Self::get(target) }
+    }
+
+    /// Asks for the hash of the bytes in the response.
+    pub(super) fn with_hash(self) -> Self {
+        Self { wants_hash: true, ..self }
     }
 
     /// Sets whether this continues a response that has `begun`.
@@ -222,6 +224,7 @@ impl Request {
     }
 
     pub(super) fn content(self, content: &Content, progress: ProgressFn) -> Self {
+        self.asks_first.set(content.size() > LARGE_BODY);
         Self { body: Body::Content(content.clone()), progress, ..self }
     }
 
@@ -239,7 +242,20 @@ impl Request {
 
     /// Whether a server has begun to take its large content: it has answered `100 Continue`.
     fn is_taken(&self, state: &AttemptState) -> bool {
-        self.is_large() && state.sent() > 0
+        self.asks_first.get() && state.sent() > 0
+    }
+
+    /// Changes the request after an error that is about its form. Returns whether it has.
+    fn adapt_to(&self, error: &Error) -> bool {
+        match error.code() {
+            // From a server that is older than `verbatim`.
+            "bad_parameter" | "method_not_allowed" => {
+                let older = without_verbatim(&self.target.borrow());
+                older.map(|older| self.target.replace(older)).is_some()
+            }
+            "http_417" => self.asks_first.replace(false),
+            _ => false,
+        }
     }
 
     /// Whether a part of its content has not been sent.
@@ -337,6 +353,7 @@ impl Client {
             let answer = self.attempt(endpoint, &pending.request, &state, tries.deadline).await;
             let failure = match answer {
                 Ok(answer) => return Ok(answer),
+                Err(failure) if pending.request.adapt_to(&failure.error) => continue,
                 Err(failure) => failure,
             };
             tries.record_failure(failure.kind, state.last_activity().elapsed());
@@ -413,16 +430,17 @@ impl Client {
             let what = content.what().to_owned();
             return Err(AttemptError::new(FailureKind::Permanent, Error::Local { what, error }));
         }
-        let response = response?;
-        let (endpoint, status) = (endpoint.clone(), response.status());
-        let (sent, silence) = (state.hash(), self.silence());
-        let (waiting_since, body) = (None, BytesMut::new());
-        let mut answer = Answer { endpoint, status, sent, silence, waiting_since, body, response };
-        if !status.is_success() {
-            return Err(answer.failure().await);
+        let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
+        if !answer.status.is_success() {
+            let refusal = answer.refusal().await;
+            return Err(AttemptError::new(refusal.kind(), Error::Refused(refusal)));
         }
-        if !request.is_streamed {
-            answer.body = answer.read_body().await.map_err(|reason| {
+        answer.check_media(request.wanted).map_err(|error| match request.idempotency {
+            Idempotency::Unkeyed => AttemptError::new(FailureKind::Permanent, error),
+            _ => AttemptError::new(FailureKind::Unauthorized, error),
+        })?;
+        if matches!(request.wanted, Media::Json | Media::Text) {
+            answer.receive().await.map_err(|reason| {
                 let error = Error::Unavailable(format!("its answer cannot be read: {reason}"));
                 AttemptError::new(FailureKind::MaybeApplied, error)
             })?;
@@ -446,24 +464,29 @@ impl Client {
             false => deadline,
         };
         let (kind, reason) = tokio::select! {
-            biased;
-            response = self.send(endpoint, request, state, deadline) => match response {
-                Ok(response) => return Ok(response),
-                Err(error) => classify_send_error(&error),
-            },
-            () = self.until_hanging(endpoint, request, state) => {
-                let reason = "it accepts connections, but does not answer".to_owned();
-                (FailureKind::MaybeApplied, reason)
-            }
-            () = self.until_silent(endpoint, request, state, deadline) => {
-                if !request.is_cut_short(state) {
-                    let (endpoint, within) = (endpoint.clone(), began.elapsed());
-                    let silence = Error::Timeout { endpoint, within };
-                    return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
-                }
-                (FailureKind::MaybeApplied, "it stopped reading".to_owned())
-            }
-        };
+                   biased;
+                   response = self.send(endpoint, request, state, deadline) => match response {
+                       Ok(response) => return Ok(response),
+                       Err(error) => classify_send_error(&error),
+                   },
+                   () = self.until_hanging(endpoint, request, state) => {
+                       let reason = "it accepts connections, but does not answer".to_owned();
+                       (FailureKind::MaybeApplied, reason)
+                   }
+                   () = self.until_silent(endpoint, request, state, deadline) => {
+                       if !request.is_cut_short(state) {
+                           let (endpoint, within) = (endpoint.clone(), began.elapsed());
+                           let silence = Error::Timeout { endpoint, within };
+                           return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
+                       }
+                       // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
+                       let is_unasked = request.asks_first.get() && state.sent() == 0;
+        if is_unasked && probe::answers(endpoint, probe::PROMPT).await {
+                           request.asks_first.set(false);
+                       }
+                       (FailureKind::MaybeApplied, "it stopped reading".to_owned())
+                   }
+               };
         // A server does not apply a change with an incomplete content.
         if kind == FailureKind::MaybeApplied && request.is_cut_short(state) {
             let (sent, size) = (state.sent(), request.size());
@@ -502,7 +525,8 @@ impl Client {
                 heard = activity;
                 continue;
             }
-            let is_busy = request.is_taken(state) && activity.elapsed() < BUSY;
+            let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
+                || (request.wants_hash && Instant::now() < deadline);
             let answers = is_busy && probe::answers(endpoint, silence).await;
             // On a slow link, the probe waits behind the content.
             if !answers && state.last_activity() == activity {
@@ -519,18 +543,21 @@ impl Client {
         state: &Rc<AttemptState>,
         deadline: Instant,
     ) -> SendClientRequest {
-        let url = format!("{endpoint}{}", request.target);
+        let url = format!("{endpoint}{}", request.target.borrow());
         let mut http = self.http.request(request.method.clone(), url);
         for (name, value) in &request.headers {
             http = http.insert_header((name.clone(), value.as_str()));
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        if request.is_large() {
+        if request.wants_hash {
+            http = http.insert_header(("prefer", "hash"));
+        }
+        if request.asks_first.get() {
             http = http.insert_header((EXPECT, "100-continue"));
-        } else if left < SILENCE {
+        } else if left < SILENCE && !request.is_large() {
             // The server has to give up first: without its refusal, the outcome would be unknown.
             let wait = left.saturating_sub(REFUSAL_TIME).as_secs();
-            http = http.insert_header(("prefer", format!("wait={wait}")));
+            http = http.append_header(("prefer", format!("wait={wait}")));
         }
         match &request.body {
             Body::Nothing => http.send(),
@@ -624,8 +651,8 @@ fn classify_send_error(error: &SendRequestError) -> (FailureKind, String) {
                 }
                 Some(rustls::Error::InvalidCertificate(
                     CertificateError::UnknownIssuer | CertificateError::BadSignature,
-                )) => "another authority has signed its certificate; is --cacert that of this \
-                       cluster?"
+                )) => "an unknown authority has signed its certificate; give the certificate of \
+                       that authority, such as the cluster's ca.pem, with --cacert"
                     .to_owned(),
                 _ => error.to_string(),
             };
@@ -641,95 +668,8 @@ fn classify_send_error(error: &SendRequestError) -> (FailureKind, String) {
     }
 }
 
-impl Answer {
-    pub(super) fn headers(&self) -> &HeaderMap {
-        self.response.headers()
-    }
-
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
-        self.headers().get(name)?.to_str().ok()
-    }
-
-    pub(super) fn number(&self, name: &str) -> Option<u64> {
-        self.header(name)?.parse().ok()
-    }
-
-    /// The error for a response that no jangada server would send.
-    pub(super) fn invalid(&self, reason: impl Into<String>) -> Error {
-        Error::InvalidResponse { endpoint: self.endpoint.clone(), reason: reason.into() }
-    }
-
-    /// Reads the next bytes of the body; `None` at its end. If the future is dropped, the next one
-    /// continues to wait: a program that does something else every second must notice a server that
-    /// hangs, too.
-    ///
-    /// # Errors
-    /// If the connection breaks, or nothing arrives for `silence`.
-    pub(super) async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>, String> {
-        let since = *self.waiting_since.get_or_insert_with(Instant::now);
-        let next = poll_fn(|context| Pin::new(&mut self.response).poll_next(context));
-        let next = timeout_at(since + silence, next).await;
-        self.waiting_since = None;
-        match next {
-            Ok(None) => Ok(None),
-            Ok(Some(Ok(bytes))) => Ok(Some(bytes)),
-            Ok(Some(Err(error))) => Err(error.to_string()),
-            Err(_) => Err(format!("it sent nothing for {} s", silence.as_secs_f64())),
-        }
-    }
-
-    /// Reads the whole body, which must be small.
-    async fn read_body(&mut self) -> Result<BytesMut, String> {
-        let (mut body, began) = (BytesMut::new(), Instant::now());
-        while let Some(bytes) = self.chunk(self.silence).await? {
-            if body.len() + bytes.len() > MAX_ANSWER {
-                return Err(format!("it has more than {MAX_ANSWER} bytes"));
-            }
-            body.extend_from_slice(&bytes);
-            if began.elapsed() > self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE) {
-                return Err(format!("it sends less than {MIN_RATE} bytes per second"));
-            }
-        }
-        // For awc, a connection that is closed too early is no error.
-        match self.number("content-length") {
-            Some(length) if length > body.len() as u64 => Err("it ended early".to_owned()),
-            _ => Ok(body),
-        }
-    }
-
-    pub(super) fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body).map_err(|error| self.invalid(error.to_string()))
-    }
-
-    /// Checks that this is how a server answers a request that returns nothing. Something else at
-    /// its address, such as the login page of a network, may answer any request with 200.
-    pub(super) fn without_content(self) -> Result<(), Error> {
-        match self.status {
-            StatusCode::ACCEPTED | StatusCode::NO_CONTENT => Ok(()),
-            status => {
-                Err(self.invalid(format!("its status is {status}, and should be 202 or 204")))
-            }
-        }
-    }
-
-    pub(super) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
-    }
-
-    /// Reads and classifies an error response.
-    async fn failure(mut self) -> AttemptError {
-        let body = self.read_body().await.unwrap_or_default();
-        let refusal = Refusal::of(self.status.as_u16(), &body);
-        AttemptError::new(refusal.kind(), Error::Refused(refusal))
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use actix_http::h1::Payload;
-    use awc::test::TestResponse;
-    use tokio::time::timeout;
-
     use super::*;
 
     /// What a program prints may end up in a log.
@@ -737,25 +677,6 @@ mod tests {
     fn debug_leaves_the_token_out() {
         let options = Options { token: Some("secret".to_owned()), ..Options::default() };
         assert!(!format!("{options:?}").contains("secret"));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn silence_is_noticed_by_a_caller_that_waits_again_and_again() {
-        let (_sender, body) = Payload::create(false);
-        let mut answer = Answer {
-            endpoint: "http://a:1".parse().unwrap(),
-            status: StatusCode::OK,
-            sent: blake3::hash(b""),
-            silence: SILENCE,
-            waiting_since: None,
-            body: BytesMut::new(),
-            response: TestResponse::default().finish().map_body(|_, _| body.into()),
-        };
-        let mut waits = 0;
-        while timeout(Duration::from_secs(1), answer.chunk(SILENCE)).await.is_err() {
-            waits += 1;
-            assert!(waits < 10, "it waits for ever");
-        }
     }
 
     #[test]

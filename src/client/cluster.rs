@@ -6,11 +6,11 @@ use std::convert::Infallible;
 
 use serde_json::json;
 
-use super::call::{Client, Request};
+use super::call::{Client, Media, Request};
 use super::concurrent::for_each;
 use super::endpoint::Endpoint;
 use super::error::Error;
-use super::files::query;
+use super::files::with_query;
 use super::{ChangeMembers, Status};
 
 impl Client {
@@ -37,7 +37,9 @@ impl Client {
                 (source, status) = latest;
             }
         }
-        let leader = status.leader_address.as_ref().filter(|_| status.leader != Some(status.id));
+        // The addresses of servers behind a proxy are not meant for its clients.
+        let is_elsewhere = status.leader != Some(status.id) && !source.is_proxy();
+        let leader = status.leader_address.as_ref().filter(|_| is_elsewhere);
         let scheme = if source.is_secure() { "https" } else { "http" };
         let leader = leader.and_then(|address| format!("{scheme}://{address}").parse().ok());
         if let Some(leader) = leader
@@ -73,8 +75,8 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Refused if the server has no record of it.
     pub async fn why(&self, question: &str) -> Result<String, Error> {
-        let query = query(&[("q", Some(question.to_owned()))]);
-        Ok(self.call(Request::get(format!("/v1/cluster/why{query}"))).await?.text())
+        let query = with_query("/v1/cluster/why", &[("q", Some(question.to_owned()))]);
+        Ok(self.call(Request::read(Media::Text, query)).await?.text())
     }
 
     /// Makes each configured server take a snapshot.

@@ -12,7 +12,7 @@ use actix_service::Service;
 use actix_tls::connect::tcp::TcpConnectorService;
 use actix_tls::connect::{ConnectError, ConnectInfo, Connection, ResolverService};
 use awc::http::Uri;
-use awc::http::header::{AUTHORIZATION, HeaderValue, USER_AGENT};
+use awc::http::header::{ACCEPT_ENCODING, AUTHORIZATION, HeaderValue, USER_AGENT};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::crypto::ring;
@@ -62,7 +62,7 @@ impl Service<ConnectInfo<Uri>> for TimedConnector {
             };
             tokio::select! {
                 biased;
-                connection = connection => connection,
+                connection = connection => connection.inspect(|it| keep_little_unsent(it.io_ref())),
                 _ = timeout(connect_timeout, until_off) => {
                     let late = io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
                     Err(ConnectError::Io(late))
@@ -71,6 +71,17 @@ impl Service<ConnectInfo<Uri>> for TimedConnector {
         })
     }
 }
+
+/// Keeps the system from taking megabytes of an upload at once: on a slow link, it would seem to
+/// make no progress while they are sent.
+#[cfg(target_os = "linux")]
+fn keep_little_unsent(socket: &TcpStream) {
+    // Without it, only probes show that the server is alive.
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(128 << 10);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn keep_little_unsent(_: &TcpStream) {}
 
 /// Reads the client's token: the first line of `file`, or the variable `JANGADA_TOKEN` if there is
 /// no file.
@@ -116,18 +127,18 @@ pub(super) fn http_client(
         .timeout(REACH.min(within - within / 8))
         .handshake_timeout(connect_timeout);
     if endpoints.iter().any(Endpoint::is_secure) {
-        let path = authority.ok_or_else(|| {
-            invalid(
-                "`https` needs the certificate of the cluster's authority: give it with --cacert \
-                 or JANGADA_CACERT",
-            )
-        })?;
-        connector = connector.rustls_0_23(Arc::new(tls_config(path)?));
+        let roots = authority.map_or_else(system_authorities, authorities_in)?;
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
+        let config = config.with_root_certificates(roots).with_no_client_auth();
+        connector = connector.rustls_0_23(Arc::new(config));
     }
     let mut client = awc::Client::builder()
         .connector(connector)
         .disable_timeout()
         .disable_redirects()
+        .add_default_header((ACCEPT_ENCODING, "identity"))
         .add_default_header((USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION"))));
     if let Some(token) = token {
         let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
@@ -140,8 +151,22 @@ pub(super) fn http_client(
     Ok(client.finish())
 }
 
-/// A TLS configuration that trusts only this authority.
-fn tls_config(path: &Path) -> Result<ClientConfig, Error> {
+/// The authorities that the system trusts, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+fn system_authorities() -> Result<RootCertStore, Error> {
+    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+    roots.add_parsable_certificates(found.certs);
+    if roots.is_empty() {
+        let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        return Err(Error::InvalidRequest(format!(
+            "this system trusts no authority{why}: for `https`, give the certificate of one with \
+             --cacert or JANGADA_CACERT"
+        )));
+    }
+    Ok(roots)
+}
+
+/// The authorities whose certificates are in a file.
+fn authorities_in(path: &Path) -> Result<RootCertStore, Error> {
     let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
     let certificates = CertificateDer::pem_file_iter(path).map_err(|it| wrong(it.to_string()))?;
     let mut roots = RootCertStore::empty();
@@ -152,10 +177,7 @@ fn tls_config(path: &Path) -> Result<ClientConfig, Error> {
     if roots.is_empty() {
         return Err(wrong("holds no certificate".to_owned()));
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("invariant: ring has the suites of TLS 1.3");
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
+    Ok(roots)
 }
 
 #[cfg(test)]

@@ -2,16 +2,18 @@
 
 use std::ops::Range;
 
+use awc::http::StatusCode;
 use awc::http::header::{IF_MATCH, RANGE};
 use bytes::Bytes;
 use jangada_actors::Consistency;
 use jangada_files::Limits;
 use uuid::Uuid;
 
-use super::call::{Answer, Client, Request};
+use super::answer::Answer;
+use super::call::{Client, Media, Request};
 use super::error::{Error, Refusal};
-use super::files::{self, query};
-use crate::api::{etag, file_path};
+use super::files::{consistency_parameter, target, with_query};
+use crate::api::etag;
 
 /// What to read of a file.
 #[derive(Clone, Debug, Default)]
@@ -37,10 +39,11 @@ pub struct Download<'a> {
     /// The ETag of the version that is being read.
     tag: String,
     /// A log index at which the file had this version.
-    index: Option<u64>,
+    index: u64,
     /// The range that has not been received yet.
     left: Range<u64>,
-    /// The expected hash, if it is known and the whole content is read.
+    /// The hash of all bytes of the download. Only a server that does not know `Prefer: hash` leaves
+    /// it out, for a range or an earlier version.
     expected: Option<String>,
     hasher: blake3::Hasher,
     length: u64,
@@ -55,31 +58,38 @@ impl Client {
     /// Begins to read a file.
     pub async fn read(&self, name: &str, options: ReadOptions) -> Result<Download<'_>, Error> {
         if options.range.as_ref().is_some_and(Range::is_empty) {
-            let detail = "an empty range: there is nothing to read".to_owned();
-            let code = "range_not_satisfiable".to_owned();
-            return Err(Error::Refused(Refusal { status: 416, code, detail, retry_after: None }));
+            let detail = "an empty range: there is nothing to read";
+            return Err(Refusal::foreseen(416, "range_not_satisfiable", detail));
         }
-        let tag = options.version.map(etag);
-        let range = options.range.clone();
-        let answer = self.call(request(name, &options, range.as_ref(), tag.as_deref())).await?;
-        let tag = answer.header("etag").ok_or_else(|| answer.invalid("there is no ETag"))?;
-        let length = answer.number("content-length");
-        let length = length.ok_or_else(|| answer.invalid("there is no length"))?;
-        if length > Limits::default().file_bytes {
-            return Err(answer.invalid("it is longer than a file can be"));
+        let (range, wanted) = (options.range.as_ref(), options.version.map(etag));
+        let is_part = range.is_some() || options.at.is_some();
+        let request = request(name, &options, range, wanted.as_deref())?;
+        let answer = self.call(if is_part { request.with_hash() } else { request }).await?;
+        let (tag, left) = check(&answer, range, wanted.as_deref())?;
+        let missing =
+            |header| answer.invalid(format!("there is no {header}; does a proxy remove it?"));
+        let index = answer.number("x-jangada-index").ok_or_else(|| missing("X-Jangada-Index"))?;
+        let (of_file, of_body) =
+            (answer.header("x-jangada-hash"), answer.header("x-jangada-body-hash"));
+        if options.at.is_none() && of_file.is_none() {
+            return Err(missing("X-Jangada-Hash"));
         }
-        let first = options.range.as_ref().map_or(0, |range| range.start);
-        let left = first..first.saturating_add(length);
-        let hash = answer.header("x-jangada-hash").filter(|_| options.range.is_none());
+        let expected = if is_part { of_body } else { of_file };
+        if expected.is_none() {
+            log::warn!(
+                "{name}: {} sends no hash of this part or version; upgrade it",
+                answer.endpoint
+            );
+        }
         Ok(Download {
             client: self,
             name: name.to_owned(),
-            tag: tag.to_owned(),
-            index: answer.number("x-jangada-index"),
+            tag,
+            index,
+            length: left.end - left.start,
             left,
-            expected: hash.map(str::to_owned),
+            expected: expected.map(str::to_owned),
             hasher: blake3::Hasher::new(),
-            length,
             broken: 0,
             options,
             answer,
@@ -129,15 +139,14 @@ impl Download<'_> {
                 return Err(Error::Unavailable(format!("{}: {reason}", self.answer.endpoint)));
             }
             log::debug!("{}: {reason}; continuing at {}", self.name, self.left.start);
-            self.answer = match self.client.call(self.resume_request()).await {
+            self.answer = match self.resume().await {
                 Err(error)
                     if self.options.at.is_none()
                         && ["precondition_failed", "no_such_file"].contains(&error.code()) =>
                 {
                     // The file has changed. Its old version may still be in the history.
-                    self.options.at = self.index;
-                    let answer = self.client.call(self.resume_request()).await;
-                    answer.map_err(|error| self.explain(error))?
+                    self.options.at = Some(self.index);
+                    self.resume().await.map_err(|error| self.explain(error))?
                 }
                 answer => answer?,
             };
@@ -163,12 +172,55 @@ impl Download<'_> {
             "`{name}` was changed, replaced or deleted while it was read; the connection broke at \
              byte {position}, and the servers no longer have the old version: read it again"
         );
-        let code = "changed".to_owned();
-        Error::Refused(Refusal { status: 409, code, detail, retry_after: None })
+        Refusal::foreseen(409, "changed", detail)
     }
 
-    fn resume_request(&self) -> Request {
-        request(&self.name, &self.options, Some(&self.left), Some(&self.tag)).continuing(true)
+    /// Asks for the rest.
+    async fn resume(&self) -> Result<Answer, Error> {
+        let (left, tag) = (Some(&self.left), Some(self.tag.as_str()));
+        let request = request(&self.name, &self.options, left, tag)?;
+        let answer = self.client.call(request.continuing(true)).await?;
+        check(&answer, left, tag)?;
+        Ok(answer)
+    }
+}
+
+/// Checks that an answer has this range of a file, or all of it, in the version `tag`. Returns its
+/// ETag and the range that it has.
+fn check(
+    answer: &Answer,
+    range: Option<&Range<u64>>,
+    tag: Option<&str>,
+) -> Result<(String, Range<u64>), Error> {
+    let found = answer.header("etag").ok_or_else(|| answer.invalid("there is no ETag"))?;
+    // Proxies that may compress make tags weak.
+    let found = found.trim_start_matches("W/");
+    if let Some(tag) = tag.filter(|tag| *tag != found) {
+        return Err(answer.invalid(format!("it sends the version {found}, not {tag}")));
+    }
+    let length = answer.number("content-length");
+    let length = length.ok_or_else(|| answer.invalid("there is no length"))?;
+    if length > Limits::default().file_bytes {
+        return Err(answer.invalid("it is longer than a file can be"));
+    }
+    let first = range.map_or(0, |range| range.start);
+    let sent = first..first.saturating_add(length);
+    let fits = match (range, answer.status) {
+        (None, StatusCode::OK) => true,
+        (Some(range), StatusCode::PARTIAL_CONTENT) => {
+            let said = answer.header("content-range").and_then(|it| it.rsplit_once('/'));
+            said.is_some_and(|(bytes, size)| {
+                bytes == format!("bytes {first}-{}", sent.end.saturating_sub(1))
+                    && size.parse().is_ok_and(|size: u64| sent.end == range.end.min(size))
+            })
+        }
+        _ => false,
+    };
+    match fits {
+        true => Ok((found.to_owned(), sent)),
+        false => Err(answer.invalid(
+            "it sends other bytes than were asked for; does a proxy change or remove `Range`?",
+        )),
     }
 }
 
@@ -178,18 +230,18 @@ fn request(
     options: &ReadOptions,
     range: Option<&Range<u64>>,
     tag: Option<&str>,
-) -> Request {
+) -> Result<Request, Error> {
     let at = options.at.map(|at| at.to_string());
-    let query = query(&[("at", at), files::consistency_parameter(options.consistency)]);
-    let mut request = Request::stream(format!("{}{query}", file_path(name)));
+    let parameters = [("at", at), consistency_parameter(options.consistency)];
+    let mut request = Request::read(Media::Content, with_query(&target(name, "")?, &parameters));
     if let Some(tag) = tag {
         request = request.header(IF_MATCH, tag);
     }
-    match range {
+    Ok(match range {
         Some(range) if range.end == u64::MAX => {
             request.header(RANGE, format!("bytes={}-", range.start))
         }
         Some(range) => request.header(RANGE, format!("bytes={}-{}", range.start, range.end - 1)),
         None => request,
-    }
+    })
 }

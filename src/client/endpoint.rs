@@ -1,17 +1,24 @@
 //! The addresses of servers.
 
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::str::FromStr;
+
+use awc::http::uri::PathAndQuery;
 
 /// The default addresses: those of the servers that `scripts/cluster` starts on this machine.
 pub const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:3001,http://127.0.0.1:3002,\
     http://127.0.0.1:3003,http://127.0.0.1:3004,http://127.0.0.1:3005";
 
-/// The HTTP address of a server: `http://HOST:PORT` or `https://HOST:PORT`.
+/// The HTTP address of a server: `http://HOST[:PORT][/PATH]`, or the same with `https`. A path
+/// is for a proxy, which removes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Endpoint {
     secure: bool,
-    authority: String,
+    host: String,
+    port: Option<u16>,
+    /// Empty, or with a slash at its beginning and none at its end.
+    path: String,
 }
 
 /// Why a text cannot be parsed as an [`Endpoint`].
@@ -28,9 +35,18 @@ impl Endpoint {
         self.secure
     }
 
-    /// `HOST:PORT`.
-    pub(super) fn authority(&self) -> &str {
-        &self.authority
+    /// `HOST:PORT`, to connect to.
+    pub(super) fn authority(&self) -> String {
+        format!("{}:{}", self.host, self.port.unwrap_or(if self.secure { 443 } else { 80 }))
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Whether it has a form that the address of a server itself never has.
+    pub(super) fn is_proxy(&self) -> bool {
+        self.port.is_none() || !self.path.is_empty()
     }
 }
 
@@ -39,33 +55,52 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
         let wrong = |reason| EndpointError { text: text.escape_debug().to_string(), reason };
-        let bare = text.trim().trim_end_matches('/');
-        let (secure, authority) = match bare.split_once("://") {
-            Some(("http", authority)) => (false, authority),
-            Some(("https", authority)) => (true, authority),
+        let (secure, rest) = match text.trim().split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
             Some(_) => return Err(wrong("it must begin with `http://` or `https://`")),
-            None => (false, bare),
+            None => (false, text.trim()),
         };
-        if authority.contains(['/', '?', '#', '@']) {
-            return Err(wrong("it must be `http://HOST:PORT`, without a path"));
+        let rest = rest.trim_end_matches('/');
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if authority.contains('@') || rest.contains(['?', '#']) {
+            return Err(wrong("it must be `http://HOST[:PORT][/PATH]`, without a user or a query"));
         }
-        let (host, port) =
-            authority.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
-        if port.parse::<u16>().is_ok_and(|port| port > 0) && !host.is_empty() {
-            let visible = host.bytes().all(|byte| byte.is_ascii_graphic());
-            let closed = !host.contains(':') || (host.starts_with('[') && host.ends_with(']'));
-            if visible && closed {
-                return Ok(Self { secure, authority: authority.to_owned() });
-            }
+        if !path.is_empty() && !(path.is_ascii() && path.parse::<PathAndQuery>().is_ok()) {
+            return Err(wrong("its path has characters that must be percent-encoded"));
+        }
+        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+            Some((host, port)) => (host, Some(port)),
+            None => (authority, None),
+        };
+        // Digits alone are a port whose host is missing.
+        if !is_host(host) || (port.is_none() && host.parse::<u16>().is_ok()) {
             return Err(wrong("its host is neither a name nor an address (IPv6 needs brackets)"));
         }
-        Err(wrong("it must be `http://HOST:PORT`, with a port from 1 to 65535"))
+        let number = |port: &str| port.parse().ok().filter(|port| *port > 0);
+        let port =
+            port.map(|it| number(it).ok_or_else(|| wrong("its port must be from 1 to 65535")));
+        Ok(Self { secure, host: host.to_owned(), port: port.transpose()?, path: path.to_owned() })
+    }
+}
+
+/// Whether this is a name or an address.
+fn is_host(host: &str) -> bool {
+    let in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        // A zone follows a `%`.
+        Some(address) => address.split('%').next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok()),
+        None => !host.is_empty() && host.bytes().all(in_name),
     }
 }
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.secure { "https" } else { "http" }, self.authority)
+        write!(f, "{}://{}", if self.secure { "https" } else { "http" }, self.host)?;
+        if let Some(port) = self.port {
+            write!(f, ":{port}")?;
+        }
+        f.write_str(&self.path)
     }
 }
 
@@ -80,11 +115,25 @@ mod tests {
             (" localhost:80/ ", "http://localhost:80"),
             ("https://files.example.org:443", "https://files.example.org:443"),
             ("[::1]:3001", "http://[::1]:3001"),
+            ("HTTPS://[::1]", "https://[::1]"),
+            ("https://example.org/a:b/store/", "https://example.org/a:b/store"),
+            ("store", "http://store"),
         ] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
         }
-        for text in ["", "a", "ftp://a:1", "a:0", "a:70000", "http://a:1/v1", "::1:80", "u@a:1"] {
+        let bad =
+            ["", "3001", ":1", "http://", "ftp://a:1", "a:", "a:0", "a:70000", "::1:80", "u@a:1"];
+        for text in bad.into_iter().chain(["a/b?c", "a/b c", "a b", "http:/a", "[a]"]) {
             assert!(text.parse::<Endpoint>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_scheme_has_the_default_port() {
+        let authority = |text: &str| text.parse::<Endpoint>().unwrap().authority();
+        assert_eq!(
+            ["https://a/b", "http://[::1]", "a:1"].map(authority),
+            ["a:443", "[::1]:80", "a:1"]
+        );
     }
 }

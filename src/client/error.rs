@@ -3,9 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use awc::http::header::HeaderMap;
 use serde::Deserialize;
 
 use super::endpoint::Endpoint;
+use super::proxy;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +42,7 @@ pub enum Error {
     /// What was received or stored differs from the original content.
     #[error("{0}")]
     Damaged(String),
-    /// A server sent a response that cannot be parsed.
+    /// A response is not of the kind that was asked for, or cannot be parsed.
     #[error("{endpoint} does not answer like a jangada server: {reason}")]
     InvalidResponse {
         /// The server.
@@ -125,18 +127,26 @@ impl Error {
 
 impl Refusal {
     /// Parses an error response. If it does not have problem details, it comes from something in
-    /// between, such as a proxy, and its first line is quoted.
+    /// between, such as a proxy, and its code is `http_STATUS`.
     #[doc(hidden)]
     pub fn of(status: u16, body: &[u8]) -> Self {
+        Self::with_headers(status, &HeaderMap::new(), body)
+    }
+
+    pub(super) fn with_headers(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_else(|_| {
-            let said = String::from_utf8_lossy(&body[..body.len().min(200)]);
-            let said = match said.lines().next() {
-                Some(line) => format!(": {}", line.escape_debug()),
-                None => String::new(),
-            };
-            let detail =
-                format!("the response has status {status}, and is not from a jangada server{said}");
+            let detail = proxy::explain(status, headers, body);
             Self { status, code: format!("http_{status}"), detail, retry_after: None }
+        })
+    }
+
+    /// What a server would answer to a request that need not be sent.
+    pub(super) fn foreseen(status: u16, code: &str, detail: impl Into<String>) -> Error {
+        Error::Refused(Self {
+            status,
+            code: code.to_owned(),
+            detail: detail.into(),
+            retry_after: None,
         })
     }
 
@@ -147,7 +157,9 @@ impl Refusal {
             // A full store stays full for a while. `not_ready` answers a readiness check.
             ("store_full" | "damaged" | "internal" | "not_ready", _) => FailureKind::Permanent,
             // From a proxy: a server may have received the request.
-            (code, 502..=504 | 520..=524) if code.starts_with("http_") => FailureKind::MaybeApplied,
+            (code, 500 | 502..=504 | 520..=524) if code.starts_with("http_") => {
+                FailureKind::MaybeApplied
+            }
             // The port for servers and native clients answers with 421.
             (_, 401 | 403 | 421) => FailureKind::Unauthorized,
             (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
@@ -180,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_problem_or_quotes_the_body() {
+    fn parses_problem_or_blames_a_proxy() {
         let problem = br#"{"type":"urn:x","title":"t","status":503,"code":"no_leader",
                            "detail":"nobody leads","leader":null,"retry_after":1,"new":[]}"#;
         let refusal = Refusal::of(503, problem);
@@ -191,9 +203,8 @@ mod tests {
             (refusal.code.as_str(), refusal.kind()),
             ("http_502", FailureKind::MaybeApplied)
         );
-        assert!(refusal.to_string().ends_with("<html>"));
         let refusal = Refusal::of(404, b"");
         assert_eq!(refusal.kind(), FailureKind::Unauthorized);
-        assert!(refusal.to_string().ends_with("jangada server"), "{refusal}");
+        assert!(refusal.to_string().contains("not a jangada server"), "{refusal}");
     }
 }

@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::answer::Answer;
 use super::body::ProgressFn;
 use super::call::{Client, Request};
 use super::content::Content;
-use super::error::Error;
+use super::error::{Error, Refusal};
 use super::{Appended, FileInfo, Renamed};
-use crate::api::{Page, encode, etag, file_path};
+use crate::api::{Page, encode, etag, file_target};
 
 /// A list of files, read page by page. See [`Client::list`].
 pub struct FileList<'a> {
@@ -61,13 +62,15 @@ impl Client {
         progress: impl Fn(u64) + 'static,
     ) -> Result<FileInfo, Error> {
         let target = match precondition {
-            Precondition::Absent => format!("{}?replace=false", file_path(name)),
+            Precondition::Absent => {
+                with_query(&target(name, "")?, &[("replace", Some("false".to_owned()))])
+            }
             // It could hold by accident for a file that another put has created since.
             Precondition::Revision(_) => {
                 let reason = "a put may depend on a file's version, not on its revision alone";
                 return Err(Error::InvalidRequest(reason.to_owned()));
             }
-            Precondition::Always | Precondition::Version(..) => file_path(name),
+            Precondition::Always | Precondition::Version(..) => target(name, "")?,
         };
         let request = Request::keyed(Method::PUT, target);
         let request = match precondition {
@@ -78,7 +81,8 @@ impl Client {
         let answer = self.call(request.content(content, progress)).await?;
         let sent = answer.sent.to_string();
         let stored: FileInfo = answer.json()?;
-        if stored.hash.as_ref().is_some_and(|hash| *hash != sent) {
+        check_name(&answer, &stored.name, name)?;
+        if stored.hash != Some(sent) {
             let what = content.what();
             let reason =
                 format!("{name}: the stored content differs from what was read from {what}");
@@ -95,10 +99,17 @@ impl Client {
         precondition: Precondition,
         progress: impl Fn(u64) + 'static,
     ) -> Result<Appended, Error> {
-        let request = Request::keyed(Method::POST, format!("{}/append", file_path(name)));
+        let request = Request::keyed(Method::POST, target(name, "/append")?);
         let request = self.with_precondition(request, name, precondition).await?;
         let progress: ProgressFn = Rc::new(progress);
-        self.call(request.content(content, progress)).await?.json()
+        let answer = self.call(request.content(content, progress)).await?;
+        let appended: Appended = answer.json()?;
+        check_name(&answer, &appended.name, name)?;
+        if appended.added != content.size() {
+            let (added, size) = (appended.added, content.size());
+            return Err(Error::Damaged(format!("{name}: {added} bytes were appended, not {size}")));
+        }
+        Ok(appended)
     }
 
     /// Renames a file. No other file may have the new name.
@@ -145,7 +156,7 @@ impl Client {
     /// Renames a folder: all files whose names begin with `folder/`, at once. There may be a folder
     /// `to` already, but no file may have one of the new names. Returns the log index.
     pub async fn rename_folder(&self, folder: &str, to: &str) -> Result<u64, Error> {
-        let request = Request::keyed(Method::POST, format!("{}/rename", file_path(folder)));
+        let request = Request::keyed(Method::POST, target(folder, "/rename")?);
         self.change(request.json(&json!({ "to": to, "folder": true }))).await
     }
 
@@ -155,14 +166,17 @@ impl Client {
         new_name: &Value,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
-        let request = Request::keyed(Method::POST, format!("{}/rename", file_path(name)));
+        let request = Request::keyed(Method::POST, target(name, "/rename")?);
         let request = self.with_precondition(request, name, precondition).await?;
-        self.call(request.json(new_name)).await?.json()
+        let answer = self.call(request.json(new_name)).await?;
+        let renamed: Renamed = answer.json()?;
+        check_name(&answer, &renamed.from, name)?;
+        Ok(renamed)
     }
 
     /// Deletes a file. Returns the log index of the deletion.
     pub async fn delete(&self, name: &str, precondition: Precondition) -> Result<u64, Error> {
-        let request = Request::keyed(Method::DELETE, file_path(name));
+        let request = Request::keyed(Method::DELETE, target(name, "")?);
         let request = self.with_precondition(request, name, precondition).await?;
         self.change(request).await
     }
@@ -183,9 +197,12 @@ impl Client {
         at: Option<u64>,
         consistency: Consistency,
     ) -> Result<FileInfo, Error> {
-        let query =
-            query(&[("at", at.map(|at| at.to_string())), consistency_parameter(consistency)]);
-        self.call(Request::get(format!("{}/stat{query}", file_path(name)))).await?.json()
+        let parameters = [("at", at.map(|at| at.to_string())), consistency_parameter(consistency)];
+        let answer =
+            self.call(Request::get(with_query(&target(name, "/stat")?, &parameters))).await?;
+        let file: FileInfo = answer.json()?;
+        check_name(&answer, &file.name, name)?;
+        Ok(file)
     }
 
     /// Lists the files whose names begin with `prefix`, by name.
@@ -226,12 +243,11 @@ impl FileList<'_> {
         while !self.over {
             let limit = Some(PAGE.to_string());
             let after = self.after.clone();
-            let query = query(&[
-                ("after", after),
-                ("limit", limit),
-                consistency_parameter(self.consistency),
-            ]);
-            let answer = self.client.call(Request::get(format!("/v1/files{query}"))).await?;
+            let target = with_query(
+                "/v1/files",
+                &[("after", after), ("limit", limit), consistency_parameter(self.consistency)],
+            );
+            let answer = self.client.call(Request::get(target)).await?;
             let page: Page = answer.json()?;
             check_page(&page, self.after.as_deref()).map_err(|reason| answer.invalid(reason))?;
             let Page { files, next, index } = page;
@@ -267,6 +283,30 @@ impl FileList<'_> {
     }
 }
 
+/// The target of a request for a file, or for an `action` on it.
+///
+/// # Errors
+/// If no file can have the name. A proxy would make another one of it: `b` of `a/../b`.
+pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
+    match FileName::new(name) {
+        Ok(_) => Ok(file_target(name, action)),
+        Err(reason) => {
+            Err(Refusal::foreseen(400, "bad_name", format!("the file name is not valid: {reason}")))
+        }
+    }
+}
+
+/// Checks that an answer is about the file that was named.
+fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(), Error> {
+    if found == wanted {
+        return Ok(());
+    }
+    let (found, wanted) = (found.escape_debug(), wanted.escape_debug());
+    Err(answer.invalid(format!(
+        "its answer is about `{found}`, not `{wanted}`; does a proxy rewrite paths?"
+    )))
+}
+
 /// Checks a page of files after this name. Names are printed and become paths, and a list that does
 /// not advance never ends.
 fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
@@ -289,16 +329,16 @@ pub(super) fn consistency_parameter(consistency: Consistency) -> (&'static str, 
     ("consistency", word.map(str::to_owned))
 }
 
-/// Builds a query string from the parameters that have a value.
-pub(super) fn query(parameters: &[(&str, Option<String>)]) -> String {
-    let mut query = String::new();
+/// Adds the parameters that have a value to a target.
+pub(super) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
+    let mut target = target.to_owned();
     for (name, value) in parameters {
         if let Some(value) = value {
-            let mark = if query.is_empty() { '?' } else { '&' };
-            let _ = write!(query, "{mark}{name}={}", encode(value));
+            let mark = if target.contains('?') { '&' } else { '?' };
+            let _ = write!(target, "{mark}{name}={}", encode(value));
         }
     }
-    query
+    target
 }
 
 /// A string that sorts before all strings with this prefix, but not long before. `None` for an
@@ -323,16 +363,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::api::without_verbatim;
     use crate::{Options, run};
 
     #[test]
-    fn a_name_is_one_segment() {
-        assert_eq!(file_path("a b/stat"), "/v1/files/a%20b%2Fstat");
-        assert_eq!(file_path("é%"), "/v1/files/%C3%A9%25");
+    fn targets_need_no_encoded_slash() {
+        assert_eq!(target("é%/a b", "").unwrap(), "/v1/files/%C3%A9%25/a%20b");
+        assert_eq!(target("a/stat", "/stat").unwrap(), "/v1/files/a/stat/stat");
+        assert_eq!(target("a/../b", "").unwrap_err().code(), "bad_name");
         let some = |text: &str| Some(text.to_owned());
         let parts = [("a", some("1&2")), ("b", None), ("c", some("x"))];
-        assert_eq!(query(&parts), "?a=1%262&c=x");
-        assert_eq!(query(&[("b", None)]), "");
+        let whole = with_query(&target("a/b/stat", "").unwrap(), &parts);
+        assert_eq!(whole, "/v1/files/a/b/stat?verbatim=true&a=1%262&c=x");
+        assert_eq!(without_verbatim(&whole).unwrap(), "/v1/files/a/b%2Fstat?a=1%262&c=x");
+        assert_eq!(with_query("/", &[("b", None)]), "/");
     }
 
     #[test]

@@ -10,6 +10,8 @@
 //!   change was lost, the retry gets it again, and the change is not repeated.
 //! - **Unknown outcomes are reported.** If no attempt was answered, and a server may have received
 //!   one, the error is [`Error::Unknown`].
+//! - **Answers are checked.** One that is not of the kind that was asked for, or a content without
+//!   the right hash, is an error, whatever proxy is in between.
 //! - **Memory is bounded.** Contents of any size are streamed, and hashed on the way. An
 //!   interrupted download continues where it stopped, at another server if necessary.
 //!
@@ -42,6 +44,7 @@
 
 #![forbid(unsafe_code)]
 
+mod answer;
 #[doc(hidden)]
 pub mod api;
 mod backup;
@@ -56,6 +59,7 @@ mod endpoint;
 mod error;
 mod files;
 mod probe;
+mod proxy;
 mod retry;
 mod watch;
 

@@ -28,7 +28,7 @@ pub(super) async fn hangs(endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
     tokio::select! {
         biased;
         _ = connection.read_u8() => false,
-        answers = another_answers(endpoint.authority(), endpoints) => answers,
+        answers = another_answers(endpoints.iter().filter(|other| *other != endpoint)) => answers,
     }
 }
 
@@ -38,18 +38,17 @@ pub(super) async fn is_off(host: &str, endpoints: &[Endpoint]) -> bool {
     tokio::select! {
         biased;
         _ = TcpStream::connect(host) => false,
-        answers = another_answers(host, endpoints) => answers,
+        answers = another_answers(endpoints.iter().filter(|other| other.authority() != host)) => answers,
     }
 }
 
-/// Gives the server at `host` time to answer, then returns whether another one does. If all are
+/// Gives a server time to answer, then returns whether one of the others does. If all are
 /// slow, it is the network, the load or this machine.
-async fn another_answers(host: &str, endpoints: &[Endpoint]) -> bool {
+async fn another_answers(others: impl Iterator<Item = &Endpoint>) -> bool {
     sleep(PROMPT).await;
     // Ask them at the same time, because several may hang.
-    let others = endpoints.iter().filter(|other| other.authority() != host).cloned();
     let mut probes: JoinSet<bool> =
-        others.map(|other| async move { answers(&other, PROMPT).await }).collect();
+        others.cloned().map(|other| async move { answers(&other, PROMPT).await }).collect();
     while let Some(answered) = probes.join_next().await {
         if matches!(answered, Ok(true)) {
             return true;
@@ -61,9 +60,9 @@ async fn another_answers(host: &str, endpoints: &[Endpoint]) -> bool {
 /// Sends a request that needs no token. An HTTPS server rejects it with a TLS alert, which is an
 /// answer, too.
 async fn ask(endpoint: &Endpoint) -> io::Result<TcpStream> {
-    let host = endpoint.authority();
-    let mut connection = TcpStream::connect(host).await?;
-    let request = format!("GET /livez HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let (host, path) = (endpoint.authority(), endpoint.path());
+    let mut connection = TcpStream::connect(&host).await?;
+    let request = format!("GET {path}/livez HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
     Ok(connection)
 }

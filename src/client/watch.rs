@@ -7,9 +7,10 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::Change;
-use super::call::{Answer, Client, Request};
+use super::answer::Answer;
+use super::call::{Client, Media, Request};
 use super::error::Error;
-use super::files::query;
+use super::files::with_query;
 use crate::api::Page;
 
 /// A stream of changes, each exactly once and in order, even if the server changes. See
@@ -87,11 +88,11 @@ impl Client {
 }
 
 impl Watch<'_> {
-    /// Waits for the next change, as long as any server answers. If the future is dropped, as in a
+    /// Waits for the next change, as long as any server is current. If the future is dropped, as in a
     /// `select!`, no change is lost.
     ///
     /// # Errors
-    /// If no server answers, or none has the next changes any more.
+    /// If no server is current within the timeout, or none has the next changes any more.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let WatchEvent::Change(change) = self.next_event().await? {
@@ -135,9 +136,8 @@ impl Watch<'_> {
                 none => {
                     let from = Some(self.last_index.to_string());
                     let prefix = Some(self.prefix.clone()).filter(|prefix| !prefix.is_empty());
-                    let query = query(&[("from", from), ("prefix", prefix)]);
-                    let request =
-                        Request::stream(format!("/v1/watch{query}")).continuing(self.begun);
+                    let target = with_query("/v1/watch", &[("from", from), ("prefix", prefix)]);
+                    let request = Request::read(Media::Events, target).continuing(self.begun);
                     let answer = self.client.call(request).await?;
                     self.begun = true;
                     self.skip = self.part;
@@ -150,8 +150,7 @@ impl Watch<'_> {
                     self.events.buffer.extend_from_slice(&bytes);
                 }
                 Ok(_) => {
-                    // The server is stopping. It would accept another request, and end it at once,
-                    // too.
+                    // The server is stopping, or no longer current.
                     self.answer = None;
                     self.client.skip_server();
                     sleep(PAUSE).await;
@@ -180,7 +179,8 @@ impl Watch<'_> {
                 .map_err(|error| confused(error.to_string(), &self.answer))?;
             return Err(Error::Gone { first: gone.first });
         }
-        if event.data.is_empty() {
+        // Changes have no name. Of kinds that later servers may add, only the position counts.
+        if event.data.is_empty() || !matches!(event.kind.as_str(), "" | "message") {
             let Some(id) = event.id else { return Ok(None) };
             self.last_index = self.last_index.max(id);
             return Ok(Some(WatchEvent::Progress));

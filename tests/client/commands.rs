@@ -243,10 +243,6 @@ fn refusals_have_distinct_exit_codes() {
         assert_eq!(code(bad), 2, "{bad:?}");
     }
     assert_eq!(code(&["put", "no-such-file"]), 1);
-    // There is no certificate of an authority to trust.
-    let secure = ["--log", "off", "ls", "--endpoints", "https://127.0.0.1:1"];
-    let refused = run(&endpoints, folder.path(), &secure, b"");
-    assert_eq!((refused.code, refused.error.contains("--cacert")), (2, true), "{refused:?}");
 }
 
 /// Writes a backup of files with these names and sizes.

@@ -11,7 +11,8 @@ use jangada::actors::Consistency;
 use jangada::client::{Client, Options, Precondition};
 
 use crate::fake_servers::{
-    answer_of, lossy, message, mute, nobody, refuse, refusing, server, website,
+    WATCH, answer_of, answering, headers_of, lossy, message, mute, nobody, refuse, refusing,
+    server, website,
 };
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{all_endpoints, client_command, http, listen, run, run_anywhere};
@@ -287,6 +288,35 @@ fn a_large_upload_that_is_refused_is_not_sent() {
     assert_eq!((output.code, output.error.contains("unauthorized")), (1, true), "{}", output.error);
 }
 
+/// Some refuse to be asked, and some ignore it.
+#[test]
+fn a_large_upload_passes_a_proxy_that_does_not_say_continue() {
+    for refuses in [true, false] {
+        let (listener, endpoint) = listen();
+        thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                thread::spawn(move || {
+                    let mut head = [0; 1024];
+                    let length = client.peek(&mut head).unwrap();
+                    if refuses && String::from_utf8_lossy(&head[..length]).contains("100-continue")
+                    {
+                        let _ = client.write_all(b"HTTP/1.1 417 x\r\nConnection: close\r\n\r\n");
+                    }
+                    if message(&mut client).is_some() {
+                        refuse(&mut client, 404, "no_such_file");
+                    }
+                });
+            }
+        });
+        // After a silence, there is time only for another endpoint.
+        let (endpoints, append) =
+            (format!("{endpoint},{endpoint}"), ["append", "-", "a", "--timeout", "1s"]);
+        until("the proxy answers a probe in time", || {
+            (run_anywhere(&endpoints, &append, &vec![7; 2 << 20]).code == 3).then_some(())
+        });
+    }
+}
+
 /// A server that has been reinstalled has a shorter history than the others.
 #[test]
 fn watch_continues_at_server_with_longer_history() {
@@ -305,7 +335,7 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     let cluster = Cluster::alone(&[]);
     let mut watched = false;
     let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
-        false => client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap(),
+        false => write!(client, "HTTP/1.1 {WATCH}\r\nContent-Length: 0\r\n\r\n").unwrap(),
         true => refuse(client, 500, "internal"),
     });
     let other = http(&cluster, 1);
@@ -566,28 +596,6 @@ fn appends_go_on_while_leaders_are_killed() {
     assert_eq!(run(&endpoints, folder.path(), &["cat", "log"], b"").good().text(), expected);
 }
 
-/// A server that answers one request after the other, each with a status, this header, the length
-/// of the body and part of the body. The thread returns the requests in lower case.
-fn answering<const N: usize>(
-    header: String,
-    answers: [(&'static str, usize, &'static str); N],
-) -> (String, JoinHandle<[String; N]>) {
-    let (listener, address) = listen();
-    let serving = thread::spawn(move || {
-        answers.map(|(status, length, part)| {
-            let (mut client, _) = listener.accept().unwrap();
-            let request = message(&mut client).unwrap();
-            let answer = format!(
-                "HTTP/1.1 {status}\r\nETag: \"v\"\r\n{header}\r\nConnection: close\r\n\
-                 Content-Length: {length}\r\n\r\n{part}"
-            );
-            client.write_all(answer.as_bytes()).unwrap();
-            String::from_utf8(request).unwrap().to_lowercase()
-        })
-    });
-    (address, serving)
-}
-
 /// Any server could answer, so the client must not trust the names.
 #[test]
 fn get_rejects_names_outside_the_folder() {
@@ -647,7 +655,7 @@ fn backup_fetches_a_file_whose_hash_is_a_path() {
     let page = r#"{"files":[{"uuid":"4f4c0f3a-0000-4000-8000-000000000001","name":"a","size":1,
                    "hash":"/","revision":1,"index":1}],"next":null,"index":1}"#;
     let answers = [("200 OK", page.len(), page), ("200 OK", 1, "x")];
-    let (endpoint, _) = answering("X-Jangada-Index: 1".to_owned(), answers);
+    let (endpoint, _) = answering(headers_of("x"), answers);
     let folder = tempfile::tempdir().unwrap();
     run(&endpoint, folder.path(), &["backup", "saved"], b"").good();
     let name = blake3::hash(b"x").to_string();
@@ -661,7 +669,8 @@ fn backup_waits_for_no_change_after_its_last_page() {
     let last = r#"{"files":[],"next":null,"index":2}"#;
     let change = "id: 2\ndata: {\"index\":2,\"kind\":\"deleted\",\"name\":\"a\",\"revision\":1,\
                   \"uuid\":\"4f4c0f3a-0000-4000-8000-000000000001\"}\n\n";
-    let answers = [first, last, change].map(|body| ("200 OK", body.len(), body));
+    let answers = [("200 OK", first), ("200 OK", last), (WATCH, change)]
+        .map(|(status, body)| (status, body.len(), body));
     let (endpoint, serving) = answering("Cache-Control: no-store".to_owned(), answers);
     run_anywhere(&endpoint, &["backup", "saved"], b"").good();
     let [.., watched] = serving.join().unwrap();
@@ -674,102 +683,10 @@ fn watch_from_now_lists_one_file_for_the_index() {
     let page = r#"{"files":[],"next":null,"index":7}"#;
     let change = "id: 8\ndata: {\"index\":8,\"kind\":\"deleted\",\"name\":\"a\",\"revision\":1,\
                   \"uuid\":\"4f4c0f3a-0000-4000-8000-000000000001\"}\n\n";
-    let answers = [("200 OK", page.len(), page), ("200 OK", change.len(), change)];
+    let answers = [("200 OK", page.len(), page), (WATCH, change.len(), change)];
     let (endpoint, serving) = answering("Cache-Control: no-store".to_owned(), answers);
     run_anywhere(&endpoint, &["watch", "--limit", "1"], b"").good();
     let [page, watch] = serving.join().unwrap();
     assert!(page.starts_with("get /v1/files?limit=1 "), "{page}");
     assert!(watch.starts_with("get /v1/watch?from=7 "), "{watch}");
-}
-
-/// A download that breaks off resumes where it stopped.
-#[test]
-fn a_download_that_breaks_off_goes_on() {
-    let hash = format!("X-Jangada-Hash: {}", blake3::hash(b"0123456789"));
-    let answers = [("200 OK", 10, "0123"), ("206 Partial Content", 6, "456789")];
-    let (endpoint, serving) = answering(hash, answers);
-    let ran = run_anywhere(&endpoint, &["cat", "a"], b"").good();
-    assert_eq!(ran.text(), "0123456789");
-    let requests = serving.join().unwrap();
-    assert!(!requests[0].contains("range:"), "{}", requests[0]);
-    assert!(requests[1].contains("range: bytes=4-9") && requests[1].contains("if-match: \"v\""));
-}
-
-/// Otherwise, a caller that waits for less than a second at a time would always begin again at the
-/// server that hangs.
-#[test]
-fn a_download_goes_on_at_another_server_than_the_one_that_hangs() {
-    let mut open = Vec::new();
-    let hangs = server(move |client, request| {
-        if request.starts_with(b"GET /v1/files/a") {
-            let answer = match open.len() {
-                0 => "200 OK\r\nContent-Length: 10\r\nETag: \"v\"\r\n\r\n0123",
-                _ => "206 Partial Content\r\nContent-Length: 6\r\nETag: \"v\"\r\n\r\nagain!",
-            };
-            let _ = write!(client, "HTTP/1.1 {answer}");
-            open.push(client.try_clone().unwrap());
-        }
-    });
-    let answers = [("206 Partial Content", 6, "456789")];
-    let (works, _) = answering("X-Jangada-Index: 7".to_owned(), answers);
-    let endpoints = [hangs, works].join(",");
-    let ran = run_anywhere(&endpoints, &["cat", "a", "--timeout", "3s"], b"").good();
-    assert_eq!(ran.text(), "0123456789");
-}
-
-/// The rest is read from the version that was begun, without what has been appended since.
-#[test]
-fn a_download_goes_on_though_the_file_has_changed() {
-    let changed = r#"{"status":412,"code":"precondition_failed","detail":"changed"}"#;
-    let answers = [
-        ("200 OK", 10, "0123"),
-        ("412 Precondition Failed", changed.len(), changed),
-        ("206 Partial Content", 6, "456789"),
-    ];
-    let (endpoint, serving) = answering("X-Jangada-Index: 7".to_owned(), answers);
-    let ran = run_anywhere(&endpoint, &["cat", "a"], b"").good();
-    assert_eq!(ran.text(), "0123456789");
-    let [_, _, resumed] = serving.join().unwrap();
-    assert!(resumed.contains("at=7") && resumed.contains("range: bytes=4-9"), "{resumed}");
-}
-
-/// A user who wants a file can do nothing with an index.
-#[test]
-fn a_download_that_cannot_go_on_says_what_to_do() {
-    let changed = r#"{"status":412,"code":"precondition_failed","detail":"changed"}"#;
-    let forgotten = r#"{"status":410,"code":"history_gone","detail":"ask from 9 on"}"#;
-    let answers = [
-        ("200 OK", 10, "0123"),
-        ("412 Precondition Failed", changed.len(), changed),
-        ("410 Gone", forgotten.len(), forgotten),
-    ];
-    let (endpoint, _) = answering("X-Jangada-Index: 7".to_owned(), answers);
-    let folder = tempfile::tempdir().unwrap();
-    let ran = run(&endpoint, folder.path(), &["get", "a"], b"");
-    assert_eq!(ran.code, 5, "{}", ran.error);
-    assert!(ran.error.contains("`a` was changed") && ran.error.contains("read it again"));
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-}
-
-/// It would fill the disk.
-#[test]
-fn an_endless_download_is_refused() {
-    let header = "X-Jangada-Index: 1".to_owned();
-    let (endpoint, _) = answering(header, [("200 OK", usize::MAX, "x")]);
-    let ran = run_anywhere(&endpoint, &["get", "a"], b"");
-    assert_eq!((ran.code, ran.error.contains("longer than a file")), (1, true), "{}", ran.error);
-}
-
-/// Content that does not match its hash must not replace the file.
-#[test]
-fn a_damaged_download_is_refused() {
-    let hash = format!("X-Jangada-Hash: {}", blake3::hash(b"right"));
-    let (endpoint, _) = answering(hash, [("200 OK", 5, "wrong")]);
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("a"), "before").unwrap();
-    let ran = run(&endpoint, folder.path(), &["get", "a"], b"");
-    assert_eq!(ran.code, 1);
-    assert!(ran.error.contains("hash"), "{}", ran.error);
-    assert_eq!(std::fs::read(folder.path().join("a")).unwrap(), b"before");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
 }

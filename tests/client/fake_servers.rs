@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -112,4 +112,37 @@ pub(crate) fn website(status: &'static str) -> String {
     server(move |client, _| {
         let _ = write!(client, "HTTP/1.1 {status}\r\nContent-Length: 6\r\n\r\n<html>");
     })
+}
+
+/// A server that answers one request after the other, each with a status and perhaps more headers,
+/// this header, the length of the body and part of the body. The thread returns the requests in
+/// lower case.
+pub(crate) fn answering<const N: usize>(
+    header: String,
+    answers: [(&'static str, usize, &'static str); N],
+) -> (String, JoinHandle<[String; N]>) {
+    let (listener, address) = listen();
+    let serving = thread::spawn(move || {
+        answers.map(|(status, length, part)| {
+            let (mut client, _) = listener.accept().unwrap();
+            let request = message(&mut client).unwrap();
+            let answer = format!(
+                "HTTP/1.1 {status}\r\nETag: {TAG}\r\n{header}\r\nConnection: close\r\n\
+                 Content-Length: {length}\r\n\r\n{part}"
+            );
+            client.write_all(answer.as_bytes()).unwrap();
+            String::from_utf8(request).unwrap().to_lowercase()
+        })
+    });
+    (address, serving)
+}
+
+/// The status of the end of a content of ten bytes.
+pub(crate) const REST: &str = "206 Partial Content\r\nContent-Range: bytes 4-9/10";
+pub(crate) const TAG: &str = "\"4f4c0f3a-0000-4000-8000-000000000001.1\"";
+pub(crate) const WATCH: &str = "200 OK\r\nContent-Type: text/event-stream";
+
+/// The headers of a content.
+pub(crate) fn headers_of(content: &str) -> String {
+    format!("X-Jangada-Index: 7\r\nX-Jangada-Hash: {}", blake3::hash(content.as_bytes()))
 }

@@ -12,10 +12,12 @@
 mod process;
 
 mod commands;
+mod downloads;
 mod failures;
 mod fake_servers;
 mod folders;
 mod manual;
+mod nginx;
 mod program;
 mod shell;
 mod signals;

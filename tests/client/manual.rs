@@ -23,8 +23,8 @@ fn the_commands_of_the_page_succeed() {
     let (commands, rest): (Vec<_>, Vec<_>) =
         blocks().into_iter().partition(|(kind, _)| *kind == "sh");
     assert!(commands.len() >= 6, "the page has lost its commands");
-    // The other test runs the Rust program.
-    assert!(matches!(rest[..], [("rust", _)]), "no test runs one of these: {rest:?}");
+    // Other tests run these.
+    assert!(matches!(rest[..], [("nginx", _), ("rust", _)]), "no test runs one of these: {rest:?}");
     for (_, block) in commands {
         let mut command = shell(block, folder.path());
         command.env("JANGADA_ENDPOINTS", all_endpoints(&cluster));

@@ -8,9 +8,16 @@ use std::process::{Child, Stdio};
 
 use serde_json::json;
 
+use crate::fake_servers::{TAG, headers_of};
 use crate::fake_servers::{mute, nobody};
 use crate::process::{send_signal, until};
 use crate::support::{client_command, listen};
+
+/// The beginning of a download that is never finished.
+fn head_of_content(length: usize) -> String {
+    let headers = headers_of("");
+    format!("HTTP/1.1 200 OK\r\nETag: {TAG}\r\n{headers}\r\nContent-Length: {length}\r\n\r\n")
+}
 
 /// Starts the program and waits until it has connected. A `get` has then received 13 of 100 bytes.
 fn under_way(folder: &Path, arguments: &[&str]) -> (Child, TcpStream) {
@@ -25,9 +32,8 @@ fn under_way(folder: &Path, arguments: &[&str]) -> (Child, TcpStream) {
     let (mut stream, _) = listener.accept().unwrap();
     let mut piece = [0; 1024];
     assert!(stream.read(&mut piece).unwrap() > 0);
-    let head = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 100\r\n\r\nthe beginning";
     if arguments[0] == "get" {
-        stream.write_all(head.as_bytes()).unwrap();
+        write!(stream, "{}the beginning", head_of_content(100)).unwrap();
         // Its file is in the folder, but has no name yet.
         let (folder, open) = (folder.canonicalize().unwrap(), format!("/proc/{}/fd", child.id()));
         let files = || std::fs::read_dir(&open).unwrap().flatten();
@@ -103,8 +109,7 @@ fn a_restore_that_checks_its_backup_can_be_interrupted() {
 fn a_command_that_prints_into_a_full_pipe_can_be_ended() {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut stream) = under_way(folder.path(), &["cat", "a"]);
-    let head = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 1000000\r\n\r\n";
-    stream.write_all(head.as_bytes()).unwrap();
+    write!(stream, "{}", head_of_content(1_000_000)).unwrap();
     stream.write_all(&[b'x'; 256 << 10]).unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     assert_eq!(interrupt(child, "TERM"), (Some(15), String::new()));

@@ -218,14 +218,15 @@ fn a_slow_server_that_does_not_hang_is_not_skipped() {
     assert_eq!(output.code, 3, "{}", output.error);
 }
 
-/// The system buffers megabytes of it, which the cluster may take slowly.
+/// The system buffers all of it, which the cluster may take slowly.
 #[test]
-fn a_large_upload_waits_for_a_busy_server() {
+fn an_upload_waits_for_a_busy_server() {
     let append = ["append", "-", "a", "--timeout", "500ms"];
-    until("the server answers a probe in time", || {
-        let server = slow(b"HTTP/1.1 100 Continue\r\n\r\n");
-        (run_anywhere(&server, &append, &vec![7; 2 << 20]).code == 3).then_some(())
-    });
+    for (beginning, size) in [(&b""[..], 100_000), (b"HTTP/1.1 100 Continue\r\n\r\n", 2 << 20)] {
+        until("the server answers a probe in time", || {
+            (run_anywhere(&slow(beginning), &append, &vec![7; size]).code == 3).then_some(())
+        });
+    }
 }
 
 /// On a slow link, a probe waits behind the content, and is answered too late.
@@ -276,6 +277,7 @@ fn a_website_that_answers_every_request_has_done_nothing() {
         &["rm", "a"][..],
         &["put", "-", "a"],
         &["cat", "a"],
+        &["watch", "--from", "0"],
         &["snapshot"],
         &["transfer"],
         &["member", "remove", "1"],

@@ -16,11 +16,11 @@ use super::failure::Failure;
 #[derive(Args)]
 #[command(next_help_heading = "Servers and output")]
 pub(super) struct Options {
-    /// Some servers of the cluster, as `http://HOST:PORT`; they are tried until one answers
-    /// [default: http://127.0.0.1:3001 to 3005]
+    /// Some servers of the cluster, as `http://HOST[:PORT][/PATH]`; they are tried until one
+    /// answers [default: http://127.0.0.1:3001 to 3005]
     #[arg(long, value_name = "URL,...", env = "JANGADA_ENDPOINTS", value_delimiter = ',')]
     endpoints: Vec<Endpoint>,
-    /// For `https`: the certificate of the cluster's authority
+    /// For `https`: the certificate of the only authority to trust [default: those of the system]
     #[arg(long, value_name = "FILE", env = "JANGADA_CACERT")]
     cacert: Option<PathBuf>,
     /// A file whose first line is the token [default: the token in JANGADA_TOKEN]

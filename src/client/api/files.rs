@@ -209,8 +209,3 @@ fn verbatim(name: &str) -> &'static str {
         _ => "",
     }
 }
-
-/// Returns the path of the file with this name.
-pub fn file_path(name: &str) -> String {
-    format!("{FILES}{}", encode(name))
-}

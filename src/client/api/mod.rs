@@ -6,5 +6,5 @@ mod files;
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
 pub use files::{
     Appended, ChangeEvent, FILES, File, Page, Renamed, Version, encode, etag, file_location,
-    file_path, file_target, without_verbatim,
+    file_target, without_verbatim,
 };

@@ -1,0 +1,186 @@
+//! The response to one attempt at a request.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use awc::ClientResponse;
+use awc::http::StatusCode;
+use bytes::{Bytes, BytesMut};
+use futures_core::Stream;
+use tokio::time::{Instant, timeout_at};
+
+use super::call::Media;
+use super::endpoint::Endpoint;
+use super::error::{Error, Refusal};
+
+/// A response. Callers get only successful ones.
+pub(super) struct Answer {
+    pub(super) endpoint: Endpoint,
+    pub(super) status: StatusCode,
+    /// The hash of the body that was sent.
+    pub(super) sent: blake3::Hash,
+    silence: Duration,
+    /// Since when the caller has waited for the next bytes of the body.
+    waiting_since: Option<Instant>,
+    /// Its body, unless the caller reads it.
+    body: BytesMut,
+    response: ClientResponse,
+}
+
+/// The largest response body that is not a content, in bytes.
+const MAX_ANSWER: usize = 8 << 20;
+/// The lowest rate at which such a body may arrive, in bytes per second. Otherwise a byte now and
+/// then could keep the client waiting for weeks.
+const MIN_RATE: u64 = 1024;
+
+impl Answer {
+    pub(super) fn new(
+        endpoint: Endpoint,
+        response: ClientResponse,
+        sent: blake3::Hash,
+        silence: Duration,
+    ) -> Self {
+        let (status, body) = (response.status(), BytesMut::new());
+        Self { endpoint, status, sent, silence, waiting_since: None, body, response }
+    }
+
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        self.response.headers().get(name)?.to_str().ok()
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.header(name)?.parse().ok()
+    }
+
+    /// The error for a response that no jangada server would send.
+    pub(super) fn invalid(&self, reason: impl Into<String>) -> Error {
+        Error::InvalidResponse { endpoint: self.endpoint.clone(), reason: reason.into() }
+    }
+
+    /// Checks that the body is what was asked for, as far as the headers tell.
+    pub(super) fn check_media(&self, wanted: Media) -> Result<(), Error> {
+        if matches!(self.status, StatusCode::ACCEPTED | StatusCode::NO_CONTENT)
+            && wanted == Media::Json
+        {
+            return Ok(());
+        }
+        if let Some(coding) = self.header("content-encoding").filter(|it| *it != "identity") {
+            return Err(
+                self.invalid(format!("it is encoded with {coding}, which was not accepted"))
+            );
+        }
+        // JSON is parsed and a content is hashed, but anything could pass for text.
+        let (expected, may_be_missing) = match wanted {
+            Media::Json => ("application/json", true),
+            Media::Content => ("application/octet-stream", true),
+            Media::Text => ("text/plain", false),
+            Media::Events => ("text/event-stream", false),
+        };
+        match self.header("content-type").and_then(|it| it.split(';').next()).map(str::trim) {
+            Some(found) if found.eq_ignore_ascii_case(expected) => Ok(()),
+            None if may_be_missing => Ok(()),
+            found => {
+                let found = found.unwrap_or("of no type");
+                Err(self.invalid(format!("its answer is {found}, and should be {expected}")))
+            }
+        }
+    }
+
+    /// Reads the next bytes of the body; `None` at its end. If the future is dropped, the next one
+    /// continues to wait: a program that does something else every second must notice a server that
+    /// hangs, too.
+    ///
+    /// # Errors
+    /// If the connection breaks, or nothing arrives for `silence`.
+    pub(super) async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>, String> {
+        let since = *self.waiting_since.get_or_insert_with(Instant::now);
+        let next = poll_fn(|context| Pin::new(&mut self.response).poll_next(context));
+        let next = timeout_at(since + silence, next).await;
+        self.waiting_since = None;
+        match next {
+            Ok(None) => Ok(None),
+            Ok(Some(Ok(bytes))) => Ok(Some(bytes)),
+            Ok(Some(Err(error))) => Err(error.to_string()),
+            Err(_) => Err(format!("it sent nothing for {} s", silence.as_secs_f64())),
+        }
+    }
+
+    /// Reads the whole body, which must be small.
+    pub(super) async fn receive(&mut self) -> Result<(), String> {
+        let began = Instant::now();
+        while let Some(bytes) = self.chunk(self.silence).await? {
+            let body = &mut self.body;
+            if body.len() + bytes.len() > MAX_ANSWER {
+                return Err(format!("it has more than {MAX_ANSWER} bytes"));
+            }
+            body.extend_from_slice(&bytes);
+            if began.elapsed() > self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE) {
+                return Err(format!("it sends less than {MIN_RATE} bytes per second"));
+            }
+        }
+        // For awc, a connection that is closed too early is no error.
+        match self.number("content-length") {
+            Some(length) if length > self.body.len() as u64 => Err("it ended early".to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
+        serde_json::from_slice(&self.body).map_err(|error| self.invalid(error.to_string()))
+    }
+
+    /// Checks that this is how a server answers a request that returns nothing. Something else at
+    /// its address, such as the login page of a network, may answer any request with 200.
+    pub(super) fn without_content(self) -> Result<(), Error> {
+        match self.status {
+            StatusCode::ACCEPTED | StatusCode::NO_CONTENT => Ok(()),
+            status => {
+                Err(self.invalid(format!("its status is {status}, and should be 202 or 204")))
+            }
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// Reads an error response.
+    pub(super) async fn refusal(mut self) -> Refusal {
+        // What has arrived is better than nothing.
+        let _ = self.receive().await;
+        let mut refusal =
+            Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
+        let path = self.endpoint.path();
+        if refusal.code == "no_such_route" && !path.is_empty() {
+            refusal.detail = format!(
+                "the server has no such path: a proxy must remove `{path}` from it, and without \
+                 one the endpoint must have no path"
+            );
+        }
+        refusal
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_http::h1::Payload;
+    use awc::test::TestResponse;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const SILENCE: Duration = Duration::from_secs(8);
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_is_noticed_by_a_caller_that_waits_again_and_again() {
+        let (_sender, body) = Payload::create(false);
+        let response = TestResponse::default().finish().map_body(|_, _| body.into());
+        let mut answer = Answer::new("a:1".parse().unwrap(), response, blake3::hash(b""), SILENCE);
+        let mut waits = 0;
+        while timeout(Duration::from_secs(1), answer.chunk(SILENCE)).await.is_err() {
+            waits += 1;
+            assert!(waits < 10, "it waits for ever");
+        }
+    }
+}
