@@ -6,6 +6,7 @@
 //! call involves two of them (the locality of Herlihy and Wing). Properties of files keep the
 //! search short (see `search`). If it takes too long anyway, it ends with the verdict "undecided".
 
+mod books;
 mod model;
 mod required_calls;
 mod search;

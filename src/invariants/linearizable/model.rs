@@ -212,6 +212,8 @@ impl<'h> Model<'h> {
 impl Effect<'_> {
     /// The names that the call changes or reveals something about.
     pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
+        #[cfg(test)]
+        super::tests::count_work();
         let (name, other) = match *self {
             Self::Exists { name, .. }
             | Self::Read { name, .. }
@@ -274,6 +276,8 @@ impl Slot {
 
     /// The observed contents that begin with this content.
     pub(super) fn ranks(self) -> Range<usize> {
+        #[cfg(test)]
+        super::tests::count_work();
         match self {
             Self::Prefix { first, end, .. } => first..end,
             Self::Absent | Self::Unobserved => 0..0,

@@ -11,8 +11,8 @@ use std::ops::Range;
 
 use super::model::{Effect, Step};
 
-/// The maximum number of pieces to look up. Beyond that, requirements are missed, which only makes
-/// the search slower.
+/// The maximum number of pieces to look up, in addition to 256 per call. Beyond that, requirements
+/// are missed, which only makes the search slower.
 const MAX_LOOKUPS: usize = 1 << 23;
 
 /// The calls that observed contents require.
@@ -74,7 +74,7 @@ impl RequiredCalls {
                         reached.insert(to);
                     }
                 }
-                if lookups > MAX_LOOKUPS {
+                if lookups > MAX_LOOKUPS + 256 * steps.len() {
                     return required;
                 }
             }

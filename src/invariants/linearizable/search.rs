@@ -25,18 +25,22 @@
 //! * Calls with unknown outcome are tried last, only where they change something, and only directly
 //!   before a call on the same files, or on files linked to them by a rename. A configuration that
 //!   was reached before with fewer of them is not entered again.
+//!
+//! The work for one configuration does not grow with the history. So the rules that abandon one look
+//! at no more than [`SIGHT`] contents, calls or files: overlooking something only costs time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::NotLinearizable;
+use super::books::{Counters, Events, Unknowns, Visited, set};
 use super::model::{Effect, Model, Slot, Step};
 use super::required_calls::RequiredCalls;
 
-/// The memory for visited configurations, in words of 8 bytes (a million configurations, 128 MB).
-/// Beyond that, the search may repeat itself, which is slower, but still correct.
-const REMEMBERED: usize = 1 << 24;
+/// How many things of a kind are looked at to abandon a configuration.
+const SIGHT: usize = 64;
 
 pub(super) struct Search<'m, 'h> {
     model: &'m Model<'h>,
@@ -50,23 +54,37 @@ pub(super) struct Search<'m, 'h> {
     slots: Vec<Slot>,
     events: Events,
     reads: Vec<Reads>,
-    /// The calls that create a file with an observable content.
-    creates: Vec<usize>,
-    /// The calls that involve two files.
-    ties: Vec<usize>,
+    unknowns: Unknowns,
+    /// The open calls that create a file with an observable content, by their invocations: all of
+    /// them, and those for each name.
+    creates: Open,
+    creates_of: Vec<Open>,
+    /// For each name, the open renames to it.
+    renames_to: Vec<Open>,
     /// For each rank, how many unplaced answered calls observed that content.
-    awaited: Vec<usize>,
+    awaited_by: Vec<usize>,
+    /// The ranks for which that is not zero.
+    awaited: BTreeSet<usize>,
     /// For each rank, how many unplaced creates produce a prefix of that content.
-    sources: Vec<usize>,
+    sources: Counters,
+    /// The files that have a prefix of an observed content, by the first rank of those.
+    holders: BTreeSet<(usize, usize)>,
     needs: RequiredCalls,
-    /// The XOR of the keys of the placed answered calls.
+    /// The XOR of the keys of the placed answered calls, and of the `keys` of the files.
     fingerprint: u128,
-    /// A bit set of the placed calls with unknown outcome, except repeatable ones.
-    used: Vec<u64>,
-    /// The visited configurations: for each fingerprint, the values of `used`.
-    seen: BTreeMap<u128, Vec<Box<[u64]>>>,
-    remembered: usize,
+    keys: Vec<u128>,
+    /// The keys that were replaced, each with the length of the trail then, and its file.
+    replaced_keys: Vec<(usize, usize, u128)>,
+    visited: Visited,
+    /// How many calls of the trail had been placed before.
+    repeated: usize,
+    /// The longest trail without those, and how much of it the current one begins with.
+    longest: Vec<usize>,
+    shared: usize,
 }
+
+/// Calls that can still be placed, each with the time of its invocation.
+type Open = BTreeSet<(u64, usize)>;
 
 /// How often a call with unknown outcome may be placed.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -98,7 +116,7 @@ struct Placed {
 struct Fork {
     depth: usize,
     /// Only calls on these names are tried.
-    scope: Vec<bool>,
+    scope: Vec<usize>,
     choices: Vec<usize>,
     with_unknown: bool,
 }
@@ -114,52 +132,45 @@ struct Reads {
 impl<'m, 'h> Search<'m, 'h> {
     pub(super) fn new(model: &'m Model<'h>, multiplicity: Multiplicity) -> Self {
         let steps: Vec<_> = model.answered.iter().chain(&model.unknown).copied().collect();
+        let (answered, names) = (model.answered.len(), model.names.len());
         let mut reads: Vec<Reads> = model.names.iter().map(|_| Reads::default()).collect();
-        let (mut creates, mut ties) = (Vec::new(), Vec::new());
-        let none = || vec![0; model.observed.len()];
-        let (mut awaited, mut sources) = (none(), none());
-        for (place, step) in steps.iter().enumerate() {
-            match step.effect {
-                Effect::Create { slot, .. } => {
-                    slot.ranks().for_each(|rank| sources[rank] += 1);
-                    if slot != Slot::Unobserved {
-                        creates.push(place);
-                    }
-                }
-                effect if effect.ties() => ties.push(place),
-                _ => {}
-            }
-            match step.effect.demanded() {
-                Some((name, rank)) if place < model.answered.len() => {
-                    reads[name].steps.push(place);
-                    awaited[rank] += 1;
-                }
-                _ => {}
+        for (place, step) in model.answered.iter().enumerate() {
+            if let Some((name, _)) = step.effect.demanded() {
+                reads[name].steps.push(place);
             }
         }
         for reads in &mut reads {
             reads.steps.sort_by_key(|step| steps[*step].returned);
         }
-        Self {
-            awaited,
-            sources,
-            needs: RequiredCalls::new(&model.observed, &steps),
-            used: vec![0; model.unknown.len().div_ceil(64)],
-            remembered: 0,
-            events: Events::new(&model.answered),
-            answered: model.answered.len(),
-            placed: vec![false; steps.len()],
-            trail: Vec::new(),
-            slots: vec![Slot::Absent; model.names.len()],
-            fingerprint: 0,
-            seen: BTreeMap::new(),
+        let mut search = Self {
             model,
             multiplicity,
-            steps,
+            answered,
+            placed: vec![false; steps.len()],
+            trail: Vec::new(),
+            slots: vec![Slot::Absent; names],
+            events: Events::new(&model.answered),
             reads,
-            creates,
-            ties,
-        }
+            unknowns: Unknowns::new(answered, &model.unknown),
+            creates: Open::new(),
+            creates_of: vec![Open::new(); names],
+            renames_to: vec![Open::new(); names],
+            awaited_by: vec![0; model.observed.len()],
+            awaited: BTreeSet::new(),
+            sources: Counters::new(model.observed.len()),
+            holders: BTreeSet::new(),
+            needs: RequiredCalls::new(&model.observed, &steps),
+            fingerprint: 0,
+            keys: (0..names).map(|name| slot_key(name, Slot::Absent)).collect(),
+            replaced_keys: Vec::new(),
+            visited: Visited::default(),
+            repeated: 0,
+            longest: Vec::new(),
+            shared: 0,
+            steps,
+        };
+        (0..search.steps.len()).for_each(|step| search.count_open(step, true));
+        search
     }
 
     /// Searches until there is a verdict, or until `patience` configurations have been entered.
@@ -170,7 +181,6 @@ impl<'m, 'h> Search<'m, 'h> {
     ) -> (Option<Result<Linearization, NotLinearizable>>, usize) {
         let mut entered = 0;
         let mut forks: Vec<Fork> = Vec::new();
-        let mut longest: Vec<usize> = Vec::new();
         let mut unused = None;
         // The number of placed calls in the previous configuration.
         let mut since = 0;
@@ -181,23 +191,23 @@ impl<'m, 'h> Search<'m, 'h> {
                 unused = None;
             }
             if self.events.is_empty() {
-                let each_once = !self.trail.iter().any(|placed| placed.again);
-                return (Some(Ok(Linearization { each_once })), entered);
+                return (Some(Ok(Linearization { each_once: self.repeated == 0 })), entered);
             }
             if entered == patience {
                 return (None, entered);
             }
             entered += 1;
-            if self.is_feasible(since) && self.is_new(unused) {
+            let focus = self.focus(since);
+            if self.is_feasible(since, &focus) && self.is_new(unused, &focus) {
                 let scope = self.scope(unused);
                 let (depth, choices) = (self.trail.len(), self.answered_choices(&scope));
                 forks.push(Fork { depth, scope, choices, with_unknown: false });
             } else {
-                self.keep_longest(&mut longest);
+                self.keep_longest();
             }
             loop {
                 let Some(fork) = forks.last_mut() else {
-                    return (Some(Err(self.violation(&longest))), entered);
+                    return (Some(Err(self.violation())), entered);
                 };
                 self.backtrack_to(fork.depth);
                 since = fork.depth;
@@ -212,15 +222,16 @@ impl<'m, 'h> Search<'m, 'h> {
                     continue;
                 }
                 forks.pop();
-                self.keep_longest(&mut longest);
+                self.keep_longest();
             }
         }
     }
 
-    fn keep_longest(&self, longest: &mut Vec<usize>) {
-        if self.trail.len() > longest.len() && !self.trail.iter().any(|placed| placed.again) {
-            longest.clear();
-            longest.extend(self.trail.iter().map(|placed| placed.step));
+    fn keep_longest(&mut self) {
+        if self.trail.len() > self.longest.len() && self.repeated == 0 {
+            self.longest.truncate(self.shared);
+            self.longest.extend(self.trail[self.shared..].iter().map(|placed| placed.step));
+            self.shared = self.trail.len();
         }
     }
 
@@ -231,9 +242,10 @@ impl<'m, 'h> Search<'m, 'h> {
         };
         let before = changes.map(|change| change.map(|(name, _)| (name, self.slots[name])));
         for (name, slot) in changes.into_iter().flatten() {
-            self.slots[name] = slot;
+            self.put(name, slot);
         }
         let again = self.placed[step];
+        self.repeated += usize::from(again);
         if !again {
             self.mark(step, true);
         }
@@ -241,13 +253,27 @@ impl<'m, 'h> Search<'m, 'h> {
         true
     }
 
+    fn put(&mut self, name: usize, slot: Slot) {
+        let before = std::mem::replace(&mut self.slots[name], slot);
+        for (slot, holds) in [(before, false), (slot, true)] {
+            if let Slot::Prefix { first, .. } = slot {
+                set(&mut self.holders, (first, name), holds);
+            }
+        }
+    }
+
     fn backtrack_to(&mut self, depth: usize) {
+        self.shared = self.shared.min(depth);
+        while let Some((_, name, key)) = self.replaced_keys.pop_if(|(at, ..)| *at > depth) {
+            self.fingerprint ^= std::mem::replace(&mut self.keys[name], key) ^ key;
+        }
         for Placed { step, again, before } in self.trail.split_off(depth).into_iter().rev() {
+            self.repeated -= usize::from(again);
             if !again {
                 self.mark(step, false);
             }
             for (name, slot) in before.into_iter().flatten() {
-                self.slots[name] = slot;
+                self.put(name, slot);
             }
             if let Some((name, _)) = self.steps[step].effect.demanded() {
                 let returned = self.steps[step].returned;
@@ -261,21 +287,37 @@ impl<'m, 'h> Search<'m, 'h> {
 
     fn mark(&mut self, step: usize, placed: bool) {
         self.placed[step] = placed;
-        match step.checked_sub(self.answered) {
-            Some(_) if self.is_repeatable(step) => {}
-            Some(unknown) => self.used[unknown / 64] ^= 1 << (unknown % 64),
-            None => {
-                self.fingerprint ^= key([0, step, 0, 0, 0]);
-                if placed { self.events.unlink(step) } else { self.events.relink(step) }
+        let repeatable = self.is_repeatable(step);
+        if step < self.answered {
+            self.fingerprint ^= key([0, step, 0, 0, 0]);
+            if placed { self.events.unlink(step) } else { self.events.relink(step) }
+        } else {
+            self.unknowns.mark(step, placed, repeatable);
+            if !repeatable {
+                self.visited.mark(step, placed);
             }
         }
-        let left = |count: &mut usize| if placed { *count -= 1 } else { *count += 1 };
-        match self.steps[step].effect {
-            Effect::Create { slot, .. } => self.sources[slot.ranks()].iter_mut().for_each(left),
-            effect => match effect.demanded() {
-                Some((_, rank)) if step < self.answered => left(&mut self.awaited[rank]),
-                _ => {}
-            },
+        if !repeatable {
+            self.count_open(step, !placed);
+        }
+    }
+
+    /// Counts what the call can still do and still demands, or takes that back.
+    fn count_open(&mut self, step: usize, open: bool) {
+        let Step { effect, invoked, .. } = self.steps[step];
+        match (effect, effect.demanded()) {
+            (Effect::Create { name, slot: slot @ Slot::Prefix { .. }, .. }, _) => {
+                self.sources.add(slot.ranks(), if open { 1 } else { -1 });
+                set(&mut self.creates, (invoked, step), open);
+                set(&mut self.creates_of[name], (invoked, step), open);
+            }
+            (Effect::Rename { to, .. }, _) => set(&mut self.renames_to[to], (invoked, step), open),
+            (_, Some((_, rank))) if step < self.answered => {
+                let calls = &mut self.awaited_by[rank];
+                *calls = if open { *calls + 1 } else { *calls - 1 };
+                set(&mut self.awaited, rank, *calls > 0);
+            }
+            _ => {}
         }
     }
 
@@ -299,34 +341,43 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Whether the content of the file will never be observed, not even after more appends.
     fn is_unobservable(&self, slot: Slot) -> bool {
-        slot != Slot::Absent && slot.ranks().all(|rank| self.awaited[rank] == 0)
+        slot != Slot::Absent && self.awaited_among(slot.ranks()).next().is_none()
+    }
+
+    /// The first of these contents that are yet to be read.
+    fn awaited_among(&self, ranks: Range<usize>) -> impl Iterator<Item = usize> {
+        self.awaited.range(ranks).copied().take(SIGHT)
     }
 
     /// The answered calls to try next, the one answered first at the end.
-    fn answered_choices(&self, scope: &[bool]) -> Vec<usize> {
+    fn answered_choices(&self, scope: &[usize]) -> Vec<usize> {
         let mut choices = self.fitting(self.events.candidates(), scope);
         choices.sort_by_key(|step| std::cmp::Reverse(self.steps[*step].returned));
         choices
     }
 
     /// The calls with unknown outcome to try next, the one invoked first at the end.
-    fn unknown_choices(&self, scope: &[bool]) -> Vec<usize> {
-        let first_answer = self.steps[self.events.first_answered()].returned;
-        let invoked = (self.answered..self.steps.len())
-            .take_while(|step| self.steps[*step].invoked <= first_answer);
-        let fresh = invoked.clone().filter(|step| !self.placed[*step]);
-        let again = invoked.filter(|step| self.placed[*step] && self.is_repeatable(*step));
-        let unknown = fresh.chain(again);
-        let mut choices = self.fitting(unknown, scope);
+    fn unknown_choices(&self, scope: &[usize]) -> Vec<usize> {
+        let mut choices = self.fitting(self.open_unknowns(), scope);
         choices.retain(|step| self.helps(self.steps[*step].effect));
         choices.sort_unstable_by(|one, other| other.cmp(one));
         choices
     }
 
+    /// The calls with unknown outcome that may come next, those that are not placed first.
+    fn open_unknowns(&self) -> impl Iterator<Item = usize> {
+        let first_answer = self.steps[self.events.first_answered()].returned;
+        let invoked = move |step: &usize| self.steps[*step].invoked <= first_answer;
+        let Unknowns { fresh, again, .. } = &self.unknowns;
+        fresh.iter().copied().take_while(invoked).chain(again.iter().copied().take_while(invoked))
+    }
+
     /// For each effect among the calls that fit, the call answered first.
-    fn fitting(&self, steps: impl Iterator<Item = usize>, scope: &[bool]) -> Vec<usize> {
+    fn fitting(&self, steps: impl Iterator<Item = usize>, scope: &[usize]) -> Vec<usize> {
         let mut best: BTreeMap<Effect<'h>, usize> = BTreeMap::new();
-        for step in steps.filter(|step| self.steps[*step].effect.names().any(|name| scope[name])) {
+        for step in steps.filter(|step| {
+            self.steps[*step].effect.names().any(|name| scope.binary_search(&name).is_ok())
+        }) {
             let Step { effect, returned, .. } = self.steps[step];
             let kept = best.entry(effect).or_insert(step);
             if returned < self.steps[*kept].returned {
@@ -345,7 +396,7 @@ impl<'m, 'h> Search<'m, 'h> {
         changes.into_iter().any(|(name, slot)| self.slots[name] != slot && !hides(slot))
     }
 
-    /// The names of which the next call must involve at least one.
+    /// The names of which the next call must involve at least one, sorted.
     ///
     /// A call with unknown outcome that has just been placed could be placed later instead, as long
     /// as none of the calls in between involve its files. So the next call must do so, or must
@@ -354,34 +405,30 @@ impl<'m, 'h> Search<'m, 'h> {
     ///
     /// Otherwise, some call must be placed before the first response that is due. Calls on names
     /// that no call links to those of the due one can be placed after it instead.
-    fn scope(&self, unused: Option<usize>) -> Vec<bool> {
-        let mut scope = vec![false; self.slots.len()];
-        let due = self.events.first_answered();
-        let from = self.steps[unused.unwrap_or(due)].effect;
-        from.names().for_each(|name| scope[name] = true);
-        let first_answer = self.steps[due].returned;
-        let open = |step: &&usize| self.is_open(**step, first_answer);
-        let ties: Vec<_> = self.ties.iter().filter(open).collect();
-        let mut size = 0;
-        while size != scope.iter().filter(|inside| **inside).count() {
-            size = scope.iter().filter(|inside| **inside).count();
-            let tied = scope.clone();
-            for tie in &ties {
-                let effect = self.steps[**tie].effect;
-                if effect.names().any(|name| tied[name]) {
-                    effect.names().for_each(|name| scope[name] = true);
-                }
-            }
-            if unused.is_some() {
-                break;
+    fn scope(&self, unused: Option<usize>) -> Vec<usize> {
+        let from = unused.unwrap_or_else(|| self.events.first_answered());
+        let mut scope: BTreeSet<usize> = self.steps[from].effect.names().collect();
+        let open = self.events.candidates().chain(self.open_unknowns());
+        let ties: Vec<_> = open.map(|step| self.steps[step].effect).filter(Effect::ties).collect();
+        loop {
+            let tied = ties.iter().filter(|tie| tie.names().any(|name| scope.contains(&name)));
+            let (tied, size): (Vec<_>, _) = (tied.flat_map(Effect::names).collect(), scope.len());
+            scope.extend(tied);
+            if unused.is_some() || scope.len() == size {
+                return scope.into_iter().collect();
             }
         }
-        scope
     }
 
-    /// Whether the call can be placed before a response at this time.
-    fn is_open(&self, step: usize, answer: u64) -> bool {
-        (!self.placed[step] || self.is_repeatable(step)) && self.steps[step].invoked <= answer
+    /// The files to look at after the calls from `since` on were placed: all, if they are few.
+    fn focus(&self, since: usize) -> Vec<usize> {
+        if self.slots.len() <= SIGHT {
+            return (0..self.slots.len()).collect();
+        }
+        let steps = self.trail[since..].iter().map(|placed| placed.step);
+        let names =
+            steps.chain(self.events.candidates()).flat_map(|it| self.steps[it].effect.names());
+        names.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     fn is_repeatable(&self, step: usize) -> bool {
@@ -398,13 +445,13 @@ impl<'m, 'h> Search<'m, 'h> {
         other.is_some_and(|other| names(step).any(|name| names(other).any(|other| other == name)))
     }
 
-    /// Whether every file can still get the content of its next read, and the calls placed from
+    /// Whether these files can still get the content of their next reads, and the calls placed from
     /// `since` on have lost no content that is yet to be read.
-    fn is_feasible(&mut self, since: usize) -> bool {
+    fn is_feasible(&mut self, since: usize, files: &[usize]) -> bool {
         if self.trail[since..].iter().any(|placed| self.loses(placed)) {
             return false;
         }
-        (0..self.slots.len()).all(|name| match self.next_read(name) {
+        files.iter().all(|&name| match self.next_read(name) {
             None => true,
             Some((rank, returned)) => {
                 self.slots[name].begins(rank) || self.can_be_put(name, rank, returned)
@@ -415,24 +462,25 @@ impl<'m, 'h> Search<'m, 'h> {
     /// Whether a content that is yet to be read was overwritten, or requires the placed call at
     /// another point.
     fn loses(&self, placed: &Placed) -> bool {
-        let is_awaited = |rank: &usize| self.awaited[*rank] > 0;
         let overwritten = placed.before.into_iter().flatten().any(|(_, slot)| {
             let lost = |rank: usize| {
                 let made = self.needs.first[rank].filter(|first| *first <= slot.len());
                 !self.is_held(rank, made.unwrap_or(0))
-                    && (made.is_some() || self.sources[rank] == 0)
+                    && (made.is_some() || self.sources.is_zero(rank))
             };
-            slot.ranks().filter(is_awaited).any(lost)
+            self.awaited_among(slot.ranks()).any(lost)
         });
         overwritten
             || self.needs.of_step[placed.step].iter().any(|(ranks, len)| {
-                ranks.clone().filter(is_awaited).any(|rank| !self.is_held(rank, *len))
+                self.awaited_among(ranks.clone()).any(|rank| !self.is_held(rank, *len))
             })
     }
 
-    /// Whether a file has at least this many bytes of the observed content.
+    /// Whether a file may have at least this many bytes of the observed content.
     fn is_held(&self, rank: usize, len: usize) -> bool {
-        self.slots.iter().any(|slot| slot.begins(rank) && slot.len() >= len)
+        let slots =
+            self.holders.range(..=(rank, usize::MAX)).rev().map(|(_, name)| self.slots[*name]);
+        may_have(slots, |slot| slot.begins(rank) && slot.len() >= len)
     }
 
     /// The rank of the content that the next unplaced read observed, and the time of its response.
@@ -448,44 +496,38 @@ impl<'m, 'h> Search<'m, 'h> {
     /// Whether an unplaced create or rename can, before this time, put a prefix of the observed
     /// content under this name.
     fn can_be_put(&self, name: usize, rank: usize, before: u64) -> bool {
-        let open = |step: &usize| self.is_open(*step, before);
-        let renamed = self.ties.iter().any(|step| {
-            open(step)
-                && matches!(self.steps[*step].effect, Effect::Rename { to, .. } if to == name)
-        });
-        let created = self.creates.iter().filter(|step| open(step)).any(|step| {
-            matches!(self.steps[*step].effect, Effect::Create { name: target, slot, .. }
-                if slot.begins(rank) && (renamed || target == name))
-        });
-        created || renamed && self.slots.iter().any(|slot| slot.begins(rank))
+        let in_time = ..=(before, usize::MAX);
+        let renamed = self.renames_to[name].range(in_time).next().is_some();
+        let creates = if renamed { &self.creates } else { &self.creates_of[name] };
+        let begins = |(_, step): &(u64, usize)| matches!(self.steps[*step].effect, Effect::Create { slot, .. } if slot.begins(rank));
+        renamed && self.is_held(rank, 0)
+            || !self.sources.is_zero(rank) && may_have(creates.range(in_time), begins)
     }
 
     /// Whether no configuration was visited that is at least as good: with the same answered calls
     /// placed, the same files, and no calls with unknown outcome placed that are not placed now.
-    fn is_new(&mut self, unused: Option<usize>) -> bool {
-        let mut fingerprint = self.fingerprint ^ unused.map_or(0, |step| key([4, step, 0, 0, 0]));
-        for (name, slot) in self.slots.iter().enumerate() {
-            let slot = if self.is_unobservable(*slot) { Slot::Unobserved } else { *slot };
-            fingerprint ^= slot_key(name, slot);
+    /// The `files` include all that have changed.
+    fn is_new(&mut self, unused: Option<usize>, files: &[usize]) -> bool {
+        for &name in files {
+            let slot = self.slots[name];
+            let key =
+                slot_key(name, if self.is_unobservable(slot) { Slot::Unobserved } else { slot });
+            let replaced = std::mem::replace(&mut self.keys[name], key);
+            if replaced != key {
+                self.fingerprint ^= replaced ^ key;
+                self.replaced_keys.push((self.trail.len(), name, replaced));
+            }
         }
-        let covers = |seen: &[u64]| seen.iter().zip(&self.used).all(|(seen, now)| seen & !now == 0);
-        let known = self.seen.get(&fingerprint);
-        if known.is_some_and(|sets| sets.iter().any(|seen| covers(seen))) {
-            return false;
-        }
-        if self.remembered < REMEMBERED {
-            self.remembered += 16 + self.used.len();
-            self.seen.entry(fingerprint).or_default().push(self.used.as_slice().into());
-        }
-        true
+        let fingerprint = self.fingerprint ^ unused.map_or(0, |step| key([4, step, 0, 0, 0]));
+        self.visited.insert(fingerprint, &self.placed)
     }
 
     /// Extends the longest order as far as possible, and returns it as evidence.
-    fn violation(mut self, longest: &[usize]) -> NotLinearizable {
-        let everywhere = vec![true; self.slots.len()];
+    fn violation(mut self) -> NotLinearizable {
+        let everywhere = Vec::from_iter(0..self.slots.len());
         self.backtrack_to(0);
-        for step in longest {
-            self.place(*step);
+        for step in std::mem::take(&mut self.longest) {
+            self.place(step);
         }
         loop {
             self.place_safe_calls();
@@ -504,74 +546,9 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 }
 
-/// The invocations and responses of the unplaced calls by time: a doubly linked list from which a
-/// call can be removed, and to which it can be restored, in constant time (in reverse order).
-struct Events {
-    next: Vec<usize>,
-    previous: Vec<usize>,
-}
-
-impl Events {
-    /// The sentinel before the first event and after the last. The events of step `s` are `2s + 1`,
-    /// its invocation, and `2s + 2`, its response.
-    const HEAD: usize = 0;
-
-    fn new(steps: &[Step<'_>]) -> Self {
-        let mut moments = vec![u64::MAX];
-        moments.extend(steps.iter().flat_map(|step| [step.invoked, step.returned]));
-        let mut order: Vec<_> = (1..moments.len()).collect();
-        // Calls that share a time are concurrent: invocations come before responses.
-        order.sort_by_key(|event| (moments[*event], event % 2 == 0));
-        let mut next = vec![Self::HEAD; moments.len()];
-        let mut previous = next.clone();
-        let mut last = Self::HEAD;
-        for event in order {
-            (next[last], previous[event]) = (event, last);
-            last = event;
-        }
-        previous[Self::HEAD] = last;
-        Self { next, previous }
-    }
-
-    fn invocation(step: usize) -> usize {
-        2 * step + 1
-    }
-
-    fn is_empty(&self) -> bool {
-        self.next[Self::HEAD] == Self::HEAD
-    }
-
-    /// The step that is invoked next after this event, unless a response comes first.
-    fn invoked_after(&self, event: usize) -> Option<usize> {
-        let next = self.next[event];
-        (next % 2 == 1).then_some(next / 2)
-    }
-
-    /// The steps that were invoked before any was answered.
-    fn candidates(&self) -> impl Iterator<Item = usize> {
-        let first = self.invoked_after(Self::HEAD);
-        std::iter::successors(first, |step| self.invoked_after(Self::invocation(*step)))
-    }
-
-    fn first_answered(&self) -> usize {
-        let last = self.candidates().last().map_or(Self::HEAD, Self::invocation);
-        (self.next[last] - 1) / 2
-    }
-
-    fn unlink(&mut self, step: usize) {
-        for event in [Self::invocation(step), Self::invocation(step) + 1] {
-            let (previous, next) = (self.previous[event], self.next[event]);
-            (self.next[previous], self.previous[next]) = (next, previous);
-        }
-    }
-
-    /// Reverts the latest [`Events::unlink`] that has not been reverted.
-    fn relink(&mut self, step: usize) {
-        for event in [Self::invocation(step) + 1, Self::invocation(step)] {
-            let (previous, next) = (self.previous[event], self.next[event]);
-            (self.next[previous], self.previous[next]) = (event, event);
-        }
-    }
+/// Whether one of the first [`SIGHT`] items is such, or there are more of them.
+fn may_have<T>(mut items: impl Iterator<Item = T>, is_such: impl FnMut(T) -> bool) -> bool {
+    items.by_ref().take(SIGHT).any(is_such) || items.next().is_some()
 }
 
 fn slot_key(name: usize, slot: Slot) -> u128 {

@@ -1,6 +1,8 @@
 //! Hand-written and random histories, both valid and invalid, and a checker that is simple enough
 //! to be obviously correct.
 
+mod growth;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -9,6 +11,7 @@ use proptest::test_runner::RngSeed;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+pub(super) use self::growth::count_work;
 use super::model::Model;
 use super::search::{Linearization, Multiplicity, Search};
 use super::{

@@ -1,0 +1,201 @@
+//! What the search keeps track of as it places calls and takes them back, in the reverse order. No
+//! operation takes longer because the history is long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::model::{Effect, Step};
+
+/// The invocations and responses of the unplaced calls by time: a doubly linked list from which a
+/// call can be removed, and to which it can be restored, in constant time (in reverse order).
+pub(super) struct Events {
+    next: Vec<usize>,
+    previous: Vec<usize>,
+}
+
+impl Events {
+    /// The sentinel before the first event and after the last. The events of step `s` are `2s + 1`,
+    /// its invocation, and `2s + 2`, its response.
+    pub(super) const HEAD: usize = 0;
+
+    pub(super) fn new(steps: &[Step<'_>]) -> Self {
+        let mut moments = vec![u64::MAX];
+        moments.extend(steps.iter().flat_map(|step| [step.invoked, step.returned]));
+        let mut order: Vec<_> = (1..moments.len()).collect();
+        // Calls that share a time are concurrent: invocations come before responses.
+        order.sort_by_key(|event| (moments[*event], event % 2 == 0));
+        let mut next = vec![Self::HEAD; moments.len()];
+        let mut previous = next.clone();
+        let mut last = Self::HEAD;
+        for event in order {
+            (next[last], previous[event]) = (event, last);
+            last = event;
+        }
+        previous[Self::HEAD] = last;
+        Self { next, previous }
+    }
+
+    pub(super) fn invocation(step: usize) -> usize {
+        2 * step + 1
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.next[Self::HEAD] == Self::HEAD
+    }
+
+    /// The step that is invoked next after this event, unless a response comes first.
+    pub(super) fn invoked_after(&self, event: usize) -> Option<usize> {
+        let next = self.next[event];
+        (next % 2 == 1).then_some(next / 2)
+    }
+
+    /// The steps that were invoked before any was answered.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = usize> {
+        let first = self.invoked_after(Self::HEAD);
+        std::iter::successors(first, |step| self.invoked_after(Self::invocation(*step)))
+    }
+
+    pub(super) fn first_answered(&self) -> usize {
+        let last = self.candidates().last().map_or(Self::HEAD, Self::invocation);
+        (self.next[last] - 1) / 2
+    }
+
+    pub(super) fn unlink(&mut self, step: usize) {
+        for event in [Self::invocation(step), Self::invocation(step) + 1] {
+            let (previous, next) = (self.previous[event], self.next[event]);
+            (self.next[previous], self.previous[next]) = (next, previous);
+        }
+    }
+
+    /// Reverts the latest [`Events::unlink`] that has not been reverted.
+    pub(super) fn relink(&mut self, step: usize) {
+        for event in [Self::invocation(step) + 1, Self::invocation(step)] {
+            let (previous, next) = (self.previous[event], self.next[event]);
+            (self.next[previous], self.previous[next]) = (event, event);
+        }
+    }
+}
+
+/// The calls with unknown outcome that may come next. Calls with equal effects are placed in the
+/// order of their invocations, so only one of them is of interest at a time.
+pub(super) struct Unknowns {
+    /// The number of the first such call. Later ones were invoked later.
+    first: usize,
+    /// For each call, the next one with the same effect.
+    successors: Vec<Option<usize>>,
+    /// For each effect, the first call that is not placed.
+    pub(super) fresh: BTreeSet<usize>,
+    /// For each effect that may be repeated, the first call, if it is placed.
+    pub(super) again: BTreeSet<usize>,
+    leads: Vec<bool>,
+}
+
+impl Unknowns {
+    pub(super) fn new(first: usize, unknown: &[Step<'_>]) -> Self {
+        let mut successors = vec![None; unknown.len()];
+        let mut earliest: BTreeMap<Effect<'_>, usize> = BTreeMap::new();
+        for (place, step) in unknown.iter().enumerate().rev() {
+            successors[place] = earliest.insert(step.effect, first + place);
+        }
+        let fresh: BTreeSet<usize> = earliest.into_values().collect();
+        let leads = (0..unknown.len()).map(|place| fresh.contains(&(first + place))).collect();
+        Self { first, successors, fresh, again: BTreeSet::new(), leads }
+    }
+
+    pub(super) fn mark(&mut self, step: usize, placed: bool, repeatable: bool) {
+        set(&mut self.fresh, step, !placed);
+        if let Some(successor) = self.successors[step - self.first] {
+            set(&mut self.fresh, successor, placed);
+        }
+        if repeatable && self.leads[step - self.first] {
+            set(&mut self.again, step, placed);
+        }
+    }
+}
+
+/// Puts an item into a set, or takes it out.
+pub(super) fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, inside: bool) {
+    if inside {
+        set.insert(item);
+    } else {
+        set.remove(&item);
+    }
+}
+
+/// The configurations that were visited, each with the calls of unknown outcome that it had used.
+/// These are paths in a tree, so that a long one is neither copied nor compared as a whole.
+#[derive(Default)]
+pub(super) struct Visited {
+    by_fingerprint: BTreeMap<u128, Vec<Option<usize>>>,
+    count: usize,
+    tree: Vec<Used>,
+    /// The nodes of the calls that are used now.
+    path: Vec<usize>,
+}
+
+struct Used {
+    step: usize,
+    parent: Option<usize>,
+    depth: usize,
+}
+
+impl Visited {
+    /// The most configurations that are remembered (128 MB). Beyond that they are forgotten, and
+    /// the search may repeat itself, which is slower, but still correct.
+    const MOST: usize = 1 << 20;
+
+    pub(super) fn mark(&mut self, step: usize, used: bool) {
+        if used {
+            self.tree.push(Used {
+                step,
+                parent: self.path.last().copied(),
+                depth: self.path.len(),
+            });
+            self.path.push(self.tree.len() - 1);
+        } else {
+            self.path.pop();
+        }
+    }
+
+    /// Adds the current configuration, unless one with this fingerprint was visited that had used
+    /// no call which is not `placed` now. Returns whether it did.
+    pub(super) fn insert(&mut self, fingerprint: u128, placed: &[bool]) -> bool {
+        let covers = |last: &Option<usize>| {
+            let nodes = std::iter::successors(*last, |node| self.tree[*node].parent);
+            let own = |node: &usize| self.path.get(self.tree[*node].depth) != Some(node);
+            nodes.take_while(own).all(|node| placed[self.tree[node].step])
+        };
+        if self.by_fingerprint.get(&fingerprint).is_some_and(|known| known.iter().any(covers)) {
+            return false;
+        }
+        if self.count == Self::MOST {
+            (self.by_fingerprint, self.count) = (BTreeMap::new(), 0);
+        }
+        self.count += 1;
+        self.by_fingerprint.entry(fingerprint).or_default().push(self.path.last().copied());
+        true
+    }
+}
+
+/// Counters of which a whole range is changed at a time (a Fenwick tree of their differences).
+pub(super) struct Counters(Vec<isize>);
+
+impl Counters {
+    pub(super) fn new(len: usize) -> Self {
+        Self(vec![0; len])
+    }
+
+    pub(super) fn add(&mut self, range: Range<usize>, amount: isize) {
+        for (mut at, amount) in [(range.start, amount), (range.end, -amount)] {
+            while let Some(sum) = self.0.get_mut(at) {
+                *sum += amount;
+                at |= at + 1;
+            }
+        }
+    }
+
+    pub(super) fn is_zero(&self, at: usize) -> bool {
+        let parts = std::iter::successors(Some(at), |at| (at & (at + 1)).checked_sub(1));
+        parts.map(|at| self.0[at]).sum::<isize>() == 0
+    }
+}
