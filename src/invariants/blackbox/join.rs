@@ -15,6 +15,7 @@ use super::reader::{Event, Gap, Recording, RecordingError, Stream};
 use super::record::{Record, RecordedInput, StateSummary, Step};
 use super::replayer::{Divergence, NodeReplayer};
 use super::report::{Difference, Report, ServerReport};
+use super::scout::Scout;
 use crate::Fact;
 
 /// For how long after a gap in a server's recording messages may arrive that it sent during the
@@ -29,6 +30,7 @@ const MAX_DIFFERENCES: usize = 20;
 struct Participant {
     server: ServerId,
     stream: Stream,
+    scout: Scout,
     next: Option<Event>,
     /// The Unix time of `next`, in nanoseconds.
     due: u64,
@@ -87,8 +89,10 @@ pub fn replay(
         more: 0,
         violation: None,
     };
+    join.look_ahead()?;
     while let Some(place) = join.choose() {
         join.advance(place)?;
+        join.look_ahead()?;
     }
     Ok(join.report())
 }
@@ -112,6 +116,7 @@ impl Participant {
         let mut participant = Self {
             server: recording.server(),
             stream: recording.stream(),
+            scout: Scout::new(recording),
             next: None,
             due: 0,
             pause: (0, 0),
@@ -184,17 +189,38 @@ impl Join<'_> {
 
     /// Whether it receives a message next that has not been sent yet in the replay. If the
     /// recording of the sender had a gap just before, the message may be missing, so it is waited
-    /// for only as long as the sender may still send it.
+    /// for only if the sender is going to send it.
     fn waits(&self, participant: &Participant) -> bool {
-        let Some((from, _)) = participant.awaits() else { return false };
-        let sender = self.participants.iter().find(|participant| participant.server == from);
-        let sees = |sender: &&Participant| match sender.next {
-            Some(Event::Begin { .. }) => true,
-            Some(_) => sender.seen_since.is_some(),
-            None => false,
+        let is_coming = |(sender, (_, message)): (usize, (ServerId, &Message))| {
+            self.participants[sender].scout.has_seen(participant.server, message)
         };
-        let may = sender.filter(sees).is_some_and(|it| it.due <= participant.due + SKEW);
-        (may && !self.has_been_sent(participant)) || self.never_sent(participant)
+        self.never_sent(participant)
+            || self.possible_sender(participant).zip(participant.awaits()).is_some_and(is_coming)
+    }
+
+    /// Returns who may yet send the message that it receives next, unless it was sent in a gap.
+    fn possible_sender(&self, participant: &Participant) -> Option<usize> {
+        let (from, _) = participant.awaits()?;
+        if self.is_known(from, participant.hears_from()) || self.has_been_sent(participant) {
+            return None;
+        }
+        let place = self.participants.iter().position(|sender| sender.server == from)?;
+        let sender = &self.participants[place];
+        let sees =
+            matches!(sender.next.as_ref()?, Event::Begin { .. }) || sender.seen_since.is_some();
+        (sees && sender.due <= participant.due.saturating_add(SKEW)).then_some(place)
+    }
+
+    /// Sends the scouts as far as [`waits`](Self::waits) needs them.
+    fn look_ahead(&mut self) -> Result<(), RecordingError> {
+        for receiver in 0..self.participants.len() {
+            let until = self.participants[receiver].due.saturating_add(SKEW);
+            if let Some(sender) = self.possible_sender(&self.participants[receiver]) {
+                let sender = &mut self.participants[sender];
+                sender.scout.advance(sender.file, until)?;
+            }
+        }
+        Ok(())
     }
 
     fn has_been_sent(&self, participant: &Participant) -> bool {

@@ -34,6 +34,7 @@ mod record;
 mod recorder;
 mod replayer;
 mod report;
+mod scout;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -161,6 +161,37 @@ fn trace_shows_state_at_the_beginning_and_no_crash_at_a_gap() {
     assert_eq!(trace.matches(&format!(" {leader} started")).count(), 1);
 }
 
+/// The leader is killed before its last records are written, and starts again within the time by
+/// which clocks may differ.
+#[test]
+fn messages_from_a_gap_delay_no_event() {
+    let mut cluster = TestCluster::start(LARGE);
+    cluster.propose(50);
+    let leader = cluster.leader();
+    cluster.paused = Some(leader);
+    cluster.pass(Duration::from_millis(600));
+    cluster.restart(leader, true);
+    cluster.paused = None;
+    cluster.propose(50);
+    cluster.pass(Duration::from_secs(2));
+    let folder = cluster.end();
+    let changes_of_role = || {
+        let mut trace = Vec::new();
+        let report = replay(&recordings(&folder), Some(&mut trace)).unwrap();
+        assert!(report.is_equal(), "{report}");
+        let trace = String::from_utf8(trace).unwrap();
+        trace.lines().filter(|line| line.contains(" (term ")).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let whole = changes_of_role();
+    assert!(whole.iter().any(|line| line.contains("is leader (term 2)")), "{whole:?}");
+    let path = folder.path().join(leader.to_string());
+    let mut lives = lives(&path);
+    let kept = lives[0].1.len() - 30;
+    lives[0].1.truncate(kept);
+    put(&path, lives);
+    assert_eq!(changes_of_role(), whole);
+}
+
 /// With the setting `blackbox = "off"`, for example.
 #[test]
 fn server_may_have_run_without_a_recording() {

@@ -1,0 +1,61 @@
+//! Looks ahead in the recording of a server, to learn whether it will send a message.
+//!
+//! After a gap, a message that has not been sent in the replay was either sent during the gap, or
+//! will be sent soon by a server whose clock is ahead. Waiting for one of the first kind would date
+//! all that follows it too late.
+
+use jangada_raft::{Message, ServerId};
+
+use super::cluster_view::ClusterView;
+use super::reader::{Event, Recording, RecordingError, Stream};
+use super::replayer::NodeReplayer;
+
+/// A second replay of a server, which goes on only when it is asked.
+pub(super) struct Scout {
+    server: ServerId,
+    stream: Stream,
+    replayer: Option<NodeReplayer>,
+    /// The Unix time that it has reached, in nanoseconds.
+    reached: u64,
+    /// It has no monitor and no trace, and only notes the messages.
+    view: ClusterView<'static>,
+}
+
+impl Scout {
+    pub(super) fn new(recording: &Recording) -> Self {
+        let (server, stream) = (recording.server(), recording.stream());
+        Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
+    }
+
+    /// Goes beyond this Unix time. Files before the one with the number `file` are skipped.
+    pub(super) fn advance(&mut self, file: u64, wall: u64) -> Result<(), RecordingError> {
+        while self.reached <= wall {
+            match (self.stream.next()?, &mut self.replayer) {
+                (None, _) => break,
+                (Some(Event::Begin { header, .. }), _) if header.number < file => {
+                    self.replayer = None;
+                }
+                (Some(Event::Begin { header, checkpoint, continues }), replayer) => {
+                    let goes_on = replayer.as_mut().filter(|_| continues);
+                    if goes_on.is_none_or(|it| it.check_checkpoint(&header, &checkpoint).is_err()) {
+                        *replayer = Some(NodeReplayer::new(&header, *checkpoint));
+                    }
+                }
+                (Some(Event::Record(_, record)), Some(replayer)) => {
+                    self.reached = replayer.wall_at(&record);
+                    // The replay itself reports a difference.
+                    if replayer.play(&record, &mut self.view).is_err() {
+                        self.replayer = None;
+                    }
+                }
+                (Some(Event::Record(..) | Event::Gap(_)), _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the server has sent this message, as far as the scout has come.
+    pub(super) fn has_seen(&self, to: ServerId, message: &Message) -> bool {
+        self.view.was_sent(self.server, to, message)
+    }
+}
