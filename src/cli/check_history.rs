@@ -1,33 +1,31 @@
 //! `jangada check-history`: checks a recorded history for linearizability.
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 use jangada::invariants::{History, LinearizabilityError, Summary, check_linearizable};
 
-use super::{Outcome, invalid_file, print, stopwatch};
+use super::{Outcome, invalid, print, stopwatch};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The history: JSON lines, as `jangada run --history` and `history PATH` write them
+    /// The history: JSON lines, as `jangada run --history` and `history PATH` write them; `-` for
+    /// standard input
     file: PathBuf,
 }
 
 /// Checks a history. Exits with 0 if it is linearizable, 1 if it is not, 2 if it cannot be read,
 /// and 3 if the check was inconclusive.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    let path = &arguments.file;
-    let file = File::open(path).map_err(|error| invalid_file(path, error))?;
-    let history = History::read_lines(BufReader::new(file));
-    let history = history.map_err(|error| invalid_file(path, error))?;
+    let name = jangada_text::name(&arguments.file);
+    let history = History::read_file(&arguments.file);
+    let history = history.map_err(|error| invalid(format!("{name}: {error}")))?;
     let clock = stopwatch();
     let checked = check_linearizable(&history);
     let took = clock().as_secs_f64();
     let (mark, text, code) = verdict(&checked);
-    print(format_args!("{mark} {} ({took:.2} s)\n{text}\n", path.display()));
+    print(format_args!("{mark} {name} ({took:.2} s)\n{text}\n"));
     Ok(ExitCode::from(code))
 }
 

@@ -14,11 +14,14 @@
 //! same clock. A content is a string with one character, U+0000 to U+00FF, for each byte.
 
 use std::io::{self, BufRead, Read, Write};
+use std::path::Path;
+
+use jangada_text::{Limits, Line, Lines};
 
 use super::history::{Call, Content, History, Operation, Outcome};
 
-/// The maximum length of a line in bytes: a megabyte of content in which every byte is escaped.
-const MAX_LINE: usize = 8 << 20;
+/// A line has room for a megabyte of content in which every byte is escaped.
+const LIMITS: Limits = Limits { bytes: 1 << 30, line: 8 << 20 };
 const MAX_CALLS: usize = 1_000_000;
 /// The maximum size of all contents in a history, in bytes.
 const MAX_CONTENT: usize = 256 << 20;
@@ -46,31 +49,23 @@ impl History {
     ///
     /// # Errors
     /// For the first line that is not a call, or that exceeds the limits: a million calls, 256 MiB
-    /// of contents, 8 MiB a line.
+    /// of contents, 1 GiB of text, 8 MiB a line.
     pub fn read_lines(input: impl BufRead) -> io::Result<Self> {
-        Self::read_within(input, MAX_CALLS)
+        Self::read_within(Lines::new(input, LIMITS), MAX_CALLS)
     }
 
-    fn read_within(mut input: impl BufRead, max_calls: usize) -> io::Result<Self> {
+    /// As [`read_lines`](Self::read_lines), from a file, or from standard input for `-`.
+    #[doc(hidden)]
+    pub fn read_file(path: &Path) -> io::Result<Self> {
+        Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)
+    }
+
+    fn read_within(lines: Lines<impl Read>, max_calls: usize) -> io::Result<Self> {
         let (mut history, mut bytes) = (Self::new(), 0);
-        let mut text = String::new();
-        for line in 1_u64.. {
-            let failed = |why: String| io::Error::other(format!("line {line}: {why}"));
-            text.clear();
-            let mut limited = (&mut input).take(MAX_LINE as u64 + 1);
-            let length = limited.read_line(&mut text);
-            match length.map_err(|error| failed(format!("cannot be read: {error}")))? {
-                0 => break,
-                length if length > MAX_LINE => {
-                    let why = format!("longer than {MAX_LINE} bytes, which is the limit of a line");
-                    return Err(failed(why));
-                }
-                _ if text.trim().is_empty() => continue,
-                _ => {}
-            }
-            let call: Call = serde_json::from_str(&text).map_err(|error| {
-                failed(format!("this is not a call: {error}. A line looks like {EXAMPLE}"))
-            })?;
+        for line in lines {
+            let line = line?;
+            let failed = |why: String| io::Error::other(format!("line {}: {why}", line.number));
+            let Some(call) = parse(&line).map_err(failed)? else { continue };
             bytes += contents(&call).map(|content| content.0.len()).sum::<usize>();
             if history.calls().len() == max_calls || bytes > MAX_CONTENT {
                 return Err(failed(format!(
@@ -82,6 +77,29 @@ impl History {
         }
         Ok(history)
     }
+}
+
+/// Returns the call in a line, unless it is blank.
+fn parse(line: &Line) -> Result<Option<Call>, String> {
+    let text = jangada_text::trim(&line.text);
+    if text.is_empty() {
+        return Ok(None);
+    }
+    if line.guessed {
+        return Err("cannot be read: it is not UTF-8; save the history as UTF-8".to_owned());
+    }
+    serde_json::from_str(text).map(Some).map_err(|error| {
+        // In a string such a blank is content, so it cannot simply be replaced.
+        let rest = text.get(error.column().saturating_sub(1)..).unwrap_or_default();
+        match rest.chars().next().filter(|it| !it.is_ascii() && jangada_text::is_blank(*it)) {
+            Some(blank) => format!(
+                "column {} has the blank U+{:04X}, which JSON does not allow; use a plain space",
+                error.column(),
+                u32::from(blank)
+            ),
+            None => format!("this is not a call: {error}. A line looks like {EXAMPLE}"),
+        }
+    })
 }
 
 fn contents(call: &Call) -> impl Iterator<Item = &Content> {
@@ -187,18 +205,32 @@ mod tests {
             assert!(message.starts_with(expected), "{message}\n{expected}");
         }
         assert!(message(b"\xff").starts_with("line 3: cannot be read: "));
-        let endless = vec![b' '; MAX_LINE + 1];
-        assert_eq!(
-            message(&endless),
-            "line 3: longer than 8388608 bytes, which is the limit of a line"
-        );
+        let blank = message(good.replace(',', ",\u{a0}").as_bytes());
+        assert!(blank.starts_with("line 3: column 13 has the blank U+00A0"), "{blank}");
+        let endless = vec![b' '; LIMITS.line + 1];
+        assert_eq!(message(&endless), "line 3 is longer than 8 MiB, which is the limit of a line");
+    }
+
+    #[test]
+    fn a_history_is_read_as_editors_and_shells_save_it() {
+        let history = History::from_calls(calls()).expect("is well formed");
+        let mut text = Vec::new();
+        history.write_lines(&mut text).expect("memory takes it");
+        let text = String::from_utf8(text).expect("JSON is UTF-8");
+        let marked = format!("\u{feff}{}", text.replace('\n', "\u{a0}\r\n"));
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [marked.as_bytes(), &wide] {
+            assert_eq!(History::read_lines(saved).expect("is a history"), history);
+        }
     }
 
     #[test]
     fn no_history_is_longer_than_the_limit() {
         let line = "{\"client\":1,\"operation\":{\"read\":{\"name\":\"a\"}},\"invoked\":5}\n";
-        assert!(History::read_within(line.repeat(9).as_bytes(), 9).is_ok());
-        let error = History::read_within(line.repeat(10).as_bytes(), 9).expect_err("is too long");
+        let read =
+            |calls| History::read_within(Lines::new(line.repeat(calls).as_bytes(), LIMITS), 9);
+        assert!(read(9).is_ok());
+        let error = read(10).expect_err("is too long");
         assert!(error.to_string().starts_with("line 10: 1000000 calls and "), "{error}");
     }
 }
