@@ -25,6 +25,8 @@ mod notices;
 #[cfg(unix)]
 mod options;
 mod paint;
+#[cfg(unix)]
+mod piped;
 mod plain;
 #[cfg(unix)]
 mod prompt;

@@ -39,6 +39,7 @@ pub(crate) struct Prompt(Arc<Mutex<String>>);
 pub(crate) struct Lines {
     lines: tokio_mpsc::Receiver<io::Result<Line>>,
     done: mpsc::SyncSender<()>,
+    put_back: Option<Line>,
 }
 
 impl Default for Prompt {
@@ -73,7 +74,7 @@ impl Lines {
                 }
             }
         });
-        Self { lines, done }
+        Self { lines, done, put_back: None }
     }
 
     /// Returns the next line, or `None` at the end. Waits until [`done`](Self::done) was called for
@@ -82,7 +83,15 @@ impl Lines {
     /// # Errors
     /// If the input cannot be read. There are no more lines after that.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Line>> {
-        self.lines.recv().await.transpose()
+        match self.put_back.take() {
+            Some(line) => Ok(Some(line)),
+            None => self.lines.recv().await.transpose(),
+        }
+    }
+
+    /// Makes the latest line, which is not done, the next one again.
+    pub(crate) fn put_back(&mut self, line: Line) {
+        self.put_back = Some(line);
     }
 
     /// Marks the line as executed, so that the next one may be read.

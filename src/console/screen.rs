@@ -20,6 +20,8 @@ pub(crate) struct Terminal {
     errors: Paint,
     /// Whether a person types the lines, and reads the output.
     pub(super) terminal: bool,
+    /// Whether the lines of a scenario are shown as they run.
+    pub(super) echoes: bool,
     notice_sink: NoticeSink,
     bar: SharedProgressBar,
     /// How wide it is, in columns.
@@ -70,6 +72,7 @@ impl Terminal {
             output,
             errors,
             terminal,
+            echoes: true,
             notice_sink,
             bar,
             columns: Cell::new(COLUMNS),
@@ -238,7 +241,7 @@ impl Screen for Terminal {
     }
 
     fn step(&self, step: &Step) {
-        if !matches!(self.notice_sink, NoticeSink::Stderr) {
+        if self.echoes && !matches!(self.notice_sink, NoticeSink::Stderr) {
             for line in step.comment.lines().chain([step.text.as_str()]) {
                 let line = escape_control(line);
                 self.show(&self.output.paint(Color::Grey, format!("> {line}")));

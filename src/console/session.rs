@@ -1,14 +1,17 @@
 //! A session in real time, from its greeting to its end.
 
 use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
+use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, Servers, TraceEvent};
 use jangada_files::{Answer, Query, escape_control};
+use jangada_lab::replay::passing;
 use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
-use jangada_lab::why::LiveRun;
+use jangada_lab::why::{LiveRun, explain_live};
 use jangada_raft::ServerId;
 use jangada_script::{Inquiry, Statement, pluralize};
 use rustyline::ExternalPrinter;
@@ -17,6 +20,7 @@ use tokio::sync::oneshot;
 use super::helper::{LineHelper, SharedContext};
 use super::notices::{NoticeFilter, NoticeSender};
 use super::paint::Color;
+use super::piped;
 use super::prompt::{self, Lines, Prompt};
 use super::screen::{NoticeSink, SharedProgressBar, Terminal};
 use super::virtual_session::{OUTCOME_UNKNOWN, may_change_files};
@@ -24,9 +28,9 @@ use super::{Options, SessionOptions, virtual_prompt};
 use crate::fleet::RemoteCluster;
 
 /// The exit status after a line that could not be carried out.
-const EXIT_FAILED: u8 = 1;
+pub(super) const EXIT_FAILED: u8 = 1;
 /// The exit status after a line that does not parse.
-const EXIT_PARSE_ERROR: u8 = 2;
+pub(super) const EXIT_PARSE_ERROR: u8 = 2;
 /// The most file names that completion offers.
 const MAX_NAMES: u64 = 1000;
 /// How long completion waits for the file names.
@@ -56,7 +60,11 @@ pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
         return virtual_prompt::open(options);
     }
-    exit_code(jangada_actors::run(ClockKind::Real, run(options)).and_then(|status| status))
+    let ended = jangada_actors::run(ClockKind::Real, run(options)).and_then(|ended| ended);
+    exit_code(ended.and_then(|ended| match ended {
+        ControlFlow::Break(status) => Ok(status),
+        ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options),
+    }))
 }
 
 /// Returns the exit code of a session that ended with this result.
@@ -103,7 +111,8 @@ pub(super) fn end_line(
     })
 }
 
-async fn run(options: &Options) -> io::Result<u8> {
+/// Returns the exit status, or the input if it turns out to be a scenario.
+async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     if !options.connect.is_empty() {
         let remote = match RemoteCluster::connect(options.remote_options()?).await {
@@ -111,7 +120,7 @@ async fn run(options: &Options) -> io::Result<u8> {
             Err(error) => {
                 // It may have the words of a server.
                 writeln!(io::stderr(), "jangada: {}", escape_control(&error.to_string()))?;
-                return Ok(EXIT_FAILED);
+                return Ok(ControlFlow::Break(EXIT_FAILED));
             }
         };
         let servers = remote.resolve(&Servers::All).unwrap_or_default().len();
@@ -123,7 +132,8 @@ async fn run(options: &Options) -> io::Result<u8> {
         );
         let (lines, screen) =
             open_terminal(ClockKind::Real, options.session, &context, &prompt, &greeting)?;
-        return Session::start(remote, screen, context).run_lines(lines, options.session).await;
+        let session = Session::start(remote, screen, context);
+        return session.run_lines(lines, options.session).await.map(ControlFlow::Break);
     }
     let seed = options.seed();
     context.update(|context| context.servers = (1..=options.servers).map(ServerId).collect());
@@ -133,7 +143,7 @@ async fn run(options: &Options) -> io::Result<u8> {
          `help` lists the commands, Tab completes them, Ctrl-D exits. Seed: {seed}.",
         pluralize(options.servers as usize, "server")
     );
-    let (lines, screen) =
+    let (mut lines, screen) =
         open_terminal(ClockKind::Real, options.session, &context, &prompt, &greeting)?;
     let sandbox = Sandbox::start(SandboxOptions {
         servers: options.servers,
@@ -144,7 +154,17 @@ async fn run(options: &Options) -> io::Result<u8> {
         ..SandboxOptions::default()
     });
     let sandbox = sandbox.map_err(io::Error::other)?;
-    Session::start(sandbox, screen, context).run_lines(lines, options.session).await
+    let session = Session::start(sandbox, screen, context);
+    if !session.screen.terminal && piped::is_scenario(&mut lines).await? {
+        session.runner.end().await;
+        return Ok(ControlFlow::Continue(lines));
+    }
+    session.run_lines(lines, options.session).await.map(ControlFlow::Break)
+}
+
+/// Whether a person types the lines, and reads the output.
+pub(super) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal()
 }
 
 /// Opens the input and the output of a session, and greets a person who types.
@@ -155,7 +175,7 @@ pub(super) fn open_terminal(
     prompt: &Prompt,
     greeting: &str,
 ) -> io::Result<(Lines, Rc<Terminal>)> {
-    let interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
+    let interactive = is_interactive();
     let output = options.color.paint(io::stdout().is_terminal());
     let errors = options.color.paint(io::stderr().is_terminal());
     let bar = SharedProgressBar::default();
@@ -221,28 +241,42 @@ impl<C: Explain> Session<C> {
             }
             flow = self.execute_line(text) => flow,
         };
-        let variables = self.runner.variables().keys().cloned().collect();
-        let servers = self.runner.cluster().resolve(&Servers::All).unwrap_or_default();
-        self.context.update(|context| {
-            context.variables = variables;
-            context.servers = servers;
-        });
-        if changes && self.screen.terminal {
-            self.refresh_file_names();
+        if self.screen.terminal {
+            let variables = self.runner.variables().keys().cloned().collect();
+            let servers = self.runner.cluster().resolve(&Servers::All).unwrap_or_default();
+            self.context.update(|context| {
+                context.variables = variables;
+                context.servers = servers;
+            });
+            if changes {
+                self.refresh_file_names();
+            }
         }
         flow
     }
 
-    /// Answers a `why`, or executes the line.
     async fn execute_line(&mut self, text: &str) -> Result<Flow, Failure> {
-        let Ok(Some(Statement::Why(inquiry))) =
-            jangada_script::parse(text, self.runner.variables())
-        else {
-            return self.runner.run_line(text).await;
-        };
-        let answer = C::explain(&self.runner, inquiry).await?;
-        self.screen.print(answer.trim_end());
+        match jangada_script::parse(text, self.runner.variables()) {
+            Ok(Some(Statement::Why(inquiry))) => {
+                self.screen.print(C::explain(&self.runner, inquiry).await?.trim_end());
+            }
+            Ok(Some(Statement::Save(path))) => self.save(&path).await?,
+            _ => return self.runner.run_line(text).await,
+        }
         Ok(Flow::Next)
+    }
+
+    /// Saves the session as a scenario that was seen to pass, although its run cannot be the same.
+    async fn save(&self, path: &str) -> Result<(), Failure> {
+        let file = jangada_text::expand_home(Path::new(path));
+        let text = self.runner.recorded_scenario(file.parent().unwrap_or(Path::new("")))?;
+        let (text, failed) = aside(move |_| passing(text, &file)).await??;
+        self.runner.save_with(path, |_| Ok(text))?;
+        if failed > 0 {
+            let lines = pluralize(failed, "line");
+            self.screen.print(&format!("virtual time goes differently: `try for` marks {lines}"));
+        }
+        Ok(())
     }
 
     /// Fetches the names of the files in the background, so that the prompt does not wait for them.
@@ -272,19 +306,25 @@ impl Explain for Sandbox {
             votes: sandbox.events().votes(),
             status,
         };
-        let (done, answer) = oneshot::channel();
-        // The servers keep running meanwhile.
-        #[expect(clippy::disallowed_methods, reason = "runs other clusters, in virtual time")]
-        std::thread::spawn(move || {
-            let answer = jangada_lab::why::explain_live(&|| done.is_closed(), live, &inquiry);
-            // The question may have been interrupted.
-            let _ = done.send(answer);
-        });
-        let failed =
-            |why: String| Failure::Other(format!("the question cannot be answered: {why}"));
-        let answer = answer.await.map_err(|_| failed("the replay panicked".into()))?;
-        Ok(answer.map_err(|error| failed(error.to_string()))?.to_string())
+        let answer = aside(move |given_up| explain_live(given_up, live, &inquiry)).await?;
+        let failed = |error| Failure::Other(format!("the question cannot be answered: {error}"));
+        Ok(answer.map_err(failed)?.to_string())
     }
+}
+
+/// Runs replays on another thread, while the servers keep running. `work` can ask whether it was
+/// interrupted.
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let (done, result) = oneshot::channel();
+    #[expect(clippy::disallowed_methods, reason = "runs other clusters, in virtual time")]
+    std::thread::spawn(move || {
+        let result = work(&|| done.is_closed());
+        // It may have been interrupted.
+        let _ = done.send(result);
+    });
+    result.await.map_err(|_| Failure::Other("the replay panicked".to_owned()))
 }
 
 impl Explain for RemoteCluster {

@@ -1,13 +1,13 @@
 //! A session in virtual time at a terminal, or in a pipe.
 
-use std::io;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::ClockKind;
-use jangada_lab::replay::Timeline;
+use jangada_lab::replay::{Debugger, Timeline};
 use jangada_lab::run::{Failure, Flow};
 use jangada_raft::{ServerId, Time};
 use jangada_script::{Scenario, pluralize};
@@ -16,9 +16,12 @@ use super::helper::SharedContext;
 use super::notices::Notice;
 use super::options::{Options, SessionOptions};
 use super::paint::Paint;
-use super::prompt::Prompt;
-use super::screen::Terminal;
-use super::session::{end_line, exit_code, open_terminal};
+use super::piped;
+use super::prompt::{self, Lines, Prompt};
+use super::screen::{NoticeSink, SharedProgressBar, Terminal};
+use super::session::{
+    EXIT_FAILED, EXIT_PARSE_ERROR, end_line, exit_code, is_interactive, open_terminal,
+};
 use super::virtual_session::{RealTime, Session, SessionScreen};
 use super::wall_clock::WallClock;
 
@@ -30,8 +33,50 @@ pub fn replay(scenario: &Scenario, path: &Path, options: SessionOptions) -> Exit
 
 /// Opens the console in virtual time, on a new cluster.
 pub(super) fn open(options: &Options) -> ExitCode {
-    let timeline = Timeline::interactive(options.servers, options.seed(), options.disks);
-    exit_code(run(timeline, Path::new(""), options.session))
+    exit_code(match is_interactive() {
+        true => run(new_timeline(options), Path::new(""), options.session),
+        false => run_piped(prompt::piped_lines(), options),
+    })
+}
+
+fn new_timeline(options: &Options) -> Timeline {
+    Timeline::interactive(options.servers, options.seed(), options.disks)
+}
+
+/// Runs the lines of a pipe, and first the scenario that it may begin with.
+pub(super) fn run_piped(mut lines: Lines, options: &Options) -> io::Result<u8> {
+    let paint = |terminal| options.session.color.paint(terminal);
+    let (output, errors) = (paint(io::stdout().is_terminal()), paint(io::stderr().is_terminal()));
+    let bar = SharedProgressBar::default();
+    let mut screen = Terminal::new(output, errors, false, NoticeSink::Inline, bar);
+    screen.echoes = false;
+    let screen = Rc::new(screen);
+    let wall_clock = Rc::new(WallClock::new(false)?);
+    let timeline = match wall_clock.block_on(piped::is_scenario(&mut lines))? {
+        false => new_timeline(options),
+        true => match wall_clock.block_on(piped::read_scenario(&mut lines, options))? {
+            Ok(scenario) => Timeline::new(&scenario, Path::new(piped::NAME)),
+            Err(error) => {
+                screen.report_failure(&Failure::Scenario { file: piped::NAME.into(), error }, None);
+                return Ok(EXIT_PARSE_ERROR);
+            }
+        },
+    };
+    let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
+    let mut status = 0;
+    while session.debugger.has_steps() {
+        screen.begin_line(None);
+        if let Err(failure) = session.carry_out("play")? {
+            screen.report_failure(&failure, None);
+            status = EXIT_FAILED;
+        }
+        screen.end_line()?;
+        if status != 0 && !options.session.keep_going {
+            return Ok(status);
+        }
+    }
+    let after = run_lines(session, lines, &screen, &wall_clock, options.session, |_| {})?;
+    Ok(status.max(after))
 }
 
 fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u8> {
@@ -39,24 +84,39 @@ fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(Time::default()));
     let greeting = greeting(&timeline, path);
-    let (mut lines, screen) =
-        open_terminal(ClockKind::Virtual, options, &context, &prompt, &greeting)?;
+    let (lines, screen) = open_terminal(ClockKind::Virtual, options, &context, &prompt, &greeting)?;
     let wall_clock = Rc::new(WallClock::new(screen.terminal)?);
-    let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
+    let session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
+    run_lines(session, lines, &screen, &wall_clock, options, |debugger| {
+        prompt.set(prompt_at(debugger.now()));
+        context.update(|context| {
+            context.variables = debugger.variables().keys().cloned().collect();
+            context.files = debugger.known_files();
+        });
+    })
+}
+
+/// Executes the lines, and returns the exit status. `prepare` is called before a person types.
+fn run_lines(
+    mut session: Session,
+    mut lines: Lines,
+    screen: &Terminal,
+    wall_clock: &WallClock,
+    options: SessionOptions,
+    prepare: impl Fn(&Debugger),
+) -> io::Result<u8> {
     let mut status = 0;
     while let Some(line) = wall_clock.block_on(lines.next())? {
         screen.begin_line(line.columns);
         // Ctrl-C does not interrupt a line that comes after it.
         wall_clock.take_interrupt();
         let done = session.carry_out(&line.text)?;
-        if end_line(&screen, done, line.number, options, &mut status)? == Flow::Quit {
+        if end_line(screen, done, line.number, options, &mut status)? == Flow::Quit {
             break;
         }
-        prompt.set(prompt_at(session.debugger.now()));
-        context.update(|context| {
-            context.variables = session.debugger.variables().keys().cloned().collect();
-            context.files = session.debugger.known_files();
-        });
+        if screen.terminal {
+            prepare(&session.debugger);
+        }
         lines.done();
     }
     screen.set_watching(false);

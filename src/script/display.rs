@@ -323,6 +323,8 @@ impl Display for Statement {
             Self::TryIntervene(order) => write!(f, "try {order}"),
             Self::Messages(None) => f.write_str("messages"),
             Self::Messages(Some(number)) => write!(f, "messages {number}"),
+            Self::TryFor { time, line } => write!(f, "try for {} {line}", Time(*time)),
+            Self::AsTyped => f.write_str("as-typed"),
             Self::Clients(Clients { count, time, every, at, reading }) => {
                 write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
                 if let Some(server) = at {

@@ -362,11 +362,19 @@ const SCENARIOS: &[Keyword] = &[
     },
     Keyword {
         names: &["try"],
-        usage: "try ORDER",
-        help: "Runs a command on the cluster, and continues if it is refused",
+        usage: "try ORDER | try for TIME LINE",
+        help: "Continues if the order is refused, or if the line fails or takes longer",
         example: "try crash leader",
         arguments: "ORDER",
         grammar: Grammar::Statement(parse::attempt),
+    },
+    Keyword {
+        names: &["as-typed"],
+        usage: "as-typed",
+        help: "Runs the rest as the prompt in virtual time does; `save` writes it",
+        example: "as-typed",
+        arguments: "",
+        grammar: Grammar::Statement(|_| Ok(Statement::AsTyped)),
     },
     Keyword {
         names: &["expect"],

@@ -177,6 +177,9 @@ pub(super) fn wait(c: &mut Cursor<'_>) -> Result<Statement> {
 /// Parses the order after `try`; for file commands there is `expect refused`. The keyword is looked
 /// up here, not by a recursive call, so that a line of many `try`s cannot exhaust the stack.
 pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
+    if c.eat_keyword("for") {
+        return attempt_for(c);
+    }
     let start = c.position();
     let token = c.next_word("an order, such as `crash leader`")?;
     let word = keyword(&token, keywords::all(), "help")?;
@@ -190,6 +193,29 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     }
     let message = "`try` can only precede a command on the cluster, such as `crash leader`";
     Err(ParseError::new(c.span_since(start), message))
+}
+
+/// Parses what follows `try for`.
+fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
+    let time = value::duration(c, None)?;
+    let start = c.position();
+    // Checked first, so that a line of many `try`s cannot exhaust the stack.
+    let line = if c.eat_keyword("try") { None } else { Some(statement(c)?) };
+    match line {
+        None
+        | Some(
+            Statement::Let { .. }
+            | Statement::AsTyped
+            | Statement::Quit
+            | Statement::Why(_)
+            | Statement::TimeTravel(_)
+            | Statement::Setting(_),
+        ) => {
+            let message = "`try for` can only precede a command, a `wait` or an `expect`";
+            Err(ParseError::new(c.span_since(start), message))
+        }
+        Some(line) => Ok(Statement::TryFor { time, line: Box::new(line) }),
+    }
 }
 
 /// The average think time of a client, by default.

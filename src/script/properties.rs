@@ -12,6 +12,7 @@ use super::*;
 const STATEMENTS: &[&str] = &[
     "crash SERVERS",
     "try remove SERVERS",
+    "try for TIME append NAME TEXT",
     "speed SERVERS TIME",
     "apply SERVERS TIME",
     "disk SERVERS TIME",

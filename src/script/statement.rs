@@ -28,6 +28,13 @@ pub enum Statement {
     TryIntervene(Intervention),
     /// Shows the messages in flight, or the one with this number.
     Messages(Option<u64>),
+    /// A line that may fail, and that is given up after this time.
+    TryFor {
+        time: Duration,
+        line: Box<Statement>,
+    },
+    /// From here on, lines end as at the prompt in virtual time.
+    AsTyped,
     Clients(Clients),
     File {
         call: FileCall,

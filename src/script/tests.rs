@@ -549,6 +549,9 @@ fn try_accepts_only_orders() {
         assert_eq!(error(line).message, advice, "{line}");
     }
     assert_eq!(error(&"try ".repeat(16_000)).message, advice);
+    for line in ["try for 1s quit", "try for 1s let a = leader", &"try for 1s ".repeat(5000)] {
+        assert!(error(line).message.starts_with("`try for` can only precede"), "{line}");
+    }
     assert!(error("try crahs 1").message.contains("did you mean `crash`?"));
 }
 

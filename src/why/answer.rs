@@ -22,15 +22,27 @@ pub struct Answer {
     pub chain: Vec<ChainLink>,
     /// How many replays it took.
     pub replays: usize,
-    /// How many orders could be left out.
     #[doc(hidden)]
-    pub left_out: usize,
+    pub examined: Examined,
     /// Whether the answer is about a replay that was not identical to the original run.
     #[doc(hidden)]
     pub replayed: bool,
     /// The elected leaders of the run that the answer is about, by term.
     #[doc(hidden)]
     pub elected: BTreeMap<Term, ServerId>,
+}
+
+/// How the orders before a symptom were examined.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
+pub struct Examined {
+    /// How many were carried out.
+    pub orders: usize,
+    /// How many of them were left out alone, and how many only together with others.
+    pub in_turn: usize,
+    pub in_groups: usize,
+    /// How many others were refused. No replay has them.
+    pub refused: usize,
 }
 
 /// What leaving out orders has shown.
@@ -43,11 +55,11 @@ pub enum Verdict {
     Because(Cause),
     /// The symptom does not occur if any one of these orders is left out.
     EachNecessary(Vec<Cause>),
-    /// Each of these orders is enough to cause the symptom: it disappears only if all of them are
+    /// Each of these orders is enough to cause the symptom, which disappears if all of them are
     /// left out.
     EachSufficient(Vec<Cause>),
-    /// The symptom disappears only if all of these orders are left out, and not each of them is
-    /// enough.
+    /// The symptom disappears if all of these orders are left out together. Not each of them was
+    /// found to be enough.
     JointlyNecessary(Vec<Cause>),
     /// The symptom occurs without any order.
     NoOrder,
@@ -101,6 +113,38 @@ impl Verdict {
             Self::NotTrue | Self::NoOrder | Self::Unconfirmed => &[],
         }
     }
+
+    #[doc(hidden)]
+    pub fn causes_mut(&mut self) -> &mut [Cause] {
+        match self {
+            Self::Because(cause) => std::slice::from_mut(cause),
+            Self::EachNecessary(causes)
+            | Self::EachSufficient(causes)
+            | Self::JointlyNecessary(causes) => causes,
+            Self::NotTrue | Self::NoOrder | Self::Unconfirmed => &mut [],
+        }
+    }
+}
+
+impl Display for Examined {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { orders, in_turn, in_groups, .. } = *self;
+        let were = if in_turn == 1 { "was" } else { "were" };
+        match (orders, in_groups) {
+            (1, _) => f.write_str("the one order before it was left out"),
+            _ if in_turn == orders => {
+                write!(f, "the {orders} orders before it were left out in turn")
+            }
+            (_, 0) => {
+                write!(f, "{in_turn} of the {orders} orders before it {were} left out in turn")
+            }
+            _ => write!(
+                f,
+                "{in_turn} of the {orders} orders before it {were} left out in turn, {in_groups} \
+                 with others"
+            ),
+        }
+    }
 }
 
 impl Display for Symptom {
@@ -137,10 +181,7 @@ impl Display for Answer {
     /// Writes several lines: the symptom, its causes, and how it came about.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.statement)?;
-        let orders = match self.left_out {
-            1 => "the one order before it was left out".to_owned(),
-            orders => format!("the {orders} orders before it were left out in turn"),
-        };
+        let orders = self.examined;
         match &self.verdict {
             Verdict::NotTrue => return Ok(()),
             Verdict::Because(cause) if cause.alone => writeln!(
@@ -158,10 +199,10 @@ impl Display for Answer {
                 )?;
             }
             Verdict::JointlyNecessary(_) => {
-                writeln!(f, "It would not be so only without all of these ({orders}):")?;
+                writeln!(f, "Without all of these together it would not be so ({orders}):")?;
             }
-            Verdict::NoOrder if self.left_out == 0 => {
-                writeln!(f, "No order was given before it, so none caused it.")?;
+            Verdict::NoOrder if orders.orders == 0 => {
+                writeln!(f, "No order was carried out before it, so none caused it.")?;
             }
             Verdict::NoOrder => {
                 writeln!(f, "No order caused it: it is so without all of them, too.")?;
@@ -173,6 +214,9 @@ impl Display for Answer {
         for cause in self.verdict.causes() {
             let line = cause.line.map_or(String::new(), |line| format!("   (line {line})"));
             writeln!(f, "  {:>8} s  {}{line}", cause.at, cause.text)?;
+        }
+        if orders.refused > 0 && self.verdict != Verdict::Unconfirmed {
+            writeln!(f, "(Orders that were refused were left out of every replay.)")?;
         }
         if self.replayed {
             writeln!(f, "(The same was done again in virtual time; moments differ a little.)")?;

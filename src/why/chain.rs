@@ -78,7 +78,10 @@ pub fn chain(
     let mut builder =
         ChainBuilder { observation, members, timing, ends, clocks, links: BTreeMap::new() };
     for cause in causes {
-        let text = phrase::describe(&cause.orders, &observation.run_log.started(cause.seq));
+        let text = match (&cause.orders[..], &cause.interventions[..]) {
+            ([], [order, ..]) => format!("`{order}` was ordered"),
+            (orders, _) => phrase::describe(orders, &observation.run_log.started(cause.seq)),
+        };
         builder.add(Rank::End, cause.seq, cause.at, text);
     }
     match symptom {

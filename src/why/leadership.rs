@@ -1,7 +1,6 @@
 //! Who led when, according to the events of a run.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::{Configuration, Index, ServerId, Term, Time};
@@ -70,13 +69,6 @@ impl Leadership {
     /// Returns the last leader up to this moment, which may have led for no time at all.
     pub(super) fn last_until(&self, at: Time) -> Option<ServerId> {
         self.0.iter().rev().filter(|(since, _)| *since <= at).find_map(|(_, leader)| *leader)
-    }
-
-    /// Returns for how long there was no leader between these moments.
-    pub(super) fn absence(&self, from: Time, to: Time) -> Duration {
-        let ends = self.0.iter().skip(1).map(|(since, _)| *since).chain([to]);
-        let spans = self.0.iter().zip(ends).filter(|((_, leader), _)| leader.is_none());
-        spans.map(|((since, _), end)| end.min(to).since((*since).max(from))).sum()
     }
 }
 

@@ -19,8 +19,8 @@ pub use answer::{Answer, Cause, Verdict};
 pub use chain::ChainLink;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use answer::Examined;
 pub use chain::chain;
-pub use phrase::is_there_and_back;
 pub use recorded::{compose_answer, explain_events, from_trace_alone};
 pub use run_log::{RunLog, TraceItem};
 pub use suspect::{Suspect, suspects};

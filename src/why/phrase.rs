@@ -22,8 +22,7 @@ pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
 }
 
 /// Whether these are the two orders of one line with `<->`.
-#[doc(hidden)]
-pub fn is_there_and_back(there: &Order, back: &Order) -> bool {
+fn is_there_and_back(there: &Order, back: &Order) -> bool {
     let (mut there, mut back) = (there.clone(), back.clone());
     let same = std::mem::discriminant(&there) == std::mem::discriminant(&back);
     match (there.servers_mut().as_slice(), back.servers_mut().as_slice()) {

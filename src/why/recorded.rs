@@ -55,12 +55,12 @@ pub fn compose_answer(
             Answer { replayed: true, ..answer }
         }
         confirmed => {
-            let (replays, left_out) =
-                confirmed.as_ref().map_or((0, 0), |it| (it.replays, it.left_out));
+            let (replays, examined) =
+                confirmed.as_ref().map(|it| (it.replays, it.examined)).unwrap_or_default();
             let verdict = confirmed.map_or(Verdict::Unconfirmed, |it| it.verdict);
             let replayed = verdict != Verdict::Unconfirmed;
             let chain = chain::chain(&symptom, &[], observation, timing);
-            Answer { chain, replays, left_out, replayed, ..Answer::of(symptom, verdict) }
+            Answer { chain, replays, examined, replayed, ..Answer::of(symptom, verdict) }
         }
     }
 }

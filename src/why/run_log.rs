@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jangada_actors::{Order, Servers, TraceEvent, TraceKind};
+use jangada_actors::{Intervention, Order, Servers, TraceEvent, TraceKind};
 use jangada_raft::{
     Configuration, HandoverReason, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time,
 };
@@ -36,8 +36,8 @@ pub struct RunLog {
     applied: Index,
     /// The roles of the servers, to resolve orders about the leader or the followers.
     roles: BTreeMap<ServerId, (RoleKind, Term)>,
-    /// Whether an order was refused because it named a server that does not exist.
-    lacks_server: bool,
+    /// Whether events were dropped, and whether messages were.
+    dropped: (bool, bool),
 }
 
 /// Something that happened.
@@ -58,6 +58,11 @@ pub(super) enum Event {
     /// An order was given. `leader` and `followers` are replaced with the servers that were meant.
     Ordered {
         order: Order,
+        refused: bool,
+    },
+    /// An order was given that only a sandbox can carry out.
+    Intervened {
+        order: Intervention,
         refused: bool,
     },
     Started(ServerId),
@@ -193,9 +198,14 @@ impl RunLog {
         self.applied
     }
 
-    /// Whether an order was refused because it named a server that does not exist.
-    pub fn lacks_server(&self) -> bool {
-        self.lacks_server
+    /// Whether no event was dropped.
+    pub fn has_all_events(&self) -> bool {
+        !self.dropped.0
+    }
+
+    /// Whether neither an event nor a message was dropped.
+    pub(super) fn is_whole(&self) -> bool {
+        self.dropped == (false, false)
     }
 
     /// Returns the highest number of a server that has started.
@@ -280,7 +290,7 @@ impl RunLog {
                 return self.add_message(at, number, from, to, MessageStatus::Lost(why.clone()));
             }
             TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
-            TraceKind::OrderRefused { ref why, .. } => return self.refusal(why),
+            TraceKind::OrderRefused { .. } => return self.refusal(),
             TraceKind::Applied { index, .. } => return self.applied = self.applied.max(index),
             TraceKind::Started { server, .. } => {
                 self.roles.insert(server, (RoleKind::Follower, Term(0)));
@@ -328,21 +338,26 @@ impl RunLog {
         self.messages.push_back(Record { at, seq: self.last_seq, what });
         if self.messages.len() > Self::MAX {
             self.messages.pop_front();
+            self.dropped.1 = true;
         }
     }
 
-    fn refusal(&mut self, why: &str) {
-        self.lacks_server |= why.starts_with("there is no S");
+    fn refusal(&mut self) {
         // The order is the event before this.
-        if let Some(Record { what: Event::Ordered { refused, .. }, .. }) = self.events.back_mut() {
+        if let Some(Event::Ordered { refused, .. } | Event::Intervened { refused, .. }) =
+            self.events.back_mut().map(|event| &mut event.what)
+        {
             *refused = true;
         }
     }
 
     fn order(&mut self, at: Time, text: &str) {
-        let Ok(Some(Statement::Order(mut order))) = jangada_script::parse(text, &Variables::new())
-        else {
-            return;
+        let mut order = match jangada_script::parse(text, &Variables::new()) {
+            Ok(Some(Statement::Order(order))) => order,
+            Ok(Some(Statement::Intervene(order))) => {
+                return self.add_event(at, Event::Intervened { order, refused: false });
+            }
+            _ => return,
         };
         // For a disk fault, a group means only the servers whose disks can have it.
         if !matches!(order, Order::DiskFault { .. }) {
@@ -383,6 +398,7 @@ impl RunLog {
         self.events.push_back(Record { at, seq: self.last_seq, what });
         if self.events.len() > Self::MAX {
             self.events.pop_front();
+            self.dropped.0 = true;
         }
     }
 }

@@ -1,10 +1,10 @@
 //! The steps of a run that may have caused something: those that gave orders.
 
-use jangada_actors::{Order, Servers};
+use jangada_actors::{Intervention, MessageAction, MessageChoice, Order, Servers, TimerAction};
 use jangada_raft::Time;
 use jangada_storage::DiskFault;
 
-use super::run_log::{Event, RunLog};
+use super::run_log::{Event, Record, RunLog};
 
 /// A step whose orders were carried out.
 #[derive(Clone, PartialEq, Debug)]
@@ -17,9 +17,11 @@ pub struct Suspect {
     pub(super) seq: u64,
     /// The orders, with the servers that were meant.
     pub orders: Vec<Order>,
-    /// When a later order undid each of them, if one did. An order with a momentary effect counts
+    /// The orders that only a sandbox can carry out.
+    pub(super) interventions: Vec<Intervention>,
+    /// When a later order undid each of `orders`, if one did. An order with a momentary effect counts
     /// as undone at once.
-    pub undone: Vec<Option<Time>>,
+    undone: Vec<Option<Time>>,
 }
 
 /// Returns the steps that gave orders before this sequence number, oldest first, and the steps
@@ -29,44 +31,58 @@ pub fn suspects(run_log: &RunLog, before: u64) -> (Vec<Suspect>, Vec<usize>) {
     let mut suspects: Vec<Suspect> = Vec::new();
     let mut refused = Vec::new();
     let mut step = None;
+    // The orders that are not undone yet, each as the indexes of its suspect and among its orders.
+    let mut in_force: Vec<(usize, usize)> = Vec::new();
     for event in run_log.events().take_while(|event| event.seq < before) {
         match (&event.what, step) {
             (Event::Step(begun), _) => step = Some(*begun),
-            (Event::Ordered { refused: true, .. }, Some(step)) => refused.push(step),
-            (Event::Ordered { order, refused: false }, Some(step)) => {
-                for suspect in &mut suspects {
-                    for (fault, undone) in suspect.orders.iter().zip(&mut suspect.undone) {
-                        if undone.is_none() && undoes(order, fault) {
-                            *undone = Some(event.at);
-                        }
-                    }
-                }
-                let undone = is_over_at_once(order).then_some(event.at);
-                match suspects.last_mut() {
-                    Some(suspect) if suspect.step == step => {
-                        suspect.orders.push(order.clone());
-                        suspect.undone.push(undone);
-                    }
-                    _ => suspects.push(Suspect {
-                        step,
-                        at: event.at,
-                        seq: event.seq,
-                        orders: vec![order.clone()],
-                        undone: vec![undone],
-                    }),
-                }
+            (Event::Ordered { refused: true, .. } | Event::Intervened { refused: true, .. }, _) => {
+                refused.extend(step);
+            }
+            (Event::Ordered { order, .. }, Some(step)) => {
+                in_force.retain(|(suspect, place)| {
+                    let suspect = &mut suspects[*suspect];
+                    let is_undone = undoes(order, &suspect.orders[*place]);
+                    suspect.undone[*place] = is_undone.then_some(event.at);
+                    !is_undone
+                });
+                let place = place_of(step, event, &mut suspects);
+                let (suspect, is_over) = (&mut suspects[place], is_over_at_once(order));
+                in_force.extend((!is_over).then_some((place, suspect.orders.len())));
+                suspect.orders.push(order.clone());
+                suspect.undone.push(is_over.then_some(event.at));
+            }
+            (Event::Intervened { order, .. }, Some(step)) => {
+                let place = place_of(step, event, &mut suspects);
+                suspects[place].interventions.push(order.clone());
             }
             _ => {}
         }
     }
-    refused.retain(|step| suspects.iter().all(|suspect| suspect.step != *step));
+    refused.retain(|step| suspects.binary_search_by_key(step, |it| it.step).is_err());
     (suspects, refused)
 }
 
+/// Returns the index of the suspect for this step. If there is none, it begins with this event.
+fn place_of(step: usize, event: &Record<Event>, suspects: &mut Vec<Suspect>) -> usize {
+    if suspects.last().is_none_or(|last| last.step != step) {
+        let (at, seq, orders, interventions) = (event.at, event.seq, Vec::new(), Vec::new());
+        suspects.push(Suspect { step, at, seq, orders, interventions, undone: Vec::new() });
+    }
+    suspects.len() - 1
+}
+
 impl Suspect {
-    /// Whether it can do harm. Other orders only repair what such an order did.
+    /// Whether one of its orders may still have been in force at this moment.
+    pub fn lasts_until(&self, moment: Time) -> bool {
+        let lasts = |order: &Intervention| self.at >= moment || !acts_once(order);
+        self.undone.iter().any(|undone| undone.is_none_or(|undone| undone >= moment))
+            || self.interventions.iter().any(lasts)
+    }
+
+    /// Whether it can do harm. Other orders only repair what such an order did, or set the scene.
     pub fn is_fault(&self) -> bool {
-        self.orders.iter().any(is_fault)
+        self.orders.iter().any(is_fault) || self.interventions.iter().any(disturbs)
     }
 
     pub fn changes_members(&self) -> bool {
@@ -111,6 +127,25 @@ fn is_fault(order: &Order) -> bool {
         | Order::Priority { .. }
         | Order::Transfer(_)
         | Order::Salvage(_) => true,
+    }
+}
+
+fn disturbs(order: &Intervention) -> bool {
+    let repairs = matches!(
+        order,
+        Intervention::Timer { action: TimerAction::Run, .. }
+            | Intervention::Rate { rate: None, .. }
+    );
+    !repairs && !order.is_setting()
+}
+
+fn acts_once(order: &Intervention) -> bool {
+    match order {
+        Intervention::Timer { action, .. } => *action != TimerAction::Hold,
+        Intervention::Messages { action, choice } => {
+            *action != MessageAction::Hold && matches!(choice, MessageChoice::Number(_))
+        }
+        _ => false,
     }
 }
 

@@ -94,6 +94,9 @@ const AGES: [Duration; 4] = [
     Duration::ZERO,
 ];
 
+/// What restricts a statement about a run that is too long for its log.
+const KEPT: &str = "in the last part of the run; the rest is too far back, ask with `at`";
+
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
 /// moment.
 #[doc(hidden)]
@@ -141,6 +144,9 @@ impl Symptom {
             return Ok(lost);
         }
         let Some(Reign { since, term, .. }) = reigns.last() else {
+            if !observation.run_log.has_all_events() {
+                return Err(format!("{server} has not led {KEPT}."));
+            }
             return Err(format!("{server} has never led, and so it lost no leadership."));
         };
         let elected = observation.run_log.elected();
@@ -191,7 +197,10 @@ impl Symptom {
                 });
             }
         }
-        Err(format!("{voter} has refused nobody its vote."))
+        Err(match observation.run_log.is_whole() {
+            true => format!("{voter} has refused nobody its vote."),
+            false => format!("{voter} has refused nobody its vote {KEPT}."),
+        })
     }
 
     /// Whether a run that differs only in its times has the same symptom.
@@ -257,21 +266,25 @@ impl Symptom {
         }
     }
 
+    /// Returns the symptom with its moments as they are in another run.
+    #[must_use]
+    pub fn moved(&self, there: impl Fn(Time) -> Time) -> Self {
+        let mut moved = self.clone();
+        match &mut moved {
+            Self::NoLeader { at, since, .. } | Self::LostLeadership { at, since, .. } => {
+                (*at, *since) = (there(*at), there(*since));
+            }
+            Self::NotCommitted { at, .. } | Self::RefusedVote { at, .. } => *at = there(*at),
+        }
+        moved
+    }
+
     /// Whether another run, observed at these times, reproduces the symptom.
     pub fn is_shown_by(&self, observation: &Observation, timing: &Timing) -> Reproduced {
         match self {
-            Self::NoLeader { at, since, .. } => {
+            Self::NoLeader { at, .. } => {
                 let leadership = Leadership::of(&observation.run_log, observation.servers);
-                let whole = at.since(*since);
-                let mut enough = whole / 2;
-                // While an election may be in progress, it is enough that it began.
-                if whole < slack(timing) {
-                    let surely = timing.election_timeout_min.saturating_sub(timing.heartbeat);
-                    enough = enough.min(surely);
-                }
-                // A leader that was elected since then counts, too.
-                let is_led = leadership.at(*at).1.is_some();
-                Reproduced::from(!is_led && leadership.absence(*since, *at) >= enough)
+                Reproduced::from(leadership.at(*at).1.is_none())
             }
             Self::LostLeadership { server, since, at, .. } => {
                 let reigns = reigns(*server, &observation.run_log);

@@ -8,6 +8,7 @@ mod diagram;
 mod input;
 mod manual;
 mod run;
+mod save;
 mod sim;
 
 use std::io::Write;

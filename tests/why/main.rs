@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
 mod incidents;
+mod long_runs;
 mod replay;
 
 use std::path::Path;
@@ -348,6 +349,58 @@ fn names_each_sufficient_order() {
         panic!()
     };
     assert_eq!(causes.iter().filter_map(|cause| cause.line).collect::<Vec<_>>(), [8, 9]);
+}
+
+/// Without the first crash another server leads at the end, and the second one crashes that.
+#[test]
+fn leader_means_whoever_leads_in_the_replay() {
+    for crash in ["crash leader", "let it = leader\ncrash $it"] {
+        let scenario =
+            format!("wait 1s\n{crash}\nwait 1s\nrecover all\nwait 1s\n{crash}\nwait 50ms\n");
+        assert_cause(&ask(&scenario, "why no-leader"), scenario.lines().count() - 1);
+    }
+}
+
+/// Without the crash, the outage would only have been shorter.
+#[test]
+fn the_order_that_began_an_outage_is_not_necessary_if_another_continues_it() {
+    let scenario = "servers 3\nwait 1s\ncrash all\nwait 9s\npartition 1 | 2 | 3\nwait 1s\n";
+    let Verdict::EachSufficient(causes) = ask(scenario, "why no-leader").verdict else { panic!() };
+    assert_eq!(causes.iter().filter_map(|cause| cause.line).collect::<Vec<_>>(), [3, 5]);
+}
+
+/// Any two of the three crashes would do, and none alone.
+#[test]
+fn an_order_is_not_called_enough_if_it_needs_another() {
+    let scenario = "servers 3\nwait 1s\ncrash 1\ncrash 2\ncrash 3\nwait 2s\n";
+    let answer = ask(scenario, "why no-leader");
+    assert!(matches!(&answer.verdict, Verdict::JointlyNecessary(it) if it.len() == 2), "{answer}");
+}
+
+/// Without the forced election, the first leader is found later, and crashed later.
+#[test]
+fn a_line_waits_in_a_replay_as_long_as_it_would_in_a_run() {
+    let scenario = "servers 3\ntimeout 1\nwait leader\ncrash leader\nwait 50ms\n";
+    let answer = ask(&format!("{scenario}wait leader\ncrash leader\nwait 1s\n"), "why no-leader");
+    let lines: Vec<_> = answer.verdict.causes().iter().filter_map(|cause| cause.line).collect();
+    assert_eq!(lines, [4, 7], "{answer}");
+}
+
+#[test]
+fn names_orders_about_single_messages_timers_and_the_scene() {
+    for order in ["drop every RequestPreVote", "timer all hold", "latency 1s"] {
+        let scenario = format!("servers 3\n{order}\ndisk 1 1ms\ntry drop message 999\nwait 1s\n");
+        let answer = ask(&scenario, "why no-leader");
+        assert_cause(&answer, 2);
+        assert!(answer.to_string().contains("the 2 orders before it"), "{answer}");
+    }
+}
+
+#[test]
+fn says_how_many_orders_were_left_out() {
+    let scenario = "servers 3\nwait 1s\nheal\ncrash all\nwait 1s\n";
+    let text = ask(scenario, "why no-leader").to_string();
+    assert!(text.contains("(1 of the 2 orders before it was left out in turn)"), "{text}");
 }
 
 #[test]

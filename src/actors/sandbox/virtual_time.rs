@@ -1,6 +1,6 @@
 //! Virtual time that passes only while somebody drives it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -45,6 +45,11 @@ struct IdleState {
     reached: u64,
 }
 
+thread_local! {
+    /// The state of the system that this thread drives, if it drives one in virtual time.
+    static DRIVEN: RefCell<Option<Arc<Mutex<IdleState>>>> = const { RefCell::new(None) };
+}
+
 impl VirtualTime {
     /// Starts a system at time zero.
     ///
@@ -71,16 +76,31 @@ impl VirtualTime {
 
     /// Lets time pass until `main` has completed.
     pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
-        with_bug(&self.bug, || self.system.block_on(main))
+        DRIVEN.set(Some(self.idle.clone()));
+        let done = with_bug(&self.bug, || self.system.block_on(main));
+        DRIVEN.set(None);
+        done
     }
 
     /// Waits until nothing is left to do at the current time. Looking at the actors then, with
     /// messages that change nothing, does not affect the rest of the run. Only one task can wait at
     /// a time: a second one replaces the first.
     pub async fn until_idle(&self) {
+        Self::idle(&self.idle).await;
+    }
+
+    /// As [`until_idle`](Self::until_idle), for the system in which it is called. In real time it
+    /// returns at once.
+    pub async fn settle() {
+        if let Some(idle) = DRIVEN.with_borrow(Clone::clone) {
+            Self::idle(&idle).await;
+        }
+    }
+
+    async fn idle(state: &Mutex<IdleState>) {
         let mut awaited = None;
         poll_fn(|cx| {
-            let idle = &mut *lock(&self.idle);
+            let idle = &mut *lock(state);
             let awaited = *awaited.get_or_insert(idle.reached + 1);
             if idle.reached >= awaited {
                 return Poll::Ready(());

@@ -50,6 +50,10 @@ fn check(
         found.push(error(number, &setting.to_string(), DISK));
     }
     for (step, statement) in scenario.statements() {
+        let statement = match statement {
+            Statement::TryFor { line, .. } => *line,
+            statement => statement,
+        };
         let why = match &statement {
             Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
             Statement::BothWays { there, .. } => unsupported_reason(there),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use jangada_raft::Time;
 use jangada_script::{Expectation, Statement, Variables};
 
 use super::replayer::{Replayer, StopReason, Until};
+use super::script;
 use super::timeline::{LONGEST, Timeline};
 use super::trace_sink::ReplayOutput;
 use crate::run::{Failure, Flow, Screen};
@@ -135,6 +137,10 @@ impl Debugger {
             return StopReason::Failed { step: usize::MAX, failure };
         }
         let reason = self.replayer.follow(&self.timeline.steps, &BTreeSet::new(), until);
+        if let StopReason::Failed { step, failure: Failure::Host(_) } = &reason {
+            let step = &mut self.timeline.steps[*step];
+            step.void = step.was_typed();
+        }
         // After any other stop, lines of the same moment may follow.
         self.arrive(matches!(reason, StopReason::Reached | StopReason::Finished));
         reason
@@ -284,6 +290,11 @@ impl Debugger {
         text: &str,
         statement: &Statement,
     ) -> io::Result<Result<Submitted, Failure>> {
+        if let Statement::Save(path) = statement {
+            let observer = &self.replayer.observer;
+            let saved = observer.save_with(path, |folder| self.scenario(Some(folder)));
+            return Ok(saved.map(|()| Submitted::Inspected));
+        }
         if looks(statement) || reads(statement) && self.has_future() {
             // The query must not change what lies ahead.
             let leaves_a_mark =
@@ -304,6 +315,20 @@ impl Debugger {
             return Ok(Err(Failure::Other(message)));
         }
         Ok(Ok(Submitted::Scheduled { forgotten }))
+    }
+
+    /// Returns a scenario that has the same run up to this moment, and passes unless an invariant
+    /// is violated.
+    ///
+    /// # Errors
+    /// If it would be too long.
+    pub fn script(&self) -> Result<String, Failure> {
+        self.scenario(None)
+    }
+
+    /// As [`script`](Self::script), for a file in this folder.
+    fn scenario(&self, folder: Option<&Path>) -> Result<String, Failure> {
+        script::write(&self.timeline, self.replayer.played(), self.now(), folder)
     }
 
     /// Adds the place in the scenario to the failure of a step, if it has one.
@@ -336,8 +361,9 @@ impl Debugger {
     fn arrive(&mut self, whole: bool) {
         let now = self.replayer.now();
         self.timeline.end = self.timeline.end.max(now);
-        for (step, began) in self.timeline.steps.iter_mut().zip(self.replayer.began()) {
-            step.began = Some(*began);
+        let begun = self.timeline.steps.iter_mut().zip(self.replayer.played());
+        for (step, played) in begun.rev().take_while(|(step, _)| step.began.is_none()) {
+            step.began = Some(played.began);
         }
         if whole {
             self.timeline.checkpoints.borrow_mut().stop(now, self.replayer.fingerprint());
@@ -356,7 +382,6 @@ fn looks(statement: &Statement) -> bool {
             | Statement::Events(_)
             | Statement::Watch
             | Statement::Help(_)
-            | Statement::Save(_)
             | Statement::History(_)
     )
 }

@@ -68,7 +68,7 @@ impl TraceCheckpoints {
     /// Forgets what comes later, because it will be different.
     pub(super) fn fork(&mut self, at: Time, trace: Fingerprint) {
         self.hashes.truncate((trace.lines / DISTANCE) as usize);
-        self.stops.retain(|stop, _| *stop < at);
+        self.stops.split_off(&at);
     }
 
     /// Returns a line of the trace before which two runs differed, if they did, only once.

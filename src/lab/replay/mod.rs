@@ -15,8 +15,10 @@
 mod debugger;
 mod fingerprint;
 mod header;
+mod played;
 mod replay_screen;
 mod replayer;
+mod script;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -30,4 +32,5 @@ pub use timeline::{Step, Timeline};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use debugger::{Debugger, Submitted, Watcher};
+pub use script::passing;
 pub use trace_sink::ReplayOutput;

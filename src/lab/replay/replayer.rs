@@ -8,6 +8,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Duration;
 
 use jangada_actors::{Clock, ClockKind, ClusterStatus, Event, Sandbox, VirtualTime};
 use jangada_raft::Time;
@@ -15,8 +16,9 @@ use jangada_script::Statement;
 use tokio::sync::oneshot;
 
 use super::fingerprint::{Fingerprint, TraceCheckpoints};
+use super::played::{Ending, Played};
 use super::replay_screen::ReplayScreen;
-use super::timeline::{Step, Timeline};
+use super::timeline::{LONGEST, Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
 use crate::confinement;
 use crate::run::{Failure, Flow, Runner, Screen, ShownCall};
@@ -31,8 +33,12 @@ pub struct Replayer {
     clock: Clock,
     pub(super) trace_sink: TraceSink,
     replay_screen: Rc<ReplayScreen>,
-    /// When each step so far began.
-    began: Vec<Time>,
+    /// The steps that have begun.
+    played: Vec<Played>,
+    /// From which moment of the timeline on the run is how much later, because steps have overrun.
+    delays: Vec<(Time, Duration)>,
+    /// How many more steps may overrun in vain.
+    overruns: u8,
     /// Whether nothing has happened yet, not even the start of the servers.
     fresh: bool,
     /// The last field, because everything that runs in it must be dropped first.
@@ -43,6 +49,9 @@ struct UnderWay {
     work: Pin<Box<dyn Future<Output = Done>>>,
     interrupt: Option<oneshot::Sender<()>>,
 }
+
+/// After this many steps have used up their patience, no other gets any.
+const VAIN_OVERRUNS: u8 = 3;
 
 /// The runner that has executed a step, and the result.
 type Done = (Runner, Result<Flow, Failure>);
@@ -79,7 +88,7 @@ pub enum StopReason {
 /// What ended a wait of the replayer.
 enum WakeReason {
     Done(Box<Done>),
-    At(Time),
+    Reached,
     Seen,
 }
 
@@ -87,6 +96,11 @@ impl Until<'_> {
     /// Goes up to this moment.
     pub fn time(time: Time) -> Self {
         Self { time, finished: false, seen: None }
+    }
+
+    /// Goes to the end of the last step.
+    pub(super) fn end() -> Self {
+        Self { time: Time::default() + LONGEST, finished: true, seen: None }
     }
 }
 
@@ -127,7 +141,9 @@ impl Replayer {
             clock,
             trace_sink,
             replay_screen,
-            began: Vec::new(),
+            played: Vec::new(),
+            delays: Vec::new(),
+            overruns: VAIN_OVERRUNS,
             fresh: true,
             time: Rc::new(time),
         })
@@ -167,9 +183,15 @@ impl Replayer {
         self.observer.latest_calls()
     }
 
-    /// Returns when each step so far began.
-    pub(crate) fn began(&self) -> &[Time] {
-        &self.began
+    /// Returns the steps that have begun.
+    pub(crate) fn played(&self) -> &[Played] {
+        &self.played
+    }
+
+    /// Returns when this moment of the timeline is in this run, as far as it has come.
+    pub(crate) fn delayed(&self, moment: Time) -> Time {
+        let earlier = self.delays.partition_point(|(from, _)| *from <= moment);
+        moment + self.delays[..earlier].last().map_or(Duration::ZERO, |(_, delay)| *delay)
     }
 
     /// Returns the index of the step that is running.
@@ -178,7 +200,7 @@ impl Replayer {
     }
 
     pub(super) fn next(&self) -> usize {
-        self.began.len()
+        self.played.len()
     }
 
     /// Sets whether output is shown, and whether files on the host are written.
@@ -256,36 +278,46 @@ impl Replayer {
         loop {
             if self.under_way().is_none() {
                 if without.contains(&self.next()) {
-                    self.advance();
+                    self.skip();
                     continue;
                 }
                 match steps.get(self.next()).map(|step| (step, step.at)) {
                     Some((step, None)) => self.begin(step),
-                    Some((step, Some(at))) if step.at_once && at <= self.clock.now() => {
+                    Some((step, Some(at)))
+                        if step.at_once && self.delayed(at) <= self.clock.now() =>
+                    {
                         self.begin(step);
                     }
                     Some((step, Some(at))) if at <= until.time => {
-                        let woken = self.wait(at, until.seen).await;
+                        let woken = self.wait(self.delayed(at), until.seen).await;
                         if matches!(woken, WakeReason::Seen) {
                             return Some(StopReason::Seen);
+                        }
+                        if step.void {
+                            self.skip();
+                            continue;
                         }
                         self.begin(step);
                     }
                     None if until.finished => return None,
                     _ => {
-                        return Some(match self.wait(until.time, until.seen).await {
+                        return Some(match self.wait(self.delayed(until.time), until.seen).await {
                             WakeReason::Seen => StopReason::Seen,
                             _ => StopReason::Reached,
                         });
                     }
                 }
             }
-            let cut = steps.get(self.next() - 1).and_then(|step| step.until);
-            let limit = cut.map_or(until.time, |cut| cut.min(until.time));
-            match self.wait(limit, until.seen).await {
+            let step = steps.get(self.next() - 1);
+            let cut = step.and_then(|step| step.until).filter(|cut| *cut <= until.time);
+            let mut woken = self.wait(self.delayed(cut.unwrap_or(until.time)), until.seen).await;
+            if let (WakeReason::Reached, Some(step), Some(cut)) = (&woken, step, cut) {
+                woken = self.overrun(cut, step.patience).await;
+            }
+            match woken {
                 WakeReason::Seen => return Some(StopReason::Seen),
-                WakeReason::At(now) if cut.is_some_and(|cut| cut <= now) => self.interrupt(),
-                WakeReason::At(_) => return Some(StopReason::Reached),
+                WakeReason::Reached if cut.is_some() => self.interrupt(),
+                WakeReason::Reached => return Some(StopReason::Reached),
                 WakeReason::Done(done) => {
                     let failed = self.end(steps, *done);
                     if failed.is_some() || (until.finished && self.is_done(steps)) {
@@ -296,17 +328,35 @@ impl Replayer {
         }
     }
 
+    /// Lets the running step go on after the moment `cut` of the timeline, which delays the rest.
+    async fn overrun(&mut self, cut: Time, patience: Duration) -> WakeReason {
+        if patience.is_zero() || self.overruns == 0 {
+            return WakeReason::Reached;
+        }
+        let woken = self.wait(self.clock.now() + patience, None).await;
+        self.overruns -= u8::from(!matches!(&woken, WakeReason::Done(done) if done.1.is_ok()));
+        self.delays.push((cut, self.clock.now().since(cut)));
+        woken
+    }
+
     /// Ends the step that was running. Returns a reason to stop if it failed.
     fn end(&mut self, steps: &[Step], (runner, flow): Done) -> Option<StopReason> {
         let step = self.next() - 1;
-        self.observer.sync_from(&runner);
+        let interrupted = self.under_way.as_ref().is_some_and(|it| it.interrupt.is_none());
+        let ending = if interrupted { Ending::Interrupted } else { Ending::of(&flow) };
+        self.played[step].end = Some((self.clock.now(), ending));
+        let may_bind = matches!(
+            self.played[step].statement,
+            Some(Statement::Let { .. } | Statement::Submit(_) | Statement::TryFor { .. })
+        );
+        self.observer.sync_from(&runner, may_bind);
         (self.runner, self.under_way) = (Some(runner), None);
         match flow {
             Ok(Flow::Next) => {}
             // The scenario is done, but not what a person has added to it.
             Ok(Flow::Quit) => {
                 while steps.get(self.next()).is_some_and(|step| step.at.is_none()) {
-                    self.advance();
+                    self.skip();
                 }
             }
             Err(failure) => return Some(StopReason::Failed { step, failure }),
@@ -314,16 +364,18 @@ impl Replayer {
         None
     }
 
-    /// Moves on to the next step, which counts as begun now even if it is left out.
-    fn advance(&mut self) {
-        self.began.push(self.clock.now());
+    /// Leaves out the next step, which counts as begun and ended now.
+    fn skip(&mut self) {
+        let now = self.clock.now();
+        self.played.push(Played { began: now, statement: None, end: Some((now, Ending::Void)) });
     }
 
     fn begin(&mut self, step: &Step) {
         let runner = self.runner.take();
         let mut runner = runner.expect("invariant: a step begins when the one before has ended");
         self.trace_sink.begin(self.next());
-        self.advance();
+        let statement = jangada_script::parse(&step.text, runner.variables()).ok().flatten();
+        self.played.push(Played { began: self.clock.now(), statement, end: None });
         runner.set_working_dir(step.file.parent().unwrap_or(Path::new("")));
         if let Some(number) = step.line {
             let (text, comment) = (step.text.clone(), step.comment.clone());
@@ -332,6 +384,8 @@ impl Replayer {
         let (interrupt, mut interrupted) = oneshot::channel();
         let text = step.text.clone();
         let place = step.line.map(|number| format!("{}:{number}: ", step.file.display()));
+        // A typed line that found a leader waits for one now, as in a scenario.
+        let place = place.or_else(|| (!step.patience.is_zero()).then(String::new));
         let work = Box::pin(async move {
             let carry_out = async {
                 match place {
@@ -387,7 +441,7 @@ impl Replayer {
         tokio::select! {
             biased;
             done = done => WakeReason::Done(Box::new(done)),
-            () = reached => WakeReason::At(clock.now()),
+            () = reached => WakeReason::Reached,
             () = look => WakeReason::Seen,
         }
     }

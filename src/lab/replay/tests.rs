@@ -1,5 +1,7 @@
 //! Tests of what time travel must not change, and what it must.
 
+mod script;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! What is executed in a run, and when.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use jangada_actors::SandboxOptions;
 use jangada_raft::Time;
-use jangada_script::Scenario;
+use jangada_script::{Scenario, Statement};
 use jangada_storage::DiskKind;
 
 use super::fingerprint::TraceCheckpoints;
+use super::played::{Ending, Played};
 use super::replayer::{Replayer, StopReason, Until};
 use super::trace_sink::TraceListener;
 use crate::run::NoScreen;
@@ -22,7 +23,7 @@ use crate::run::NoScreen;
 #[derive(Clone)]
 pub struct Timeline {
     /// The settings of the sandbox. The steps of this scenario are unused.
-    settings: Scenario,
+    pub(super) settings: Scenario,
     pub(super) steps: Vec<Step>,
     /// What is known about its trace, as far as it has run.
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
@@ -49,6 +50,10 @@ pub struct Step {
     pub(super) at_once: bool,
     /// When it was interrupted, if it was.
     pub(super) until: Option<Time>,
+    /// Whether it failed on the host when it was typed. It might not in a replay, so that skips it.
+    pub(super) void: bool,
+    /// How much longer than `until` it may take. All later steps are then delayed.
+    pub(super) patience: Duration,
     /// When it began, as far as it has run.
     pub began: Option<Time>,
 }
@@ -70,14 +75,15 @@ impl Timeline {
         };
         let mut steps: Vec<Step> = scenario.steps.iter().map(step).collect();
         // A scenario ends when everything that it started in the background has ended, unless it
-        // quits.
+        // quits or runs as typed.
         let begins = |step: &Step| {
             let word = step.text.split_whitespace().next().unwrap_or_default();
             // `&` may come after `at 2`. A needless wait takes no time.
             step.text.contains('&')
                 || ["clients", "submit"].iter().any(|it| word.eq_ignore_ascii_case(it))
         };
-        if steps.iter().any(begins) {
+        let as_typed = |(_, statement): &(_, Statement)| *statement == Statement::AsTyped;
+        if steps.iter().any(begins) && !scenario.statements().iter().any(as_typed) {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
         let bytes = steps.iter().map(|step| step.text.len()).sum();
@@ -153,9 +159,7 @@ impl Timeline {
     /// # Errors
     /// If a runtime cannot be created.
     pub fn finish(&self) -> io::Result<Time> {
-        let time = Time::default() + LONGEST;
-        let (replayer, _) =
-            self.run(&BTreeSet::new(), Until { time, finished: true, seen: None })?;
+        let (replayer, _) = self.run(&BTreeSet::new(), Until::end())?;
         Ok(replayer.now())
     }
 
@@ -164,20 +168,29 @@ impl Timeline {
         Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
     }
 
-    /// Returns the same run with every step pinned to the time at which it began, whatever happens
-    /// to the others, and interrupted when the next one begins. `texts` replaces the texts of some
-    /// steps.
-    pub(crate) fn pinned(&self, began: &[Time], texts: &BTreeMap<usize, String>) -> Self {
+    /// Returns the run without these steps, which has not begun. Typed lines keep their moments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without(&self, steps: &BTreeSet<usize>) -> Self {
+        let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
+        let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
+        Self { steps, checkpoints: Rc::default(), settings: self.settings.clone(), ..*self }
+    }
+
+    /// Returns the run as far as it was `played`, with every step pinned to the moments at which it
+    /// began and ended, whatever happens to the others. A step that succeeded gets `patience` to do
+    /// so again, because later ones may rely on it.
+    pub(crate) fn pinned(&self, played: &[Played], patience: Duration) -> Self {
         let mut pinned = self.clone();
         pinned.checkpoints = Rc::default();
-        pinned.truncate(began.len());
-        for (place, step) in pinned.steps.iter_mut().enumerate() {
+        pinned.truncate(played.len());
+        for (step, played) in pinned.steps.iter_mut().zip(played) {
             // A step that followed the one before it at once still does.
             step.at_once = step.at.is_none();
-            step.at = began.get(place).copied();
-            step.until = began.get(place + 1).copied().or(step.until);
-            if let Some(text) = texts.get(&place) {
-                step.text.clone_from(text);
+            step.at = Some(played.began);
+            if let Some((ended, ending)) = played.end {
+                step.until = Some(ended);
+                step.patience = if ending == Ending::Done { patience } else { Duration::ZERO };
             }
         }
         pinned
@@ -195,8 +208,8 @@ impl Timeline {
     }
 
     pub(super) fn truncate(&mut self, kept: usize) {
-        self.steps.truncate(kept);
-        self.bytes = self.steps.iter().map(|step| step.text.len()).sum();
+        let dropped = self.steps.drain(kept.min(self.steps.len())..);
+        self.bytes -= dropped.map(|step| step.text.len()).sum::<usize>();
     }
 }
 
@@ -210,6 +223,8 @@ impl Step {
             at: None,
             at_once: false,
             until: None,
+            void: false,
+            patience: Duration::ZERO,
             began: None,
         }
     }

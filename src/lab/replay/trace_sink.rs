@@ -118,14 +118,16 @@ impl TraceSink {
 
 impl SinkState {
     fn add(&mut self, line: &TraceEvent) {
+        if let Some(listener) = &mut self.listener {
+            // Such a run is not compared, and the text of its lines would only cost time.
+            self.trace.lines += 1;
+            return listener(TraceItem::Line(line));
+        }
         self.line.clear();
         write!(self.line, "{line}").expect("invariant: a string takes any text");
         self.trace.add(self.line.as_bytes());
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.borrow_mut().pass(self.trace);
-        }
-        if let Some(listener) = &mut self.listener {
-            return listener(TraceItem::Line(line));
         }
         let at = line.at;
         let sent = |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);

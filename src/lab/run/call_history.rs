@@ -13,14 +13,17 @@ use jangada_raft::Time;
 use jangada_script::pluralize;
 use uuid::Uuid;
 
+use super::known_names::{KnownNames, is_uuid};
+
 /// The longest content that is kept, in bytes. A file that had a longer one is not checked.
 pub(super) const MAX_CONTENT: usize = 1 << 20;
 /// The most bytes of content that are kept.
-const MAX_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 256 << 20;
 /// The most calls that are kept. Of a longer history, only the beginning is checked.
-const MAX_CALLS: usize = 20_000;
+const MAX_CALLS: usize = 1_000_000;
 
-/// The calls of the clients and their answers. Bounded by [`MAX_CALLS`] and [`MAX_BYTES`].
+/// The calls of the clients and their answers. Bounded by [`MAX_CALLS`] and [`MAX_BYTES`], unless
+/// it is kept whole.
 #[derive(Default)]
 pub(super) struct CallHistory {
     /// Each names the file as the client did.
@@ -30,8 +33,9 @@ pub(super) struct CallHistory {
     latest: u64,
     /// Whether calls were left out because there were too many.
     full: bool,
-    /// Every name that a uuid was seen with, the latest last.
-    names: BTreeMap<Uuid, Vec<String>>,
+    /// Whether there is no limit, because the run has an end.
+    whole: bool,
+    names: KnownNames,
     /// Files that had a content too long to keep.
     unchecked: BTreeSet<String>,
     /// The files of each change that the check does not model, as the client named them. Those that
@@ -79,6 +83,10 @@ pub(crate) struct CallTally {
 }
 
 impl CallHistory {
+    pub(super) fn keep_whole(&mut self) {
+        self.whole = true;
+    }
+
     /// Records the start of a call. `content` is what it writes, or `None` if that is too long to
     /// keep.
     pub(super) fn begin(
@@ -88,7 +96,7 @@ impl CallHistory {
         content: Option<&[u8]>,
         operation: impl FnOnce(Content) -> Operation,
     ) -> PendingCall {
-        self.full |= self.calls.len() == MAX_CALLS || self.bytes >= MAX_BYTES;
+        self.full |= !self.whole && (self.calls.len() == MAX_CALLS || self.bytes >= MAX_BYTES);
         if self.full {
             return PendingCall(None);
         }
@@ -96,7 +104,7 @@ impl CallHistory {
         self.bytes += kept.0.len();
         let operation = operation(kept);
         if let Operation::Rename { from, to } = &operation {
-            self.add_possible_name(from, to);
+            self.names.add_possible(from, to);
         }
         if content.is_none() {
             self.unchecked.extend(self.possible_names(operation.name()));
@@ -173,60 +181,27 @@ impl CallHistory {
     }
 
     pub(super) fn record_name(&mut self, uuid: Uuid, name: &str) {
-        if self.names.len() == MAX_CALLS {
-            return;
-        }
-        let names = self.names.entry(uuid).or_default();
-        names.retain(|known| known != name);
-        names.push(name.to_owned());
+        self.names.record(uuid, name);
     }
 
     /// Records the names of the files in a folder that was renamed. Both names end with `/`.
     pub(super) fn record_folder(&mut self, from: &str, to: &str) {
-        for names in self.names.values_mut() {
-            let inside = names.last().and_then(|name| name.strip_prefix(from));
-            let renamed = inside.map(|rest| format!("{to}{rest}"));
-            names.extend(renamed);
-        }
+        self.names.record_folder(from, to);
     }
 
     /// Returns the latest name of the file that is meant, if it is known. Unlike a uuid, it means
     /// the same in another run.
     pub(super) fn name_of(&self, reference: &str) -> String {
-        let named = self.names.values().any(|names| names.last().is_some_and(|it| it == reference));
-        if named {
-            return reference.to_owned();
-        }
-        self.possible_names(reference).pop().unwrap_or_else(|| reference.to_owned())
+        self.names.latest(reference)
     }
 
     /// Returns the latest name of every file, and every uuid.
     pub(super) fn known_files(&self) -> Vec<String> {
-        let names = self.names.values().filter_map(|names| names.last().cloned());
-        names.chain(self.names.keys().map(Uuid::to_string)).collect()
-    }
-
-    /// Records a name that the file may get from a rename.
-    fn add_possible_name(&mut self, reference: &str, name: &str) {
-        let possible_names = self.possible_names(reference);
-        for names in self.names.values_mut() {
-            if names.iter().any(|known| possible_names.contains(known)) {
-                names.insert(0, name.to_owned());
-            }
-        }
+        self.names.all()
     }
 
     fn possible_names(&self, reference: &str) -> Vec<String> {
-        let mut names = vec![reference.to_owned()];
-        if is_uuid(reference) {
-            let digits = digits(reference);
-            for (uuid, known) in &self.names {
-                if uuid.simple().to_string().starts_with(&digits) {
-                    names.extend(known.iter().cloned());
-                }
-            }
-        }
-        names
+        self.names.possible(reference)
     }
 
     /// Checks whether the answers so far are linearizable.
@@ -266,20 +241,25 @@ impl CallHistory {
         let (folders, files): (Vec<&String>, Vec<&String>) =
             self.unmodelled.iter().flatten().partition(|name| name.ends_with('/'));
         unchecked.extend(files.into_iter().flat_map(|file| self.possible_names(file)));
+        let folders: BTreeSet<&str> = folders.into_iter().map(String::as_str).collect();
         let names = calls.iter().flat_map(|call| affected_names(&call.operation));
-        let is_inside = |name: &&str| folders.iter().any(|folder| name.starts_with(*folder));
+        let is_inside =
+            |name: &&str| name.match_indices('/').any(|(at, _)| folders.contains(&name[..=at]));
         unchecked.extend(names.filter(is_inside).map(str::to_owned));
-        loop {
-            let before = unchecked.len();
-            for call in calls {
-                if affected_names(&call.operation).any(|name| unchecked.contains(name)) {
-                    unchecked.extend(affected_names(&call.operation).map(str::to_owned));
-                }
-            }
-            if unchecked.len() == before {
-                return unchecked;
+        let mut connected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for call in calls {
+            let mut names = affected_names(&call.operation);
+            if let (Some(one), Some(other)) = (names.next(), names.next()) {
+                connected.entry(one).or_default().push(other);
+                connected.entry(other).or_default().push(one);
             }
         }
+        let mut open: Vec<String> = unchecked.iter().cloned().collect();
+        while let Some(name) = open.pop() {
+            let others = connected.remove(name.as_str()).into_iter().flatten().map(str::to_owned);
+            open.extend(others.filter(|other| unchecked.insert(other.clone())));
+        }
+        unchecked
     }
 
     pub(super) fn tally(&self) -> CallTally {
@@ -350,16 +330,6 @@ fn affected_names(operation: &Operation) -> impl Iterator<Item = &str> {
     std::iter::once(operation.name()).chain(to)
 }
 
-/// Whether a reference may be a uuid or the beginning of one, rather than a name.
-fn is_uuid(reference: &str) -> bool {
-    let digits = digits(reference);
-    (4..=32).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-fn digits(reference: &str) -> String {
-    reference.replace('-', "").to_ascii_lowercase()
-}
-
 impl std::fmt::Display for CheckReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}{}", self.summary, self.gaps)
@@ -380,7 +350,8 @@ impl std::fmt::Display for Gaps {
             write!(f, "; {files} not checked: larger than 1 MiB, or changed with others at once")?;
         }
         if self.later {
-            write!(f, "; calls after the first {MAX_CALLS} not checked")
+            let most = MAX_BYTES >> 20;
+            write!(f, "; calls after the first {MAX_CALLS}, or {most} MiB of contents, not checked")
         } else {
             Ok(())
         }
@@ -471,13 +442,27 @@ mod tests {
         assert!(calls.check().is_err());
     }
 
+    /// The read is wrong, and comes after the limit.
     #[test]
-    fn checks_only_the_first_calls() {
+    fn checks_only_the_first_calls_unless_it_is_kept_whole() {
+        for whole in [false, true] {
+            let mut calls = CallHistory { whole, ..CallHistory::default() };
+            create(&mut calls, "a", Some(b"a"));
+            calls.bytes = MAX_BYTES;
+            read(&mut calls, "a", "b");
+            let gaps =
+                calls.check().ok().map(|checked| checked.to_string().ends_with("not checked"));
+            assert_eq!(gaps, (!whole).then_some(true));
+        }
+    }
+
+    #[test]
+    fn checks_the_end_of_a_long_history() {
         let mut calls = CallHistory::default();
         create(&mut calls, "a", Some(b"a"));
-        (0..MAX_CALLS).for_each(|_| read(&mut calls, "a", "a"));
-        assert_eq!(calls.calls.len(), MAX_CALLS);
-        assert!(calls.check().is_ok_and(|checked| checked.to_string().ends_with("not checked")));
+        (0..30_000).for_each(|_| read(&mut calls, "a", "a"));
+        read(&mut calls, "a", "b");
+        assert!(calls.check().is_err());
     }
 
     #[test]
@@ -488,7 +473,8 @@ mod tests {
             name: "a".to_owned(),
             content,
         });
-        (0..MAX_CALLS).for_each(|_| read(&mut calls, "a", "a"));
+        calls.bytes = MAX_BYTES;
+        read(&mut calls, "a", "a");
         calls.end(&waits, Time::default(), None, Outcome::NoSuchFile);
         assert!(calls.check().is_ok());
     }

@@ -15,6 +15,7 @@ use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
 use super::host::{self, AtomicFile, Chunks, HostError, Input};
+use super::references::NOWHERE;
 use super::screen::{Progress, Screen, Table};
 use super::shown_calls::ShownCalls;
 
@@ -356,7 +357,8 @@ impl Caller {
     ) -> Result<String, Failure> {
         let path = self.host_path(path);
         let folder = self.in_scenario.then_some(&*self.base_dir);
-        let output = self.host_writes.then(|| AtomicFile::create(&path, folder));
+        let keeps = self.host_writes && path != Path::new(NOWHERE);
+        let output = keeps.then(|| AtomicFile::create(&path, folder));
         let mut output = output.transpose()?;
         let size = match view {
             FileView::Whole => self.stat(file, consistency).await?.0.size,

@@ -94,7 +94,7 @@ impl Failure {
     }
 
     /// Whether a command was not carried out, and will not be.
-    pub(super) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::File(error) => {
                 !matches!(error, ClientError::Unknown | ClientError::Damaged { .. })

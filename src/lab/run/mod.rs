@@ -5,6 +5,7 @@
 //! Commands in the background report their outcome when they end; `wait jobs` and the end of a
 //! scenario wait for them, and fail if one of them failed.
 
+mod as_typed;
 mod call_history;
 mod caller;
 mod cluster;
@@ -13,6 +14,7 @@ mod failure;
 mod host;
 mod interventions;
 mod jobs;
+mod known_names;
 mod record;
 mod references;
 mod scenario_file;
@@ -33,6 +35,8 @@ use std::time::Duration;
 pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
 pub use interventions::ONLY_IN_A_SANDBOX;
+pub(crate) use record::{readable, waits};
+pub(crate) use references::relocate;
 pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
 pub use screen::{Progress, Screen, Table, show_remarks};
@@ -83,6 +87,8 @@ pub struct Runner<C = Sandbox> {
     overslept: Duration,
     /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
     current_line: String,
+    /// In how many scenarios `as-typed` was nested, while it is in force.
+    as_typed: Option<usize>,
     /// How many servers the cluster started with.
     founders: u64,
     /// Whether a violation has failed a statement already.
@@ -133,6 +139,7 @@ impl<C: Cluster> Runner<C> {
             submitted: Vec::new(),
             overslept: Duration::ZERO,
             current_line: String::new(),
+            as_typed: None,
             violation_reported: false,
             host_writes: Rc::new(Cell::new(true)),
         }
@@ -157,15 +164,18 @@ impl<C: Cluster> Runner<C> {
             submitted: Vec::new(),
             overslept: Duration::ZERO,
             current_line: String::new(),
+            as_typed: None,
             founders: self.founders,
             violation_reported: self.violation_reported,
             host_writes: self.host_writes.clone(),
         }
     }
 
-    /// Takes over the variables of an observer, and whether it has reported a violation.
-    pub(crate) fn sync_from(&mut self, observer: &Self) {
-        self.variables.clone_from(&observer.variables);
+    /// Takes over whether an observer has reported a violation, and its `variables`.
+    pub(crate) fn sync_from(&mut self, observer: &Self, variables: bool) {
+        if variables {
+            self.variables.clone_from(&observer.variables);
+        }
         self.violation_reported |= observer.violation_reported;
     }
 
@@ -195,6 +205,11 @@ impl<C: Cluster> Runner<C> {
         self.shown.borrow().latest()
     }
 
+    /// Lifts the limit of the history, for a run that is known to end.
+    pub(crate) fn keep_whole_history(&self) {
+        self.calls.borrow_mut().keep_whole();
+    }
+
     /// Counts the clients' calls so far by their outcome.
     pub(crate) fn tally_calls(&self) -> CallTally {
         self.calls.borrow().tally()
@@ -205,7 +220,7 @@ impl<C: Cluster> Runner<C> {
         &self.variables
     }
 
-    /// Returns the history that `expect linearizable` checks: the first 20,000 file commands and
+    /// Returns the history that `expect linearizable` checks: the first million file commands and
     /// their answers. Also describes what is missing from it, if anything.
     pub fn history(&self) -> (History, Option<String>) {
         let (history, gaps) = self.calls.borrow().history();
@@ -230,6 +245,7 @@ impl<C: Cluster> Runner<C> {
         // An interrupted line may have left the directories of its scenarios.
         self.scenario_dirs.clear();
         self.current_line.clear();
+        self.as_typed = None;
         self.parse_and_execute(text).await
     }
 
@@ -266,8 +282,9 @@ impl<C: Cluster> Runner<C> {
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
         let done = self.run_steps(scenario, path).await;
         self.scenario_dirs.pop();
+        let as_typed = self.as_typed.take_if(|depth| *depth > self.scenario_dirs.len());
         done?;
-        if self.scenario_dirs.is_empty() {
+        if self.scenario_dirs.is_empty() && as_typed.is_none() {
             self.wait_jobs().await?;
         }
         self.check_violation()
@@ -303,7 +320,7 @@ impl<C: Cluster> Runner<C> {
         let mut portable = statement.clone();
         for_each_reference(&mut portable, &mut |reference| match reference {
             Reference::File(file) => *file = self.calls.borrow().name_of(file),
-            Reference::Path(path) => {
+            Reference::Path(path) | Reference::Output(path) => {
                 *path = self.host_path(path).to_string_lossy().into_owned();
             }
         });
@@ -313,6 +330,7 @@ impl<C: Cluster> Runner<C> {
             let recording = &mut *self.recording.borrow_mut();
             recording.add(statement, leader, began, outcome, self.cluster.clock().now());
         }
+        self.settle_after(statement).await;
         self.check_violation().and(done)
     }
 
@@ -388,6 +406,8 @@ impl<C: Cluster> Runner<C> {
             Statement::Intervene(order) => self.intervene(order).await?,
             Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
             Statement::Messages(number) => self.show_messages(*number)?,
+            Statement::TryFor { time, line } => self.try_for(*time, line).await,
+            Statement::AsTyped => self.as_typed = self.as_typed.or(Some(self.scenario_dirs.len())),
             Statement::Clients(clients) => self.start_clients(clients)?,
             Statement::File { call, background: true }
             | Statement::ExpectUnknownInBackground(call) => {
@@ -421,7 +441,9 @@ impl<C: Cluster> Runner<C> {
                 let text = help_for(topic).map_err(Failure::Other)?;
                 self.screen.print(text.trim_end());
             }
-            Statement::Save(path) if self.host_writes.get() => self.save(path)?,
+            Statement::Save(path) if self.host_writes.get() => {
+                self.save_with(path, |folder| self.recorded_scenario(folder))?;
+            }
             Statement::History(path) if self.host_writes.get() => self.write_history(path)?,
             Statement::Save(_) | Statement::History(_) => {}
             Statement::Quit => return Ok(Flow::Quit),
@@ -694,19 +716,26 @@ impl<C: Cluster> Runner<C> {
         settings
     }
 
-    fn save(&self, path: &str) -> Result<(), Failure> {
-        let path = self.new_file(path)?;
-        let here = path.parent() == Some(Path::new(""));
-        let found_from_there = |given: &str| match std::path::absolute(given) {
-            Ok(absolute) if !here => absolute.to_string_lossy().into_owned(),
-            _ => given.to_owned(),
-        };
+    /// Returns the statements so far as a scenario for this folder.
+    #[doc(hidden)]
+    pub fn recorded_scenario(&self, folder: &Path) -> Result<String, Failure> {
         let defaults =
             [Setting::Disks(DiskKind::default()), Setting::Snapshots(Snapshots::default())];
         let mut settings = self.settings();
         settings.retain(|setting| !defaults.contains(setting));
-        let text = self.recording.borrow().scenario(settings, found_from_there);
-        let text = text.map_err(|why| Failure::Other(format!("not saved: {why}")))?;
+        let (now, running) = (self.cluster.clock().now(), self.jobs.running() > 0);
+        self.recording.borrow().scenario(settings, folder, now, running)
+    }
+
+    /// Writes a new scenario file. `text` is called with its folder.
+    #[doc(hidden)]
+    pub fn save_with(
+        &self,
+        path: &str,
+        text: impl FnOnce(&Path) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        let path = self.new_file(path)?;
+        let text = text(path.parent().unwrap_or(Path::new("")))?;
         let mut output = AtomicFile::create(&path, self.scenario_dir())?;
         output.write(text.as_bytes()).map_err(|error| HostError::io("write", &path, &error))?;
         output.persist()?;
@@ -760,6 +789,7 @@ fn statement_to_record(
         | Statement::Try(_)
         | Statement::Intervene(_)
         | Statement::TryIntervene(_)
+        | Statement::TryFor { .. }
         | Statement::BothWays { .. }
         | Statement::Clients(_)
         | Statement::File { background: true, .. }

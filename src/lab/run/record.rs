@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::fmt::Write;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use jangada_script::MAX_DURATION;
 use jangada_script::{ClusterState, Expectation, Scenario, Setting, Statement, Wait};
 
 use super::failure::Failure;
-use super::references::{Reference, for_each_reference};
+use super::references::relocate;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum CommandOutcome {
@@ -104,13 +105,15 @@ impl Recording {
         (!self.is_full()).then(|| self.entries.iter().map(line).collect())
     }
 
-    /// Returns the text of the scenario. `path` rewrites the paths on the host.
+    /// Returns the text of a scenario in `folder` that lasts until `now`. It does not wait for jobs
+    /// that are `still_running`.
     pub(super) fn scenario(
         &self,
         settings: Vec<Setting>,
-        path: impl Fn(&str) -> String,
-    ) -> Result<String, String> {
-        let too_long = || "the session is too long for a scenario (4 MiB)".to_owned();
+        folder: &Path,
+        now: Time,
+        still_running: bool,
+    ) -> Result<String, Failure> {
         if self.is_full() {
             return Err(too_long());
         }
@@ -123,38 +126,45 @@ impl Recording {
         };
         settings.into_iter().for_each(|setting| line(&Statement::Setting(setting)));
         for entry in &self.entries {
-            if let Some(pause) = pause(entry.pause) {
-                line(&Statement::Wait(Wait::Time(pause)));
-            }
+            waits(rounded(entry.pause)).for_each(|wait| line(&wait));
             if let Some(server) = entry.leader {
                 leadership_statements(server).iter().for_each(&mut line);
             }
             let mut statement = entry.expected_statement();
-            for_each_reference(&mut statement, &mut |reference| {
-                if let Reference::Path(given) = reference {
-                    *given = path(given);
-                }
-            });
+            relocate(&mut statement, Path::new(""), folder);
             line(&statement);
         }
-        let in_background = |it: &Entry| {
-            matches!(
-                it.statement,
-                Statement::File { background: true, .. }
-                    | Statement::ExpectUnknownInBackground(_)
-                    | Statement::Clients(_)
-            )
-        };
-        if self.entries.iter().any(in_background) {
-            line(&Statement::Wait(Wait::Jobs));
+        waits(rounded(now.since(self.ended))).for_each(|wait| line(&wait));
+        if still_running {
+            line(&Statement::AsTyped);
         }
-        // Refuse to write what cannot be read back, such as a text whose escapes make its line too
-        // long.
-        match Scenario::parse(text.as_bytes()) {
-            Ok(_) => Ok(text),
-            Err(error) => Err(format!("it would not be a scenario: {error}")),
+        readable(text)
+    }
+}
+
+fn too_long() -> Failure {
+    Failure::Other("not saved: the session is too long for a scenario (4 MiB)".to_owned())
+}
+
+/// Refuses the text of a scenario that cannot be read back, such as one with a text whose escapes
+/// make its line too long.
+pub(crate) fn readable(text: String) -> Result<String, Failure> {
+    match Scenario::parse(text.as_bytes()) {
+        Ok(_) => Ok(text),
+        Err(_) if text.len() > MAX_BYTES => Err(too_long()),
+        Err(error) => {
+            Err(Failure::Other(format!("not saved: it would not be a scenario: {error}")))
         }
     }
+}
+
+/// Returns the statements that let this time pass.
+pub(crate) fn waits(mut time: Duration) -> impl Iterator<Item = Statement> {
+    std::iter::from_fn(move || {
+        let part = time.min(MAX_DURATION);
+        time -= part;
+        (!part.is_zero()).then_some(Statement::Wait(Wait::Time(part)))
+    })
 }
 
 impl Entry {
@@ -185,8 +195,8 @@ fn leadership_statements(server: ServerId) -> [Statement; 3] {
     [leader(None), Statement::Try(Order::Transfer(Some(server))), leader(Some(server))]
 }
 
-/// Returns the pause in whole milliseconds, rounded up, or `None` if it is at most one.
-fn pause(pause: Duration) -> Option<Duration> {
+/// Returns the pause in whole milliseconds, rounded up, or none if it is at most one.
+fn rounded(pause: Duration) -> Duration {
     let milliseconds = pause.as_nanos().div_ceil(1_000_000) as u64;
-    (milliseconds > 1).then(|| Duration::from_millis(milliseconds).min(MAX_DURATION))
+    Duration::from_millis(if milliseconds > 1 { milliseconds } else { 0 })
 }

@@ -1,6 +1,10 @@
 //! The files and paths that a statement refers to.
 
+use std::path::{Component, Path, PathBuf};
+
 use jangada_script::{Binding, Content, Expectation, FileCommand, Load, Statement};
+
+use super::host::resolve;
 
 /// Something that a statement refers to.
 pub(super) enum Reference<'a> {
@@ -8,6 +12,31 @@ pub(super) enum Reference<'a> {
     File(&'a mut String),
     /// A path on the host.
     Path(&'a mut String),
+    /// A path on the host that is written.
+    Output(&'a mut String),
+}
+
+/// The path at which `get` keeps nothing.
+pub(super) const NOWHERE: &str = "/dev/null";
+
+/// Makes a statement whose paths start in the folder `from` fit for a scenario in the folder `to`.
+/// Because that writes only there, what was written elsewhere is read and not kept.
+pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
+    let absolute = |path: PathBuf| std::path::absolute(Path::new(".").join(&path)).unwrap_or(path);
+    let (from, to) = (absolute(from.to_owned()), absolute(to.to_owned()));
+    let moved = |path: &mut String| {
+        if from != to {
+            *path = resolve(&from, path).to_string_lossy().into_owned();
+        }
+    };
+    for_each_reference(statement, &mut |reference| match reference {
+        Reference::File(_) => {}
+        Reference::Path(path) => moved(path),
+        Reference::Output(path) => match resolve(&from, path).strip_prefix(&to) {
+            Ok(inside) if inside.components().all(|it| it != Component::ParentDir) => moved(path),
+            _ => NOWHERE.clone_into(path),
+        },
+    });
 }
 
 pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMut(Reference<'_>)) {
@@ -17,7 +46,9 @@ pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMu
         | Statement::Expect(Expectation::Refused { call, .. } | Expectation::Unknown(call)) => {
             of_command(&mut call.command, visit);
         }
-        Statement::Let { binding: Binding::Load(Load { path, .. }), .. } => {
+        Statement::TryFor { line, .. } => for_each_reference(line, visit),
+        Statement::Let { binding: Binding::Load(Load { path, .. }), .. }
+        | Statement::Submit(path) => {
             visit(Reference::Path(path));
         }
         Statement::Expect(Expectation::Content { file, content }) => {
@@ -35,7 +66,7 @@ fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
         FileCommand::List(_) => {}
         FileCommand::Get { file, path, .. } => {
             visit(Reference::File(file));
-            visit(Reference::Path(path));
+            visit(Reference::Output(path));
         }
         FileCommand::Append { file, content, .. } => {
             visit(Reference::File(file));

@@ -65,6 +65,7 @@ fn run_counting(
         sandbox.events().watch(move |event| watching.see(event));
         let clock = sandbox.clock();
         let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
+        runner.keep_whole_history();
         let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
         let at = Duration::from_nanos(clock.now().as_nanos());
         let mut tally = watch.tally.take();

@@ -27,8 +27,8 @@ pub struct Tally {
     pub reads: u64,
     /// Calls whose outcome their client does not know.
     pub unknown: u64,
-    /// Worlds with calls that were not checked for linearizability, because there were too many
-    /// or their contents were too long.
+    /// Worlds with calls that were not checked for linearizability, because their contents were too
+    /// long.
     pub unchecked: u64,
     /// Worlds whose linearizability could not be decided.
     pub undecided: u64,

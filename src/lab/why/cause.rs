@@ -1,20 +1,25 @@
 //! Which orders caused a symptom: those without which it does not occur, all else being equal.
+//!
+//! Whatever a verdict says was seen in a replay. Many orders are left out by halves, so that the
+//! number of replays grows with the logarithm of their number. That may miss a cause, and never
+//! names a false one.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use jangada_why::Suspect;
-use jangada_why::{Cause, Verdict};
-use jangada_why::{Reproduced, Symptom};
+use jangada_raft::Time;
+use jangada_why::{Cause, Reproduced, Suspect, Symptom, Verdict};
 
 use super::trial::Trials;
 use crate::replay::Timeline;
 
-/// The most orders that are left out one by one. The latest ones are chosen.
-const MAX_SUSPECTS: usize = 64;
-/// After this many replays, a set of causes is not reduced any further.
-const MAX_TRIALS: usize = 4 * MAX_SUSPECTS;
+/// The most orders that are left out one by one.
+const FEW: usize = 16;
+/// The most replays for one answer.
+const MAX_TRIALS: usize = 256;
+/// After this many replays, no more necessary orders are searched for.
+const MAX_SIFTING: usize = 160;
 /// If an order was undone this long before the symptom, it is not named along with those that were
 /// not.
 const REACH: Duration = Duration::from_secs(1);
@@ -30,20 +35,18 @@ pub(super) fn find(
     if trials.shows(&BTreeSet::new())? != Reproduced::Yes {
         return Ok(Verdict::Unconfirmed);
     }
-    let faults = || (0..suspects.len()).filter(|place| suspects[*place].is_fault());
-    let skip = faults().count().saturating_sub(MAX_SUSPECTS);
-    let faults: Vec<usize> = faults().skip(skip).collect();
+    let all: Vec<usize> = (0..suspects.len()).collect();
+    let faults: Vec<usize> = all.iter().copied().filter(|one| suspects[*one].is_fault()).collect();
     let mut search = Search { timeline, suspects, symptom, trials };
     let verdict = search.among(&faults)?;
-    if verdict != Verdict::NoOrder || faults.len() == suspects.len() {
+    if verdict != Verdict::NoOrder || faults == all {
         return Ok(verdict);
     }
     // No fault explains it, but an order that repaired something may.
-    let all: Vec<usize> = (suspects.len().saturating_sub(MAX_SUSPECTS)..suspects.len()).collect();
     search.among(&all)
 }
 
-/// The search for the cause. Suspects are named by their indexes.
+/// The search for the cause. Suspects are named by their indexes, and lists of them are sorted.
 struct Search<'a, 'b> {
     timeline: &'a Timeline,
     suspects: &'a [Suspect],
@@ -51,119 +54,141 @@ struct Search<'a, 'b> {
     trials: &'a mut Trials<'b>,
 }
 
+/// The orders that make a difference if they alone are left out.
+#[derive(Default)]
+struct Sifted {
+    /// Without one of these, the symptom does not occur.
+    needed: Vec<usize>,
+    /// Without one of these, the question does not make sense.
+    presupposed: Vec<usize>,
+}
+
 impl Search<'_, '_> {
     fn among(&mut self, among: &[usize]) -> io::Result<Verdict> {
-        let mut without_all = self.without(among)?;
-        let (mut needed, mut others, mut presupposed) = (Vec::new(), Vec::new(), Vec::new());
-        for one in among {
-            match self.without(&[*one])? {
-                Reproduced::No => needed.push(*one),
-                Reproduced::Yes => others.push(*one),
-                // Without this order, the question does not make sense.
-                Reproduced::Unclear => presupposed.push(*one),
-            }
-        }
+        let Sifted { needed, presupposed } = self.sift(among)?;
         if !needed.is_empty() {
-            // Without a change of members, other majorities decide. An order is enough by itself
-            // only if it is so with the changes, too.
-            let keeps_members = |one: &usize| !self.suspects[*one].changes_members();
-            let rest: Vec<usize> = among.iter().copied().filter(keeps_members).collect();
-            for one in needed.iter().rev() {
-                if self.only(*one, among)? == Reproduced::Yes
-                    && self.only(*one, &rest)? == Reproduced::Yes
-                {
-                    let alone = needed.len() > 1;
-                    return Ok(Verdict::Because(Cause { alone, ..self.cause(*one) }));
-                }
-            }
-            return Ok(self.named(&needed));
+            return self.necessary(&needed);
         }
-        let mut among = among.to_vec();
-        if without_all == Reproduced::Unclear {
-            without_all = self.without(&others)?;
-            if without_all == Reproduced::Yes && !presupposed.is_empty() {
+        let mut rest = among.to_vec();
+        let mut without_rest = self.without(&rest)?;
+        if without_rest == Reproduced::Unclear && !presupposed.is_empty() {
+            rest.retain(|one| !presupposed.contains(one));
+            without_rest = self.without(&rest)?;
+            if without_rest == Reproduced::Yes {
                 // These alone caused it: without them, there would be nothing to ask about.
                 return Ok(self.named(&presupposed));
             }
-            among = others;
         }
         // The first ones may be what the question presupposes, if only together, so they stay.
-        let all = among.len();
-        while without_all == Reproduced::Unclear && among.len() > 1 {
-            among.remove(0);
-            without_all = self.without(&among)?;
+        while without_rest == Reproduced::Unclear && rest.len() > 1 {
+            rest.drain(..if rest.len() > FEW { rest.len() / 2 } else { 1 });
+            without_rest = self.without(&rest)?;
         }
-        match without_all {
-            Reproduced::Yes if among.len() == all => return Ok(Verdict::NoOrder),
-            Reproduced::Yes | Reproduced::Unclear => return Ok(Verdict::Unconfirmed),
-            Reproduced::No => {}
+        match without_rest {
+            Reproduced::Yes if rest == among => Ok(Verdict::NoOrder),
+            Reproduced::Yes | Reproduced::Unclear => Ok(Verdict::Unconfirmed),
+            Reproduced::No => self.redundant(&rest, &except(among, &rest)),
         }
-        let minimal = self.minimal(among)?;
+    }
+
+    /// Finds the orders that make a difference, the latest first. A group without which the symptom
+    /// occurs is not looked into.
+    fn sift(&mut self, among: &[usize]) -> io::Result<Sifted> {
+        let mut sifted = Sifted::default();
+        let mut groups = match among.len() {
+            0..=FEW => among.chunks(1).collect(),
+            _ => vec![among],
+        };
+        while let Some(group) = groups.pop()
+            && self.trials.count() < MAX_SIFTING
+        {
+            let any_near = |orders: &[usize]| orders.iter().any(|one| self.is_near(*one));
+            if group.len() > 1 && any_near(&sifted.needed) && !any_near(group) {
+                continue;
+            }
+            match (self.without(group)?, group) {
+                (Reproduced::Yes, _) => {}
+                (Reproduced::No, [one]) => sifted.needed.insert(0, *one),
+                (Reproduced::Unclear, [one]) => sifted.presupposed.insert(0, *one),
+                _ => groups.extend(group.chunks(group.len().div_ceil(2))),
+            }
+        }
+        Ok(sifted)
+    }
+
+    /// Returns the verdict on orders that are each necessary.
+    fn necessary(&mut self, needed: &[usize]) -> io::Result<Verdict> {
+        // Without a change of members, other majorities decide. An order is enough by itself only
+        // if it is so with the changes, too.
+        let changes = |one: &usize| self.suspects[*one].changes_members();
+        let changes: Vec<usize> = (0..self.suspects.len()).filter(changes).collect();
+        for one in needed.iter().rev().take(FEW).filter(|_| needed.len() > 1) {
+            if self.is_enough(*one, &[])? && self.is_enough(*one, &changes)? {
+                return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*one) }));
+            }
+        }
+        Ok(self.named(needed))
+    }
+
+    /// Returns the verdict on orders without all of which the symptom does not occur, although it
+    /// does without any one of them. Those that are `given` are never left out.
+    fn redundant(&mut self, orders: &[usize], given: &[usize]) -> io::Result<Verdict> {
+        let minimal = self.minimal(orders.to_vec())?;
+        if let [one] = minimal[..] {
+            return Ok(Verdict::Because(self.cause(one)));
+        }
         let causes = minimal.iter().map(|one| self.cause(*one)).collect();
         for one in &minimal {
-            if self.only(*one, &minimal)? != Reproduced::Yes {
+            if self.trials.count() >= MAX_TRIALS || !self.is_enough(*one, given)? {
                 return Ok(Verdict::JointlyNecessary(causes));
             }
         }
         Ok(Verdict::EachSufficient(causes))
     }
 
-    fn cause(&self, one: usize) -> Cause {
-        cause_of(&self.suspects[one], self.timeline)
-    }
-
-    /// Names orders that are each necessary, except those that had been undone long before.
-    fn named(&self, needed: &[usize]) -> Verdict {
-        match self.near(needed).as_slice() {
-            [one] => Verdict::Because(self.cause(*one)),
-            near => Verdict::EachNecessary(near.iter().map(|one| self.cause(*one)).collect()),
-        }
-    }
-
-    /// Returns the orders that were still in force when the symptom began, or shortly before. If
-    /// there are none, returns the latest one.
-    fn near(&self, needed: &[usize]) -> Vec<usize> {
-        let onset = self.symptom.onset();
-        let is_near = |one: &usize| {
-            let mut undone = self.suspects[*one].undone.iter();
-            undone.any(|undone| undone.is_none_or(|undone| undone + REACH >= onset))
-        };
-        let near: Vec<usize> = needed.iter().copied().filter(is_near).collect();
-        if near.is_empty() { needed.last().copied().into_iter().collect() } else { near }
-    }
-
     /// Reduces a set of orders without which the symptom does not occur, until none of them can be
     /// put back (delta debugging: Zeller and Hildebrandt, Simplifying and Isolating
     /// Failure-Inducing Input, 2002).
     fn minimal(&mut self, mut set: Vec<usize>) -> io::Result<Vec<usize>> {
-        let mut parts = 2;
-        while set.len() >= 2 && self.trials.count() < MAX_TRIALS {
-            let size = set.len().div_ceil(parts);
-            let chunks: Vec<Vec<usize>> = set.chunks(size).map(<[usize]>::to_vec).collect();
-            let rest = |chunk: &Vec<usize>| -> Vec<usize> {
-                set.iter().copied().filter(|one| !chunk.contains(one)).collect()
-            };
-            let smaller = chunks.iter().cloned().chain(chunks.iter().map(rest));
-            let mut found = None;
-            for smaller in smaller {
-                if !smaller.is_empty()
-                    && smaller.len() < set.len()
-                    && self.without(&smaller)? == Reproduced::No
-                {
-                    found = Some(smaller);
-                    break;
+        loop {
+            let before = set.clone();
+            let mut groups = vec![&before[..]];
+            while let Some(group) = groups.pop()
+                && self.trials.count() < MAX_TRIALS
+            {
+                let smaller = except(&set, group);
+                if self.without(&smaller)? == Reproduced::No {
+                    set = smaller;
+                } else if group.len() > 1 {
+                    groups.extend(group.chunks(group.len().div_ceil(2)).rev());
                 }
             }
-            match found {
-                Some(smaller) => {
-                    set = smaller;
-                    parts = 2;
-                }
-                None if size == 1 => break,
-                None => parts = (2 * parts).min(set.len()),
+            if set == before {
+                return Ok(set);
             }
         }
-        Ok(set)
+    }
+
+    fn cause(&self, one: usize) -> Cause {
+        let Suspect { at, step, .. } = self.suspects[one];
+        let typed = &self.timeline.steps()[step];
+        Cause { at, step, text: typed.text.clone(), line: typed.line, alone: false }
+    }
+
+    /// Names orders that are each necessary, except those that had been undone long before. If all
+    /// had been, names the latest one.
+    fn named(&self, needed: &[usize]) -> Verdict {
+        let near: Vec<usize> = needed.iter().copied().filter(|one| self.is_near(*one)).collect();
+        match (&near[..], needed) {
+            ([one], _) | ([], [.., one]) => Verdict::Because(self.cause(*one)),
+            _ => Verdict::EachNecessary(near.iter().map(|one| self.cause(*one)).collect()),
+        }
+    }
+
+    /// Whether the order was still in force when the symptom began, or shortly before.
+    fn is_near(&self, one: usize) -> bool {
+        let shortly_before = self.symptom.onset().since(Time::default() + REACH);
+        self.suspects[one].lasts_until(Time::default() + shortly_before)
     }
 
     fn without(&mut self, left_out: &[usize]) -> io::Result<Reproduced> {
@@ -171,16 +196,13 @@ impl Search<'_, '_> {
         self.trials.shows(&steps)
     }
 
-    /// Checks whether the symptom occurs if only this one of all these orders is given.
-    fn only(&mut self, kept: usize, among: &[usize]) -> io::Result<Reproduced> {
-        let others: Vec<usize> = among.iter().copied().filter(|one| *one != kept).collect();
-        self.without(&others)
+    /// Whether the symptom occurs with no order but this one and the `given` ones.
+    fn is_enough(&mut self, one: usize, given: &[usize]) -> io::Result<bool> {
+        let others: Vec<usize> = (0..self.suspects.len()).filter(|it| *it != one).collect();
+        Ok(self.without(&except(&others, given))? == Reproduced::Yes)
     }
 }
 
-/// Returns the step of a suspect as a cause.
-fn cause_of(suspect: &Suspect, timeline: &Timeline) -> Cause {
-    let step = &timeline.steps()[suspect.step];
-    let (text, line) = (step.text.clone(), step.line);
-    Cause { at: suspect.at, step: suspect.step, text, line, alone: false }
+fn except(orders: &[usize], these: &[usize]) -> Vec<usize> {
+    orders.iter().copied().filter(|one| these.binary_search(one).is_err()).collect()
 }

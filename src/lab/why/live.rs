@@ -67,14 +67,27 @@ pub fn explain_live(
         observation.statuses.clear();
     }
     let inquiry = Inquiry { at: None, ..*inquiry };
+    let mut lines = lines;
+    if let Some(lines) = &mut lines {
+        // Every line has its time, so there is no need to wait.
+        lines.retain(|(_, line)| !line.starts_with("wait"));
+    }
     let again = |lines: &[(Time, String)], added| -> io::Result<Option<Answer>> {
         let Some(timeline) = Timeline::recorded(settings, lines) else { return Ok(None) };
-        let answer = explain_unless(given_up, &timeline, added, &inquiry, at)?;
+        let mut answer = explain_unless(given_up, &timeline, added, &inquiry, at)?;
+        // In the replay, `leader` may be another server than it was.
+        let mut meant = lines.to_vec();
+        let forced = added.map(|added| (added, meant.remove(added)));
+        let mut meant = resolved(meant, &observation.run_log);
+        forced.into_iter().for_each(|(added, line)| meant.insert(added, line));
+        for cause in answer.verdict.causes_mut() {
+            cause.text.clone_from(&meant[cause.step].1);
+        }
         let confirms = !matches!(answer.verdict, Verdict::NotTrue | Verdict::Unconfirmed)
             && answer.symptom.as_ref().is_some_and(|it| it.is_same_incident(&symptom, &timing));
         Ok(confirms.then_some(answer))
     };
-    let answer = match lines.map(|lines| resolved(lines, &observation.run_log)) {
+    let answer = match lines {
         Some(lines) => match again(&lines, None)? {
             None => replay_with_forced_leader(&symptom, &observation.run_log, lines, again)?,
             answer => answer,
@@ -113,8 +126,6 @@ fn replay_with_forced_leader(
 
 /// Replaces the leader and the followers in orders with the servers that were meant at the time.
 fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, String)> {
-    // Every line has its time, so there is no need to wait.
-    lines.retain(|(_, line)| !line.starts_with("wait"));
     let ends = lines.iter().skip(1).map(|(began, _)| Some(*began)).chain([None]);
     let ends: Vec<_> = ends.collect();
     let mut carried_out = run_log.orders().peekable();
@@ -200,6 +211,16 @@ mod tests {
         let answer = ask(live, Question::NoLeader);
         assert_eq!(answer.verdict.causes().len(), 1, "{answer}");
         assert!(answer.to_string().contains("The last was S3"), "{answer}");
+    }
+
+    /// Without the first order, the last one would crash another server, with the same effect.
+    #[test]
+    fn an_earlier_election_is_no_cause() {
+        let lines = ["wait 1s", "crash leader", "wait 1s", "recover all", "wait 500ms"];
+        let lines = [&lines[..], &["crash leader", "wait 50ms"]].concat();
+        let answer = ask(live(7, &lines), Question::NoLeader);
+        let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
+        assert_eq!((cause.at.as_nanos(), cause.alone), (2_500_000_000, false), "{answer}");
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Explains a symptom: which orders caused it, and how it came about.
 //!
 //! A cause is an order without which the run would have gone differently. To test an order, the run
-//! is replayed without it, with everything else at the same moments, and the two runs are compared.
-//! An order that makes no difference is not named. If no single order makes one, a smallest set of
-//! them is searched for. How the cause led to the symptom is found by going backwards through the
-//! recorded events, with one rule for each kind of event.
+//! is replayed without it, and the two runs are compared. All other lines stay as they were typed,
+//! so `leader` means whoever leads then, and they keep their moments, unless one that succeeded has
+//! to wait longer now. An order that makes no difference is not named. If no single order makes
+//! one, a smallest set of them is searched for. How the cause led to the symptom is found by going
+//! backwards through the recorded events, with one rule for each kind of event.
 //!
 //! Two runs are never identical: a single message less changes every random draw after it.
 //! Therefore runs are compared with some tolerance (`symptom.rs`), an order that is enough by
@@ -16,7 +17,7 @@ mod live;
 mod trace;
 mod trial;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -26,11 +27,14 @@ pub use trace::explain_trace;
 pub use live::{LiveRun, explain_live};
 
 use jangada_raft::Time;
-use jangada_script::{Inquiry, Statement};
+use jangada_script::{Inquiry, Question, Statement};
 use jangada_why::{Answer, RunLog, Suspect, Symptom};
 
 use crate::replay::Timeline;
-use trial::Trials;
+use trial::{Trial, Trials};
+
+/// How much longer than in the original run a line may take in a replay, unless elections are slow.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Answers a question about a run, asked at the moment `now`.
 ///
@@ -55,63 +59,57 @@ pub fn explain_unless(
     if at > now {
         return Ok(Answer::not_yet(at, now));
     }
-    let observation_times = jangada_why::observation_times(inquiry.question, at);
-    let observe = |times: &[Time]| trial::run(timeline, &BTreeSet::new(), times, RunLog::new(true));
-    let (mut observation, mut began) = observe(&observation_times)?;
-    let Some(mut timing) = observation.statuses.last().and_then(|status| status.timing) else {
+    let question = inquiry.question;
+    let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
+        if given_up() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let times = jangada_why::observation_times(question, at);
+        let trial = trial::run(timeline, &BTreeSet::new(), &times, RunLog::new(thorough))?;
+        let symptom = Symptom::find(question, at, &trial.observation);
+        Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
+    };
+    // An event may lie far back. What counts are the messages, the voters and the timeouts of its
+    // moment.
+    let is_event = matches!(question, Question::LostLeadership(_) | Question::RefusedVote(_));
+    let observed = match observe(at, !is_event)? {
+        Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
+        observed => observed,
+    };
+    let (Trial { observation, replayer, .. }, symptom) = match observed {
+        Ok(observed) => observed,
+        Err(instead) => return Ok(instead),
+    };
+    let Some(timing) = observation.statuses.last().and_then(|status| status.timing) else {
         return Ok(Answer::not_true("The cluster has ended.".to_owned()));
     };
-    let symptom = match Symptom::find(inquiry.question, at, &observation) {
-        Ok(symptom) => symptom,
-        Err(instead) => return Ok(Answer::not_true(instead)),
-    };
-    if symptom.at() < at {
-        // What counts are the voters and the timeouts of that moment.
-        (observation, _) = observe(&[symptom.at()])?;
-        timing = observation.statuses.last().and_then(|status| status.timing).unwrap_or(timing);
+    let run_log = &observation.run_log;
+    if !run_log.has_all_events() {
+        // Orders may be among those that are missing.
+        return Ok(jangada_why::compose_answer(symptom, None, &observation, timing));
     }
-    let (mut suspects, refused) = jangada_why::suspects(&observation.run_log, symptom.seq());
+    let (mut suspects, refused) = jangada_why::suspects(run_log, symptom.seq());
     suspects.retain(|suspect| Some(suspect.step) != added);
-    began.truncate(observation.run_log.steps_before(symptom.seq()));
-    let texts = texts(timeline, &suspects);
-    for suspect in suspects.iter().filter(|suspect| texts.contains_key(&suspect.step)) {
-        // The step may have waited for a leader, and then meant that one. A run log is exact to a
-        // microsecond.
-        if let Some(began) = began.get_mut(suspect.step)
-            && suspect.at.since(*began) > Duration::from_micros(1)
+    let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
+    drop(replayer);
+    for suspect in &suspects {
+        // The step may have waited for a leader. A run log is exact to a microsecond.
+        let step = &mut played[suspect.step];
+        if suspect.at.since(step.began) > Duration::from_micros(1)
+            && !matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }))
         {
-            *began = suspect.at;
+            step.began = suspect.at;
         }
     }
-    let pinned = timeline.pinned(&began, &texts);
+    let patience = PATIENCE.max(timing.election_timeout_max.saturating_mul(4));
+    let pinned = timeline.pinned(&played, patience);
     let never = refused.into_iter().collect();
     let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
     let verdict = cause::find(timeline, &suspects, &symptom, &mut trials)?;
-    let replays = trials.count();
-    let is_named = |it: &&Suspect| verdict.causes().iter().any(|cause| cause.step == it.step);
-    let named: Vec<&Suspect> = suspects.iter().filter(is_named).collect();
+    let (replays, examined) = (trials.count(), trials.examined(suspects.len()));
+    let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
+    let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
     let chain = jangada_why::chain(&symptom, &named, &observation, timing);
-    let (left_out, elected) = (suspects.len(), observation.run_log.elected());
-    Ok(Answer { chain, replays, left_out, elected, ..Answer::of(symptom, verdict) })
-}
-
-/// Returns the text of orders with the servers that they meant, so that a replay means the same
-/// ones.
-fn texts(timeline: &Timeline, suspects: &[Suspect]) -> BTreeMap<usize, String> {
-    let mut texts = BTreeMap::new();
-    for suspect in suspects {
-        let text = &timeline.steps()[suspect.step].text;
-        let tries = text.split(' ').next().is_some_and(|word| word.eq_ignore_ascii_case("try"));
-        let text = match suspect.orders.as_slice() {
-            [order] if tries => Statement::Try(order.clone()).to_string(),
-            [order] if !text.to_ascii_lowercase().starts_with("submit") => order.to_string(),
-            [there, back] if jangada_why::is_there_and_back(there, back) => {
-                let (there, back) = (there.clone(), back.clone());
-                Statement::BothWays { there, back }.to_string()
-            }
-            _ => continue,
-        };
-        texts.insert(suspect.step, text);
-    }
-    texts
+    let elected = run_log.elected();
+    Ok(Answer { chain, replays, examined, elected, ..Answer::of(symptom, verdict) })
 }

@@ -1,37 +1,51 @@
 //! Replays of a timeline, complete or without some of its steps.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
+use jangada_actors::{EventKind, OrderError};
 use jangada_raft::{Time, Timing};
-use jangada_why::RunLog;
-use jangada_why::{Observation, Reproduced, Symptom};
+use jangada_why::{Examined, Observation, Reproduced, RunLog, Symptom};
 
-use crate::replay::{Timeline, Until};
+use crate::replay::{Replayer, Timeline, Until};
+
+/// A replay, and what was seen of it.
+pub(super) struct Trial {
+    pub(super) observation: Observation,
+    pub(super) replayer: Replayer,
+    /// Whether an order was refused because it named a server that does not exist.
+    lacks_server: bool,
+}
 
 /// Replays a timeline without these steps, up to the last of these times, and observes the servers
-/// at each of them. Steps that fail do not end it. Also returns when each step began.
+/// at each of them. Steps that fail do not end it.
 pub(super) fn run(
     timeline: &Timeline,
     without: &BTreeSet<usize>,
     observation_times: &[Time],
     run_log: RunLog,
-) -> io::Result<(Observation, Vec<Time>)> {
+) -> io::Result<Trial> {
     let run_log = Rc::new(RefCell::new(run_log));
     let listening = run_log.clone();
     let mut replayer =
         timeline.replayer(Some(Box::new(move |item| listening.borrow_mut().record(item))))?;
+    let lacks_server = Rc::new(Cell::new(false));
+    let watching = lacks_server.clone();
+    replayer.sandbox().events().watch(move |event| {
+        if let EventKind::OrderRefused(OrderError::NoSuchServer { .. }) = event.kind {
+            watching.set(true);
+        }
+    });
     let mut statuses = Vec::new();
     for time in observation_times {
         replayer.follow_past_failures(timeline.steps(), without, Until::time(*time));
         statuses.extend(replayer.status());
     }
-    let began = replayer.began().to_vec();
-    drop(replayer);
-    let run_log = run_log.take();
-    Ok((Observation { run_log, statuses, servers: timeline.servers() }, began))
+    let observation =
+        Observation { run_log: run_log.take(), statuses, servers: timeline.servers() };
+    Ok(Trial { observation, replayer, lacks_server: lacks_server.get() })
 }
 
 /// The replays that are needed to find a cause.
@@ -64,6 +78,14 @@ impl<'a> Trials<'a> {
         self.shown.len()
     }
 
+    /// Returns how this many orders were examined.
+    pub(super) fn examined(&self, orders: usize) -> Examined {
+        let in_turn = self.shown.keys().filter(|without| without.len() == 1).count();
+        let left_out: BTreeSet<_> = self.shown.keys().flatten().collect();
+        let in_groups = left_out.len() - in_turn;
+        Examined { orders, in_turn, in_groups, refused: self.never.len() }
+    }
+
     /// Whether a replay without these steps reproduces the symptom.
     pub(super) fn shows(&mut self, without: &BTreeSet<usize>) -> io::Result<Reproduced> {
         if let Some(shows) = self.shown.get(without) {
@@ -74,12 +96,12 @@ impl<'a> Trials<'a> {
         }
         let observation_times = self.symptom.observation_times(&self.timing);
         let left_out = without | &self.never;
-        let (observation, _) =
-            run(self.timeline, &left_out, &observation_times, RunLog::new(false))?;
-        let shows = match observation.run_log.lacks_server() {
+        let trial = run(self.timeline, &left_out, &observation_times, RunLog::new(false))?;
+        let symptom = self.symptom.moved(|moment| trial.replayer.delayed(moment));
+        let shows = match symptom.is_shown_by(&trial.observation, &self.timing) {
             // Without the order that added the server, the others that name it do nothing.
-            true => Reproduced::Unclear,
-            false => self.symptom.is_shown_by(&observation, &self.timing),
+            Reproduced::No if trial.lacks_server => Reproduced::Unclear,
+            shows => shows,
         };
         self.shown.insert(without.clone(), shows);
         Ok(shows)

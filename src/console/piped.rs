@@ -1,0 +1,64 @@
+//! Piped input that begins with settings, such as `servers 3`. It is a scenario, and runs in virtual
+//! time as `jangada run` would run it. Lines for the prompt may follow it.
+
+use std::io;
+
+use jangada_script::{MAX_BYTES, Scenario, ScenarioError, Statement, Variables, parse};
+use jangada_storage::DiskKind;
+
+use super::options::Options;
+use super::prompt::Lines;
+
+/// What messages call it.
+pub(super) const NAME: &str = "standard input";
+
+/// Waits for the first statement, and returns whether it is a setting. It stays in the input.
+pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
+    while let Some(line) = lines.next().await? {
+        match parse(&line.text, &Variables::new()) {
+            Ok(None) => lines.done(),
+            first => {
+                lines.put_back(line);
+                return Ok(matches!(first, Ok(Some(Statement::Setting(_)))));
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Reads up to the end of the input, or the first line that is meant for the prompt. Options that
+/// differ from their defaults replace the settings.
+pub(super) async fn read_scenario(
+    lines: &mut Lines,
+    options: &Options,
+) -> io::Result<Result<Scenario, ScenarioError>> {
+    let (mut text, mut numbered) = (String::new(), 0);
+    while text.len() <= MAX_BYTES
+        && let Some(line) = lines.next().await?
+    {
+        match parse(&line.text, &Variables::new()) {
+            Ok(Some(Statement::Quit)) => {
+                lines.put_back(line);
+                break;
+            }
+            Ok(Some(Statement::Why(_) | Statement::TimeTravel(_) | Statement::Save(_))) => {
+                // The session goes on from this moment, not from the end of the jobs.
+                text.push_str(&Statement::AsTyped.to_string());
+                lines.put_back(line);
+                break;
+            }
+            _ => {}
+        }
+        // The lines before the first statement keep their numbers.
+        text.extend((numbered + 1..line.number.min(MAX_BYTES)).map(|_| '\n'));
+        text.extend([&line.text, "\n"]);
+        numbered = line.number;
+        lines.done();
+    }
+    Ok(Scenario::parse(text.as_bytes()).map(|scenario| Scenario {
+        servers: Some(options.servers).filter(|it| *it != Scenario::SERVERS).or(scenario.servers),
+        seed: options.seed.or(scenario.seed),
+        disks: Some(options.disks).filter(|it| *it != DiskKind::default()).or(scenario.disks),
+        ..scenario
+    }))
+}

@@ -1,0 +1,44 @@
+//! What became of the steps of a timeline.
+
+use jangada_actors::ClientError;
+use jangada_raft::Time;
+use jangada_script::Statement;
+
+use crate::run::{Failure, Flow};
+
+/// A step that has begun.
+#[derive(Clone, Debug)]
+pub(crate) struct Played {
+    pub(crate) began: Time,
+    /// With the values that its variables had; `None` if it was left out, or does not parse.
+    pub(crate) statement: Option<Statement>,
+    /// When and how it ended, if it has.
+    pub(crate) end: Option<(Time, Ending)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ending {
+    Done,
+    /// It was left out, or failed before it reached the cluster.
+    Void,
+    Interrupted,
+    /// The servers refused a file command.
+    Refused,
+    /// The outcome of a file command is unknown.
+    Unknown,
+    /// It failed in another way.
+    Failed,
+}
+
+impl Ending {
+    pub(super) fn of(done: &Result<Flow, Failure>) -> Self {
+        match done {
+            // A violation is the fault of the servers, and must show again.
+            Ok(_) | Err(Failure::Violated { .. }) => Self::Done,
+            Err(Failure::Parse(_) | Failure::Scenario { .. } | Failure::Host(_)) => Self::Void,
+            Err(Failure::File(ClientError::Unknown)) => Self::Unknown,
+            Err(failure @ Failure::File(_)) if failure.is_refusal() => Self::Refused,
+            Err(_) => Self::Failed,
+        }
+    }
+}

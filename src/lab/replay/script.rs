@@ -1,0 +1,141 @@
+//! Writes a run as a scenario that has the same trace.
+//!
+//! A typed line begins when nothing is left to do at its moment, and a line of a scenario as soon as
+//! the one before it has ended. So the typed lines follow `as-typed`, with the time between them.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use jangada_raft::Time;
+use jangada_script::{Binding, Expectation, FileCall, FileCommand, Scenario, Statement, Wait};
+use jangada_storage::DiskKind;
+
+use super::played::{Ending, Played};
+use super::replayer::Until;
+use super::timeline::{Step, Timeline};
+use crate::run::{Failure, readable, relocate, waits};
+
+/// Returns the scenario of a timeline that was `played` until `now`. If it is for a file in `folder`,
+/// its paths start there.
+pub(super) fn write(
+    timeline: &Timeline,
+    played: &[Played],
+    now: Time,
+    folder: Option<&Path>,
+) -> Result<String, Failure> {
+    let settings = Scenario {
+        servers: Some(timeline.servers()),
+        seed: Some(timeline.seed()),
+        disks: timeline.settings.disks.filter(|disks| *disks != DiskKind::default()),
+        ..timeline.settings.clone()
+    };
+    let text = format!("# A session, as it ran in virtual time.\n{settings}");
+    let mut script = Script { text, reached: Time::default(), as_typed: false, has_lines: false };
+    for (step, played) in timeline.steps().iter().zip(played) {
+        let (ended, ending) = played.end.unwrap_or((now, Ending::Interrupted));
+        let Some(statement) = &played.statement else { continue };
+        let Some(mut repeated) = repeat(statement, step, ending, ended.since(played.began)) else {
+            continue;
+        };
+        if let Some(folder) = folder {
+            relocate(&mut repeated, step.file.parent().unwrap_or(Path::new("")), folder);
+        }
+        if step.was_typed() {
+            script.go_on_as_typed();
+        }
+        script.wait_until(played.began);
+        match repeated {
+            Statement::AsTyped => script.go_on_as_typed(),
+            _ if repeated == *statement => script.line(&step.text),
+            _ => script.line(&repeated),
+        }
+        script.reached = ended;
+    }
+    // Otherwise it would last until its jobs have ended.
+    if script.has_lines || now > script.reached {
+        script.go_on_as_typed();
+    }
+    script.wait_until(now);
+    readable(script.text)
+}
+
+/// Runs a scenario that is to be saved as `path`. If lines of it fail, returns one with the same run
+/// that passes, and how many they are.
+///
+/// # Errors
+/// If it does not parse, or a runtime cannot be created.
+#[doc(hidden)]
+pub fn passing(text: String, path: &Path) -> Result<(String, usize), Failure> {
+    let scenario = Scenario::parse(text.as_bytes());
+    let scenario = scenario.map_err(|error| Failure::Scenario { file: path.to_owned(), error })?;
+    let timeline = Timeline::new(&scenario, path);
+    let mut replayer =
+        timeline.replayer(None).map_err(|error| Failure::Other(error.to_string()))?;
+    replayer.follow_past_failures(timeline.steps(), &BTreeSet::new(), Until::end());
+    let failed = |step: &&Played| step.end.is_some_and(|(_, ending)| ending != Ending::Done);
+    match replayer.played().iter().filter(failed).count() {
+        0 => Ok((text, 0)),
+        failed => Ok((write(&timeline, replayer.played(), replayer.now(), None)?, failed)),
+    }
+}
+
+struct Script {
+    text: String,
+    /// When its last line ends.
+    reached: Time,
+    as_typed: bool,
+    has_lines: bool,
+}
+
+impl Script {
+    fn line(&mut self, line: &dyn Display) {
+        writeln!(self.text, "{line}").expect("invariant: a string takes every text");
+        self.has_lines = true;
+    }
+
+    fn go_on_as_typed(&mut self) {
+        if !std::mem::replace(&mut self.as_typed, true) {
+            self.line(&Statement::AsTyped);
+        }
+    }
+
+    fn wait_until(&mut self, moment: Time) {
+        waits(moment.since(self.reached)).for_each(|wait| self.line(&wait));
+    }
+}
+
+/// Returns a statement that does to the cluster what this one did in the time that it `took`, and
+/// succeeds. `None` if it did nothing but let that time pass.
+fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) -> Option<Statement> {
+    let again = |statement: &Statement| repeat(statement, step, ending, took);
+    Some(match (statement, ending) {
+        (_, Ending::Void)
+        | (Statement::Quit | Statement::Save(_) | Statement::History(_), _)
+        | (Statement::Setting(_) | Statement::Why(_) | Statement::TimeTravel(_), _) => return None,
+        (_, Ending::Done) => statement.clone(),
+        (Statement::Let { binding: Binding::Load(load), .. }, _) => {
+            let call = FileCall { at: None, command: FileCommand::Load(load.clone()) };
+            again(&Statement::File { call, background: false })?
+        }
+        (Statement::Let { .. } | Statement::AsTyped, _) | (Statement::Wait(Wait::Time(_)), _) => {
+            return None;
+        }
+        (Statement::TryFor { line, .. }, _) => again(line)?,
+        (Statement::Try(order), _) => again(&Statement::Order(order.clone()))?,
+        (Statement::Order(order), Ending::Failed) if step.was_typed() => {
+            Statement::Try(order.clone())
+        }
+        (Statement::Intervene(order), Ending::Failed) if step.was_typed() => {
+            Statement::TryIntervene(order.clone())
+        }
+        (Statement::File { call, .. }, Ending::Refused) if step.was_typed() => {
+            Statement::Expect(Expectation::Refused { because: None, call: call.clone() })
+        }
+        (Statement::File { call, .. }, Ending::Unknown) if step.was_typed() => {
+            Statement::Expect(Expectation::Unknown(call.clone()))
+        }
+        _ => Statement::TryFor { time: took, line: Box::new(statement.clone()) },
+    })
+}

@@ -1,0 +1,168 @@
+//! Which names the uuids of files were seen with. No question looks at all files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+/// The most files whose names are kept, and the most renames.
+const MOST: usize = 1_000_000;
+
+#[derive(Default, Debug)]
+pub(super) struct KnownNames {
+    files: BTreeMap<Uuid, Seen>,
+    /// The latest name of each of them.
+    latest: BTreeSet<(String, Uuid)>,
+    /// The renames that were asked for, by the old name and the new one: the number of the last.
+    renames: BTreeMap<String, BTreeMap<String, usize>>,
+    /// How many there were.
+    renamed: usize,
+}
+
+#[derive(Debug)]
+struct Seen {
+    /// Every name that it was seen with, the latest last.
+    names: Vec<String>,
+    /// How many renames there had been when it was first seen.
+    since: usize,
+}
+
+impl KnownNames {
+    pub(super) fn record(&mut self, uuid: Uuid, name: &str) {
+        if self.files.len() == MOST {
+            return;
+        }
+        let seen = Seen { names: Vec::new(), since: self.renamed };
+        let names = &mut self.files.entry(uuid).or_insert(seen).names;
+        if let Some(before) = names.last() {
+            self.latest.remove(&(before.clone(), uuid));
+        }
+        names.retain(|known| known != name);
+        names.push(name.to_owned());
+        self.latest.insert((name.to_owned(), uuid));
+    }
+
+    /// Records the names of the files in a folder that was renamed. Both names end with `/`.
+    pub(super) fn record_folder(&mut self, from: &str, to: &str) {
+        let renamed = |(name, uuid): &(String, Uuid)| {
+            Some((*uuid, format!("{to}{}", name.strip_prefix(from)?)))
+        };
+        let inside: Vec<_> = self.beginning_at(from).map_while(renamed).collect();
+        for (uuid, name) in inside {
+            self.record(uuid, &name);
+        }
+    }
+
+    /// Records a name that a file may get from a rename.
+    pub(super) fn add_possible(&mut self, reference: &str, name: &str) {
+        if self.renamed == MOST {
+            return;
+        }
+        self.renamed += 1;
+        let seen = self.meant_by(reference).filter_map(|seen| seen.names.last().cloned());
+        for from in seen.chain([reference.to_owned()]).collect::<Vec<_>>() {
+            self.renames.entry(from).or_default().insert(name.to_owned(), self.renamed);
+        }
+    }
+
+    /// Returns the latest name of the file that is meant, if it is known.
+    pub(super) fn latest(&self, reference: &str) -> String {
+        let is_name =
+            self.beginning_at(reference).next().is_some_and(|(name, _)| name == reference);
+        let file = self.meant_by(reference).next_back().filter(|_| !is_name);
+        file.and_then(|seen| seen.names.last()).map_or(reference, String::as_str).to_owned()
+    }
+
+    /// Returns the latest name of every file, and every uuid.
+    pub(super) fn all(&self) -> Vec<String> {
+        let names = self.latest.iter().map(|(name, _)| name.clone());
+        names.chain(self.files.keys().map(Uuid::to_string)).collect()
+    }
+
+    /// Returns the reference, and if it is a uuid, every name that its file may have had.
+    pub(super) fn possible(&self, reference: &str) -> Vec<String> {
+        let mut possible = BTreeSet::from([reference]);
+        for Seen { names, since } in self.meant_by(reference) {
+            let (mut open, mut reached) = (Vec::from_iter(names), BTreeSet::new());
+            while let Some(name) = open.pop() {
+                if reached.insert(name.as_str()) {
+                    let renames = self.renames.get(name).into_iter().flatten();
+                    open.extend(renames.filter(|(_, number)| *number > since).map(|(to, _)| to));
+                }
+            }
+            possible.append(&mut reached);
+        }
+        possible.into_iter().map(str::to_owned).collect()
+    }
+
+    fn beginning_at(&self, name: &str) -> impl Iterator<Item = &(String, Uuid)> {
+        self.latest.range((name.to_owned(), Uuid::nil())..).inspect(|_| count_look())
+    }
+
+    /// Returns the files whose uuids begin with the reference.
+    fn meant_by(&self, reference: &str) -> impl DoubleEndedIterator<Item = &Seen> {
+        let files = uuids(reference).map(|(first, last)| self.files.range(first..=last));
+        files.into_iter().flatten().map(|(_, seen)| seen).inspect(|_| count_look())
+    }
+}
+
+/// Whether a reference may be a uuid or the beginning of one, rather than a name.
+pub(super) fn is_uuid(reference: &str) -> bool {
+    uuids(reference).is_some()
+}
+
+/// Returns the first and the last uuid that begin with the reference.
+fn uuids(reference: &str) -> Option<(Uuid, Uuid)> {
+    let digits = reference.replace('-', "");
+    let filled = |with: &str| Uuid::try_parse(&(digits.clone() + &with.repeat(32 - digits.len())));
+    (4..=32).contains(&digits.len()).then(|| filled("0").ok().zip(filled("f").ok()))?
+}
+
+fn count_look() {
+    #[cfg(test)]
+    tests::LOOKS.set(tests::LOOKS.get() + 1);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    thread_local! {
+        /// How many files were looked at.
+        pub(super) static LOOKS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Many files take the same few names in turn, as under the clients of a simulation.
+    #[test]
+    fn ten_times_the_files_take_ten_times_the_work_and_the_memory() {
+        let [short, long] = [100_u128, 1000].map(|files| {
+            let mut known = KnownNames::default();
+            LOOKS.set(0);
+            for file in 0..files {
+                let (uuid, name) = (Uuid::from_u128(file << 96), format!("name {}", file % 5));
+                known.record(uuid, &name);
+                known.add_possible(&name, &format!("name {}", (file + 1) % 5));
+                assert_eq!(known.latest(&uuid.to_string()[..8]), name);
+                assert_eq!(known.latest(&name), name);
+            }
+            (LOOKS.get(), format!("{known:?}").len())
+        });
+        assert!(
+            short.0 > 0 && long.0 < 11 * short.0 && long.1 < 11 * short.1,
+            "{short:?} {long:?}"
+        );
+    }
+
+    #[test]
+    fn a_file_may_have_the_names_of_later_renames_only() {
+        let mut known = KnownNames::default();
+        known.add_possible("d/a", "early");
+        known.record(Uuid::from_u128(0xabcd << 112), "d/a");
+        known.add_possible("d/a", "b");
+        known.add_possible("b", "c");
+        known.record_folder("d/", "e/");
+        assert_eq!(known.possible("abcd"), ["abcd", "b", "c", "d/a", "e/a"]);
+        assert_eq!(known.latest("ABCD"), "e/a");
+    }
+}
