@@ -47,7 +47,8 @@ pub enum DataDirError {
         /// The other process.
         process: Option<u32>,
     },
-    /// Others than its owner have access to it.
+    /// Others than its owner have access to it. Not returned: platforms set the modes of a volume
+    /// at each mount, so a server only warns.
     #[error(
         "users other than its owner have access to {path} (mode {mode:03o}), and so to all data in \
          it: run `chmod 700 {path}`, then start again"
@@ -178,6 +179,13 @@ pub(super) fn ownership_hint(
 ) -> Option<String> {
     let is_other = |owner: &u32| user != 0 && *owner != user;
     let data = data.display();
+    // A volume as a platform hands it over: nobody should run the server as root for that.
+    if of_data == Some(0) && user != 0 {
+        return Some(format!(
+            ". {data} belongs to root, but this is user {user}: run `chown -R {user} {data}` as \
+             root, or let a group of this user write to all of it (`fsGroup` in Kubernetes)"
+        ));
+    }
     if let Some(owner) = of_data.filter(is_other) {
         return Some(format!(
             ". {data} belongs to user {owner}, but this is user {user}: run this as user {owner}"

@@ -6,6 +6,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::OFlags;
+
 use super::error::DataDirError;
 
 /// The name of the file that the owner locks. The operating system releases the lock when the
@@ -31,6 +33,8 @@ impl Lock {
         let failed = |error| DataDirError::within(directory, "lock", &path, &error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        // Others may be allowed to write to the directory, and a link's target would be overwritten.
+        options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
         let mut file = options.open(&path).map_err(failed)?;
         let mut locked = file.try_lock();
         for _ in 0..RETRIES {

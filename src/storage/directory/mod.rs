@@ -11,8 +11,8 @@
 //! | `damaged-1` ... | logs that [`DataDir::reformat_joining`] moved aside |
 //! | `log.new` | a log that is being created |
 //!
-//! Only their owner has access to the directory and its files (modes 0700 and 0600).
-//! `docs/storage.md` shows every byte of them.
+//! The directory and its files are created for their owner alone (modes 0700 and 0600). A platform
+//! that mounts the directory may own it and set other modes. `docs/storage.md` shows every byte.
 
 mod disk;
 mod error;
@@ -175,7 +175,7 @@ impl DataDir {
     ///
     /// # Errors
     /// If there is none, if another process uses it, if it belongs to another server or has another
-    /// format, if others than its owner have access to it, or if the server must not start from it.
+    /// format, or if the server must not start from it.
     pub fn open(path: &Path, expected: ExpectedIdentity) -> Result<Self, DataDirError> {
         Self::open_with(path, expected, FILE_OPTIONS)
     }
@@ -187,11 +187,6 @@ impl DataDir {
     ) -> Result<Self, DataDirError> {
         let (lock, identity) = lock_existing(path, expected)?;
         let founders = identity_file::founders(path)?;
-        let permissions = fs::metadata(path).map(|it| it.permissions().mode() & 0o777);
-        let mode = permissions.map_err(|error| DataDirError::io("look at", path, &error))?;
-        if mode & 0o077 != 0 {
-            return Err(DataDirError::InsecureMode { path: path.to_owned(), mode });
-        }
         let folder = path.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
@@ -346,8 +341,9 @@ fn create_directory<T>(
     }
     let _lock = Lock::acquire(path)?;
     ensure_unused(path)?;
-    let opened = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
-    opened.map_err(|error| DataDirError::io("close to others", path, &error))?;
+    // This fails for a volume that belongs to root, or whose modes are fixed. The files in it are
+    // closed to others all the same.
+    let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
     let made = log()?;
     identity_file::write(path, identity, founders)?;
     rename(path, NEW_LOG, LOG)?;
@@ -443,7 +439,9 @@ fn ensure_unused(path: &Path) -> Result<(), DataDirError> {
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
         let harmless = match name.to_str() {
-            Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE | "lost+found") => true,
+            Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE) => true,
+            // A new volume of ext4, NetApp or ZFS has these.
+            Some("lost+found" | ".snapshot" | ".zfs") => true,
             Some(identity_file::IDENTITY_FILE) => cut_short,
             _ => false,
         };

@@ -177,15 +177,22 @@ fn new_directories_are_synced_in_their_parents() {
 }
 
 #[test]
-fn only_owner_may_access_directory() {
+fn directory_is_created_private_and_opened_with_any_mode() {
     let (_folder, path) = made();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&path), mode(&path.join(LOG))), (0o700, 0o700));
     assert_eq!(mode(&path.join(LOG).join(FileId::Log(1).to_string())), 0o600);
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o750)).unwrap();
-    let refused = open(&path).err().unwrap();
-    assert_eq!(refused, DataDirError::InsecureMode { path: path.clone(), mode: 0o750 });
-    assert!(refused.to_string().contains("(mode 750)"), "{refused}");
+    for of_platform in [0o2770, 0o755, 0o777] {
+        fs::set_permissions(&path, fs::Permissions::from_mode(of_platform)).unwrap();
+        open(&path).unwrap().close().unwrap();
+        assert_eq!(mode(&path), of_platform & 0o777);
+    }
+    let other = path.with_file_name("other");
+    fs::write(&other, "kept").unwrap();
+    fs::remove_file(path.join(LOCK)).unwrap();
+    std::os::unix::fs::symlink(&other, path.join(LOCK)).unwrap();
+    assert!(open(&path).is_err());
+    assert_eq!(fs::read_to_string(other).unwrap(), "kept");
 }
 
 /// After root has started the server once, the next start by its own user says what to do.
@@ -198,6 +205,7 @@ fn permission_errors_name_the_owner() {
     let directory = said((Some(7), None), 8).unwrap();
     assert!(directory.contains("n1 belongs to user 7, "), "{directory}");
     assert!(!directory.contains("chown"), "{directory}");
+    assert!(said((Some(0), None), 7).unwrap().contains("`chown -R 7 n1`"));
     assert_eq!(said((Some(7), Some(7)), 7), None);
     assert_eq!(said((Some(7), Some(7)), 0), None, "root may have it");
 }
