@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{self, BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::ServerId;
 use jangada::storage::Identity;
@@ -18,7 +19,7 @@ struct ServerArguments {
     #[arg(long, env = "JANGADA_ID", value_name = "N", value_parser = parse_server_id)]
     id: ServerId,
     /// The data directory to create
-    #[arg(long, env = "JANGADA_DATA", value_name = "DIR")]
+    #[arg(long, env = "JANGADA_DATA", value_name = "DIR", value_parser = directory())]
     data: PathBuf,
 }
 
@@ -84,12 +85,29 @@ new cluster. Others can join it later (`jangada join`).";
 #[command(after_help = SALVAGE_EXAMPLES)]
 pub(crate) struct Salvage {
     /// The data directory of a remaining server, which must be stopped; it is not changed
+    #[arg(value_parser = directory())]
     old: PathBuf,
     /// The data directory to create
+    #[arg(value_parser = directory())]
     new: PathBuf,
     /// The uuid of the new cluster [default: a new one, which is printed]
     #[arg(long, value_name = "UUID")]
     cluster: Option<Uuid>,
+}
+
+/// Parses the path of a file. No shell has expanded the `~` of `--file=~/a`, or of a variable.
+pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(|path| jangada_text::expand_home(&path))
+}
+
+/// Parses the path of a directory.
+pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
+    file().try_map(|path| match jangada_text::is_standard(&path) {
+        true => {
+            Err("`-` is standard input or output, but this takes a directory: write ./- for one")
+        }
+        false => Ok(path),
+    })
 }
 
 fn parse_server_id(text: &str) -> Result<ServerId, String> {

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{env, io};
 
 use actix_service::Service;
 use actix_tls::connect::tcp::TcpConnectorService;
@@ -29,6 +29,10 @@ use super::probe;
 const CONNECT: Duration = Duration::from_secs(3);
 /// How long resolving the name and connecting may take together: less than a server may be silent.
 const REACH: Duration = Duration::from_secs(7);
+
+/// The largest file with a token, and with certificates.
+const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
+const MAX_PEM_BYTES: u64 = 4 << 20;
 
 const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one line";
 
@@ -90,12 +94,14 @@ fn keep_little_unsent(_: &TcpStream) {}
 /// If the file cannot be read, or does not begin with a token.
 pub fn read_token(file: Option<&Path>) -> io::Result<Option<String>> {
     let Some(path) = file else {
-        return Ok(env::var("JANGADA_TOKEN").ok().filter(|token| !token.is_empty()));
+        // A secret that was made with `echo` ends with a line break.
+        let token = env::var("JANGADA_TOKEN").ok().map(|it| jangada_text::trim(&it).to_owned());
+        return Ok(token.filter(|token| !token.is_empty()));
     };
-    let named =
-        |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-    let text = fs::read_to_string(path).map_err(named)?;
-    let token = text.lines().next().unwrap_or_default().trim();
+    let name = jangada_text::name(path);
+    let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
+    let text = jangada_text::read(path, MAX_TOKEN_FILE_BYTES).map_err(|it| named(it.into()))?;
+    let token = jangada_text::trim(text.lines().next().unwrap_or_default());
     match is_token(token) {
         true => Ok(Some(token.to_owned())),
         false => Err(named(io::Error::other(INVALID_TOKEN))),
@@ -168,7 +174,9 @@ fn system_authorities() -> Result<RootCertStore, Error> {
 /// The authorities whose certificates are in a file.
 fn authorities_in(path: &Path) -> Result<RootCertStore, Error> {
     let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
-    let certificates = CertificateDer::pem_file_iter(path).map_err(|it| wrong(it.to_string()))?;
+    let pem = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| wrong(it.to_string()))?;
+    let pem: String = pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect();
+    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
         let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
@@ -183,6 +191,7 @@ fn authorities_in(path: &Path) -> Result<RootCertStore, Error> {
 #[cfg(test)]
 mod tests {
     use std::error::Error;
+    use std::fs;
     use std::net::SocketAddr;
 
     use actix_tls::connect::Resolve;
@@ -214,6 +223,10 @@ mod tests {
         fs::write(&path, "-----BEGIN CERTIFICATE-----\n").unwrap();
         let error = read_token(Some(&path)).unwrap_err().to_string();
         assert!(error.contains("ca.pem: the token must be "), "{error}");
+        // As `>` of PowerShell saves it.
+        fs::write(&path, b"\xff\xfea\0b\0\r\0\n\0").unwrap();
+        assert_eq!(read_token(Some(&path)).unwrap().as_deref(), Some("ab"));
+        assert!(read_token(Some(Path::new("/dev/zero"))).is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,7 +24,8 @@ pub struct Content {
 #[derive(Clone, Debug)]
 enum Source {
     Memory(Bytes),
-    File(Rc<File>),
+    /// A file, and where the content begins in it.
+    File(Rc<File>, u64),
 }
 
 /// Streams up to this size are kept in memory, in bytes.
@@ -56,7 +57,12 @@ impl Content {
         if !metadata.is_file() || metadata.len() <= PAGE {
             return Self::from_reader(file, what);
         }
-        Ok(Self { source: Source::File(Rc::new(file)), size: metadata.len(), what })
+        Ok(Self { source: Source::File(Rc::new(file), 0), size: metadata.len(), what })
+    }
+
+    /// The `size` bytes of a file that begin at `start`.
+    pub(super) fn from_part(file: Rc<File>, start: u64, size: u64, what: String) -> Self {
+        Self { source: Source::File(file, start), size, what }
     }
 
     /// Reads `reader` to its end at once. More than 4 MiB is spooled to an unnamed file in the
@@ -93,7 +99,7 @@ impl Content {
             Ok((file, size))
         };
         match spool() {
-            Ok((file, size)) => Ok(Self { source: Source::File(Rc::new(file)), size, what }),
+            Ok((file, size)) => Ok(Self { source: Source::File(Rc::new(file), 0), size, what }),
             Err(error) => {
                 let what = format!("{what}, kept in {}", env::temp_dir().display());
                 Err(Error::Local { what, error })
@@ -118,9 +124,9 @@ impl Content {
         let length = (most as u64).min(self.size - at) as usize;
         match &self.source {
             Source::Memory(bytes) => Ok(bytes.slice(at as usize..at as usize + length)),
-            Source::File(file) => {
+            Source::File(file, start) => {
                 let mut piece = vec![0; length];
-                file.read_exact_at(&mut piece, at).map_err(|error| match error.kind() {
+                file.read_exact_at(&mut piece, start + at).map_err(|error| match error.kind() {
                     io::ErrorKind::UnexpectedEof => {
                         io::Error::new(error.kind(), "it became shorter while it was read")
                     }
@@ -149,7 +155,7 @@ mod tests {
         for size in [0, 1, SMALL as usize, SMALL as usize + 1, 3 * SMALL as usize] {
             let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             let content = Content::from_reader(&bytes[..], "pipe").unwrap();
-            assert_eq!(matches!(content.source, Source::File(_)), size as u64 > SMALL);
+            assert_eq!(matches!(content.source, Source::File(..)), size as u64 > SMALL);
             assert_eq!(content.size(), size as u64);
             assert!(all(&content) == bytes && all(&content) == bytes, "{size}");
         }

@@ -63,7 +63,7 @@ mod proxy;
 mod retry;
 mod watch;
 
-pub use backup::{Backup, BackupEntry, RestoreSummary};
+pub use backup::{Archive, Backup, BackupEntry, RestoreSummary};
 pub use call::{Client, Options};
 pub use concurrent::for_each;
 pub use connector::read_token;

@@ -11,6 +11,7 @@
 #[allow(dead_code, reason = "the tests of the servers use the rest of it")]
 mod process;
 
+mod archives;
 mod commands;
 mod downloads;
 mod failures;

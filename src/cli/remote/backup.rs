@@ -1,45 +1,95 @@
 //! `jangada backup` and `jangada restore`.
 
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use jangada::client::{Client, Error};
+use jangada::client::{self, Archive, Client, Error};
 use serde_json::json;
 
 use super::options::ConsistencyArguments;
+use super::transfer::{is_standard_output, is_stream};
 use super::{ClientCommand, Failure, Screen};
+use crate::cli::bootstrap::file;
 
 #[derive(Args)]
 pub(crate) struct Backup {
-    /// A new or empty folder, or that of an interrupted backup
+    /// A new or empty folder, or that of an interrupted backup; `-` writes a tar archive to
+    /// standard output
+    #[arg(value_parser = file())]
     dir: PathBuf,
+    /// Where the archive goes, and its name in messages.
+    #[arg(skip)]
+    archive: Option<(File, String)>,
     #[command(flatten)]
     reads: ConsistencyArguments,
 }
 
 #[derive(Args)]
 pub(crate) struct Restore {
-    /// The folder of a backup
+    /// The folder of a backup, or its tar archive; `-` reads that from standard input
+    #[arg(value_parser = file())]
     dir: PathBuf,
+    #[arg(skip)]
+    archive: Option<Archive>,
     /// Replace existing files that have other contents
     #[arg(long)]
     replace: bool,
 }
 
+impl Backup {
+    async fn write(&self, client: &Client, bar: &ProgressBar) -> Result<client::Backup, Error> {
+        let (consistency, progress) = (self.reads.consistency(), progress_on(bar));
+        let Some((file, what)) = &self.archive else {
+            return client.backup(&self.dir, consistency, progress).await;
+        };
+        let failed = |error| Error::Local { what: what.clone(), error };
+        let there = file.metadata().map_err(failed)?;
+        if there.is_file() {
+            // A shell has created it for everybody to read. It may not be ours to change.
+            let _ = file.set_permissions(Permissions::from_mode(there.mode() & 0o700));
+        }
+        let to = file.try_clone().map_err(failed)?;
+        let backup = client.backup_to_archive(to, what, consistency, progress).await?;
+        if there.is_file() {
+            file.sync_all().map_err(failed)?;
+        }
+        Ok(backup)
+    }
+}
+
 impl ClientCommand for Backup {
+    fn prepare(&mut self) -> Result<(), Failure> {
+        let (file, what) = if is_standard_output(&self.dir) {
+            (io::stdout().as_fd().try_clone_to_owned().map(File::from), "standard output".into())
+        } else if is_stream(&self.dir) {
+            (OpenOptions::new().write(true).open(&self.dir), self.dir.display().to_string())
+        } else {
+            return Ok(());
+        };
+        self.archive = Some((no_terminal(file, &what)?, what));
+        Ok(())
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("backup");
-        let done = client.backup(&self.dir, self.reads.consistency(), progress_on(&bar)).await;
+        let done = self.write(client, &bar).await;
         bar.finish_and_clear();
         let backup = done?;
-        let (count, index, dir) = (backup.files.len(), backup.index, self.dir.display());
+        let (count, index) = (backup.files.len(), backup.index);
+        let dir =
+            if self.archive.is_some() { "the archive".into() } else { self.dir.to_string_lossy() };
         let bytes: u64 = backup.files.iter().map(|file| file.size).sum();
         let summary = json!({ "index": index, "files": count, "bytes": bytes });
-        screen.show(
-            &summary,
-            format!("{dir} has {} as of index {index}: {bytes} bytes", files(count)),
-        )?;
+        let message = format!("{dir} has {} as of index {index}: {bytes} bytes", files(count));
+        match is_standard_output(&self.dir) {
+            true if screen.is_json() => screen.say(summary),
+            _ => screen.show(&summary, message)?,
+        }
         let Some(why) = backup.incomplete else { return Ok(()) };
         let reason = format!(
             "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server has \
@@ -50,14 +100,43 @@ impl ClientCommand for Backup {
 }
 
 impl ClientCommand for Restore {
+    fn reads_standard_input(&self) -> bool {
+        jangada_text::is_standard(&self.dir)
+    }
+
+    fn prepare(&mut self) -> Result<(), Failure> {
+        let file = if self.reads_standard_input() {
+            io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        } else if self.dir.metadata().is_ok_and(|there| !there.is_dir()) {
+            File::open(&self.dir)
+        } else {
+            return Ok(());
+        };
+        let what = jangada_text::name(&self.dir);
+        self.archive = Some(Archive::read(no_terminal(file, &what)?, &what)?);
+        Ok(())
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("restore");
-        let done = client.restore(&self.dir, self.replace, progress_on(&bar)).await;
+        let done = match &self.archive {
+            Some(archive) => client.restore_archive(archive, self.replace, progress_on(&bar)).await,
+            None => client.restore(&self.dir, self.replace, progress_on(&bar)).await,
+        };
         bar.finish_and_clear();
         let restored = done?;
         let (stored, present) = (restored.stored, restored.present);
         screen.show(&restored, format!("{} restored, {present} already there", files(stored)))?;
         Ok(())
+    }
+}
+
+fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
+    match file.map_err(|error| Error::Local { what: what.to_owned(), error })? {
+        file if file.is_terminal() => Err(Failure::Usage(format!(
+            "{what} is a terminal, which is no place for a tar archive: use a pipe or a file"
+        ))),
+        file => Ok(file),
     }
 }
 

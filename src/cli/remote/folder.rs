@@ -48,6 +48,8 @@ impl Tree {
         while let Some(folder) = folders.pop() {
             let failed = |error| Error::Local { what: folder.display().to_string(), error };
             let entries = match fs::read_dir(&folder) {
+                // The top of a volume has this, for root alone.
+                Err(_) if folder != dir && folder.ends_with("lost+found") => continue,
                 // It will fail like a file that cannot be read, and not stop the others.
                 Err(_) if folder != dir => {
                     add(&folder);
@@ -171,11 +173,14 @@ pub(super) async fn names(
     prefix: &str,
     consistency: Consistency,
 ) -> Result<Vec<String>, Error> {
-    let files = client.list(prefix, consistency).all().await?;
-    if files.is_empty() {
+    let (mut list, mut names) = (client.list(prefix, consistency), Vec::new());
+    while let files @ [_, ..] = &list.next().await?[..] {
+        names.extend(files.iter().map(|file| file.name.clone()));
+    }
+    if names.is_empty() {
         return Err(absent(format!("no file's name begins with `{prefix}`")));
     }
-    Ok(files.into_iter().map(|file| file.name).collect())
+    Ok(names)
 }
 
 /// Explains why a file was not found, and what to do, if its name is that of a directory. Otherwise

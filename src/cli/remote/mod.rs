@@ -69,7 +69,7 @@ pub(crate) enum Remote {
     Transfer(WithOptions<cluster::Transfer>),
     /// Make the servers take snapshots.
     Snapshot(WithOptions<cluster::Snapshot>),
-    /// Save all files in a folder, as they were at one moment.
+    /// Save all files in a folder or a tar archive, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
     /// Restore all files of a backup.
     Restore(WithOptions<backup::Restore>),
@@ -91,6 +91,11 @@ pub(crate) trait ClientCommand: Args {
     /// Reads local input, before the client is created. May block.
     fn prepare(&mut self) -> Result<(), Failure> {
         Ok(())
+    }
+
+    /// Whether [`prepare`](Self::prepare) reads standard input.
+    fn reads_standard_input(&self) -> bool {
+        false
     }
 
     /// Whether it only prints. Then signals keep their default action, which ends the program even
@@ -145,6 +150,10 @@ impl<T: ClientCommand> WithOptions<T> {
     }
 
     fn try_run(&mut self) -> Result<(), Failure> {
+        if self.options.standard_inputs() + usize::from(self.command.reads_standard_input()) > 1 {
+            let reason = "`-` is given more than once, but standard input can be only one file";
+            return Err(Failure::Usage(reason.to_owned()));
+        }
         let options = self.options.client()?;
         self.command.prepare()?;
         jangada::client::run(async {

@@ -92,6 +92,12 @@ impl Options {
         self.endpoints.is_empty()
     }
 
+    /// How many of the files are standard input.
+    pub(super) fn standard_inputs(&self) -> usize {
+        let files = self.cacert.iter().chain(&self.token_file);
+        files.filter(|path| jangada_text::is_standard(path)).count()
+    }
+
     pub(super) fn client(&self) -> Result<client::Options, Failure> {
         let defaults = || DEFAULT_ENDPOINTS.split(',').filter_map(|text| text.parse().ok());
         let endpoints = match self.uses_default_endpoints() {

@@ -167,6 +167,10 @@ impl ClientCommand for Put {
         self.source.prepare()
     }
 
+    fn reads_standard_input(&self) -> bool {
+        jangada_text::is_standard(&self.source.path)
+    }
+
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let precondition = if self.no_replace {
             Precondition::Absent
@@ -209,6 +213,10 @@ impl ClientCommand for Append {
             }
             failure => failure,
         })
+    }
+
+    fn reads_standard_input(&self) -> bool {
+        jangada_text::is_standard(&self.source.path)
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
@@ -436,7 +444,7 @@ fn folder_of(path: &Path) -> &Path {
 /// Whether a download to this path goes to standard output. If that is redirected to a file,
 /// `/dev/stdout` is a link to it: the file would be replaced, with all that the shell has written
 /// there.
-fn is_standard_output(dest: &Path) -> bool {
+pub(super) fn is_standard_output(dest: &Path) -> bool {
     [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&dest)
 }
 

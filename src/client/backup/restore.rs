@@ -1,0 +1,136 @@
+//! Restores a backup.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use jangada_actors::Consistency;
+use serde::Serialize;
+
+use super::{Archive, Backup, BackupEntry, CONTENTS};
+use crate::call::Client;
+use crate::concurrent::for_each;
+use crate::content::Content;
+use crate::error::{Error, Refusal};
+use crate::files::Precondition;
+
+/// The result of a restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct RestoreSummary {
+    /// Files that were stored.
+    pub stored: usize,
+    /// Files that existed already, with the same content.
+    pub present: usize,
+}
+
+impl Client {
+    /// Stores all files of a backup in the cluster. Stores nothing if the backup is damaged, or if
+    /// files of the same names have other contents and `replace` is not set. `progress` is called
+    /// before each file with the number of files done and their total.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if there are such files. An interrupted restore can be repeated: it
+    /// skips files that are there.
+    pub async fn restore(
+        &self,
+        folder: &Path,
+        replace: bool,
+        progress: impl Fn(usize, usize),
+    ) -> Result<RestoreSummary, Error> {
+        let backup = Backup::open(folder).await?;
+        let open =
+            |entry: &BackupEntry| Content::from_file(&folder.join(CONTENTS).join(&entry.hash));
+        self.restore_from(&backup, open, replace, progress).await
+    }
+
+    /// Does what [`restore`](Self::restore) does, with a backup in an archive.
+    ///
+    /// # Errors
+    /// As for [`restore`](Self::restore).
+    pub async fn restore_archive(
+        &self,
+        archive: &Archive,
+        replace: bool,
+        progress: impl Fn(usize, usize),
+    ) -> Result<RestoreSummary, Error> {
+        let open = |entry: &BackupEntry| {
+            Ok(archive.content(&entry.hash).expect("invariant: the archive has been checked"))
+        };
+        self.restore_from(archive.backup(), open, replace, progress).await
+    }
+
+    async fn restore_from(
+        &self,
+        backup: &Backup,
+        open: impl Fn(&BackupEntry) -> Result<Content, Error>,
+        replace: bool,
+        progress: impl Fn(usize, usize),
+    ) -> Result<RestoreSummary, Error> {
+        // Each with whether another file has its name. The cluster's list is read page by page: it
+        // may be far longer than that of the backup.
+        let mut missing: BTreeMap<_, _> =
+            backup.files.iter().map(|entry| (entry.name.as_str(), (entry, false))).collect();
+        let mut list = self.list("", Consistency::Linearizable);
+        while let files @ [_, ..] = &list.next().await?[..] {
+            for file in files {
+                if let Some((entry, _)) = missing.remove(file.name.as_str())
+                    && file.hash.as_ref() != Some(&entry.hash)
+                {
+                    missing.insert(&entry.name, (entry, true));
+                }
+            }
+        }
+        let mut others = missing.values().filter_map(|(entry, exists)| exists.then_some(entry));
+        if let Some(first) = others.next().filter(|_| !replace) {
+            let (first, count) = (&first.name, 1 + others.count());
+            return Err(Error::Conflict(format!(
+                "{count} of the files exist with other contents, such as `{first}`; nothing was \
+                 restored. Use --replace to overwrite them"
+            )));
+        }
+        let mut missing: Vec<_> = missing.into_values().map(|(entry, _)| entry).collect();
+        missing.sort_by_key(|entry| Reverse(entry.size));
+        let count = backup.files.len();
+        let present = count - missing.len();
+        let done = Cell::new(present);
+        // The largest alone: if it is too large for the servers, nothing has been stored yet.
+        let (largest, smaller) = missing.split_at(missing.len().min(1));
+        for entries in [largest, smaller] {
+            for_each(entries, async |entry: &&BackupEntry| {
+                progress(done.get(), count);
+                let restored = self.restore_file(entry, &open(entry)?, replace).await;
+                done.set(done.get() + 1);
+                restored
+            })
+            .await?;
+        }
+        Ok(RestoreSummary { stored: missing.len(), present })
+    }
+
+    async fn restore_file(
+        &self,
+        entry: &BackupEntry,
+        content: &Content,
+        replace: bool,
+    ) -> Result<(), Error> {
+        let name = &entry.name;
+        let precondition = if replace { Precondition::Always } else { Precondition::Absent };
+        let stored = self.put(name, content, precondition, |_| {}).await;
+        let stored = stored.map_err(|error| match error {
+            Error::Refused(refusal) if refusal.code == "too_large" => {
+                let detail = format!(
+                    "`{name}` cannot be restored: {refusal}. Raise the servers' `http-body`, then \
+                     restore again"
+                );
+                Error::Refused(Refusal { detail, ..refusal })
+            }
+            error => error,
+        })?;
+        if stored.hash.as_ref() != Some(&entry.hash) {
+            let reason = format!("`{name}` changed on this disk while it was restored");
+            return Err(Error::Damaged(reason));
+        }
+        Ok(())
+    }
+}
