@@ -9,6 +9,7 @@ use jangada::net::tls::{Authority, CertError, CertificateInfo, IdentityFiles, Va
 use jangada::raft::ServerId;
 use uuid::Uuid;
 
+use super::bootstrap::directory;
 use super::{Outcome, failed, print};
 
 const EXAMPLES: &str = "\
@@ -33,6 +34,7 @@ enum CertCommand {
     /// Create the cluster's certificate authority.
     Ca {
         /// The folder for ca.pem and ca.key
+        #[arg(value_parser = directory())]
         dir: PathBuf,
         /// The uuid of the cluster [default: a new one]
         #[arg(long, value_name = "UUID")]
@@ -43,7 +45,7 @@ enum CertCommand {
         /// The server's number
         id: u64,
         /// The folder of the authority, where the certificate is written, too
-        #[arg(long)]
+        #[arg(long, value_parser = directory())]
         dir: PathBuf,
         /// A host name or address that HTTPS clients use for the server; may be repeated
         #[arg(long = "host", value_name = "HOST")]
@@ -56,14 +58,14 @@ enum CertCommand {
         /// The client's name
         name: String,
         /// The folder of the authority, where the certificate is written, too
-        #[arg(long)]
+        #[arg(long, value_parser = directory())]
         dir: PathBuf,
         #[command(flatten)]
         days: Days,
     },
     /// Show the certificates in a file.
     Show {
-        /// The file
+        /// The file, or `-` for standard input
         file: PathBuf,
     },
 }

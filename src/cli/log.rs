@@ -9,6 +9,7 @@ use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{Inspection, LogDumpLine, StorageError, inspect};
 
+use super::bootstrap::directory;
 use super::{Outcome, invalid, print_error};
 
 const CODES: &str = "\
@@ -21,6 +22,7 @@ pub(crate) enum Arguments {
     #[command(after_help = CODES)]
     Dump {
         /// The data directory
+        #[arg(value_parser = directory())]
         directory: PathBuf,
         /// Begin with the entry at this index
         #[arg(long, value_name = "INDEX", default_value_t = 0)]
@@ -30,6 +32,7 @@ pub(crate) enum Arguments {
     #[command(after_help = CODES)]
     Verify {
         /// The data directory
+        #[arg(value_parser = directory())]
         directory: PathBuf,
     },
 }

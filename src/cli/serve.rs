@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::builder::ArgAction;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use jangada::daemon::config::{ConfigError, KEYS, Layers, Settings};
+use jangada::daemon::config::{self, ConfigError, KEYS, Layers, is_stream};
 use jangada::daemon::{ServerError, start_logging};
 
 use super::{Failure, Outcome};
@@ -27,8 +27,8 @@ or certificates are invalid; 3 the data directory cannot be used; 4 cannot liste
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Print the effective settings and their origins, check certificates and tokens, and start
-    /// nothing
+    /// Print the effective settings and their origins, check certificates, tokens and addresses,
+    /// and start nothing
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -54,7 +54,7 @@ impl Args for SettingsArguments {
             .value_name("FILE")
             .env("JANGADA_CONFIG")
             .value_parser(clap::value_parser!(PathBuf))
-            .help("A TOML file with settings, named like the flags without `--`");
+            .help("A TOML file with settings, named like the flags without `--`; `-` for standard input");
         KEYS.iter().fold(command.arg(file), |command, key| {
             let default = key.default.filter(|text| key.value.is_some() && !text.is_empty());
             let help = match default {
@@ -89,35 +89,36 @@ impl FromArgMatches for SettingsArguments {
 
 impl SettingsArguments {
     fn layers(&self) -> Result<Layers, ConfigError> {
-        let variable = |name: &str| std::env::var(name).ok();
+        let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
         Layers::new(&self.flags, variable, self.file.as_deref())
     }
 
-    fn settings(&self) -> Result<Settings, ConfigError> {
-        self.layers()?.settings()
+    fn config(&self) -> Result<config::Config, ConfigError> {
+        self.layers()?.config()
     }
 
     /// Prints the settings with their origins, even if they are invalid.
-    fn print(&self) -> Result<Settings, ConfigError> {
+    fn print(&self) -> Result<config::Config, ConfigError> {
         let layers = self.layers()?;
         super::print(&layers);
-        layers.settings()
+        layers.config()
     }
 }
 
 /// Serves until the process is stopped.
 pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
-    let settings = match check {
+    let config = match check {
         true => given.print(),
-        false => given.settings(),
+        false => given.config(),
     };
-    let served = settings.map_err(ServerError::Config).and_then(|settings| {
-        start_logging(&settings.log, settings.log_format);
+    let served = config.map_err(ServerError::Config).and_then(|config| {
+        start_logging(&config.settings.log, config.settings.log_format);
         if check {
-            return jangada::daemon::check(&settings);
+            return config.check();
         }
         super::memory::purge_eagerly_at_start();
-        jangada::daemon::serve(settings, move || given.settings())
+        let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
+        config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
     });
     served.map_err(|error| {
         let why = format!("jangada serve: {error}");

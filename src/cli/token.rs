@@ -1,24 +1,25 @@
 //! `jangada token`: creates tokens for HTTP clients.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use jangada::http::{Tokens, hash_token};
 use uuid::Uuid;
 
-use super::{Outcome, failed, print};
+use super::bootstrap::file;
+use super::{Outcome, failed};
 
 const EXAMPLES: &str = "\
 Examples:
   jangada token deploy read,write --file tokens > deploy.token
   jangada token prometheus metrics --file tokens > prometheus.token
 
-Servers with `--tokens tokens` read the file when they start, and on SIGHUP. Clients send the token
-with `--token-file deploy.token`.";
+Servers with `--tokens tokens` notice within two seconds that the file has changed. Clients send the
+token with `--token-file deploy.token`.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -29,36 +30,62 @@ pub(crate) struct Arguments {
     #[arg(value_name = "ROLE,...")]
     roles: String,
     /// The token file of the servers; the new token's name, roles and hash are added to it
-    #[arg(long)]
+    #[arg(long, value_parser = file())]
     file: PathBuf,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    let token = draw(arguments).map_err(|why| failed(format!("jangada token: {why}")))?;
-    // If standard output is closed, the token is lost.
-    print(format_args!("{token}\n"));
+    let failed = |why| failed(format!("jangada token: {why}"));
+    let token = draw(arguments).map_err(failed)?;
+    writeln!(io::stdout(), "{token}").map_err(|error| {
+        let Arguments { name, file, .. } = arguments;
+        let file = file.display();
+        failed(format!("standard output: {error}; the token is lost: remove `{name}` from {file}"))
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Generates a token, and adds its line to the token file, which must be valid with it.
 fn draw(Arguments { name, roles, file }: &Arguments) -> Result<String, String> {
     // Servers would parse the line as a comment, or with too many words.
-    if name.is_empty() || name.starts_with('#') || name.contains(char::is_whitespace) {
+    if name.starts_with('#') || !jangada_text::words(name).eq([name]) {
         return Err(format!(
             "`{name}` cannot be the name of a token: use one word that does not begin with `#`"
         ));
     }
-    let about_file = |error: io::Error| format!("{}: {error}", file.display());
-    let there = match fs::read_to_string(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        there => there.map_err(about_file)?,
-    };
+    if jangada_text::is_standard(file) {
+        return Err("standard output gets the token, so --file must name a file".to_owned());
+    }
     let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-    let begin = if there.is_empty() || there.ends_with('\n') { "" } else { "\n" };
-    let line = format!("{begin}{name} {roles} {}\n", hash_token(&token));
-    Tokens::parse(&format!("{there}{line}"))?;
-    let mut options = OpenOptions::new();
-    let mut added = options.append(true).create(true).mode(0o600).open(file).map_err(about_file)?;
-    added.write_all(line.as_bytes()).map_err(about_file)?;
+    let roles = jangada_text::list(roles).collect::<Vec<_>>().join(",").to_ascii_lowercase();
+    let line = format!("{name} {roles} {}\n", hash_token(&token));
+    // Before the file is created.
+    Tokens::parse(&line)?;
+    append(file, &line).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(token)
+}
+
+/// Durably adds a line to a token file: the token is handed out next, and must not be lost.
+fn append(path: &Path, line: &str) -> io::Result<()> {
+    let mut file =
+        OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    // Against another process that adds the same name. Some network file systems have no locks.
+    let _ = file.lock();
+    let mut bytes = Vec::new();
+    (&file).take(Tokens::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    let there = jangada_text::read_from(&bytes[..], Tokens::MAX_FILE_BYTES)?;
+    if bytes.contains(&0) {
+        return Err(io::Error::other("no line can be added to UTF-16: save the file as UTF-8"));
+    }
+    Tokens::parse(&format!("{there}{line}")).map_err(io::Error::other)?;
+    let begin = if bytes.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
+    let written = file.write_all(format!("{begin}{line}").as_bytes());
+    // With half a line, servers would refuse the whole file.
+    written.inspect_err(|_| drop(file.set_len(bytes.len() as u64)))?;
+    file.sync_all()?;
+    let path = path.canonicalize()?;
+    File::open(path.parent().unwrap_or(&path))?.sync_all()
 }

@@ -1,36 +1,43 @@
 //! Checks the settings of a server, for `jangada serve --check`.
 
-use jangada_net::Role;
-use jangada_net::tls::{Tls, TlsFiles};
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 
-use super::config::Settings;
+use super::config::{Config, Settings};
 use super::error::ServerError;
-use super::serve::check_http;
+use super::serve::{Credentials, check_listeners, warn_if_shared};
 
 /// Checks the certificates, the tokens and the access to HTTP as [`serve`](super::serve()) does,
-/// but starts nothing. Logs a warning if there is no data directory yet.
+/// but starts nothing. Logs a warning if there is no data directory yet, and for whatever would
+/// make a peer or a client refuse the server or fail to reach it.
 ///
 /// # Errors
 /// Why the server would not start with these settings.
 pub fn check(settings: &Settings) -> Result<(), ServerError> {
-    let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
-    let cluster = match DataDir::identify(&settings.data, expected) {
-        Ok(identity) => Some(identity.cluster),
-        // No error, because settings are often checked before, and on another machine.
-        Err(error @ DataDirError::NotFound { .. }) => {
-            log::warn!("the server cannot start yet: {error}");
-            settings.cluster
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let load = |files: &TlsFiles| -> Result<_, ServerError> {
-        let cluster = match cluster {
-            Some(cluster) => cluster,
-            None => files.cluster()?.unwrap_or_default(),
+    Config::from(settings.clone()).check()
+}
+
+impl Config {
+    /// Does what [`check`] does, with all settings.
+    ///
+    /// # Errors
+    /// Why the server would not start.
+    pub fn check(&self) -> Result<(), ServerError> {
+        let settings = &self.settings;
+        let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
+        let cluster = match DataDir::identify(&settings.data, expected) {
+            Ok(identity) => Some(identity.cluster),
+            // No error, because settings are often checked before, and on another machine.
+            Err(error @ DataDirError::NotFound { .. }) => {
+                log::warn!("the server cannot start yet: {error}");
+                settings.cluster
+            }
+            Err(error) => return Err(error.into()),
         };
-        Ok(Tls::load(files.clone(), cluster, Role::Server(settings.id))?)
-    };
-    let tls = settings.tls.as_ref().map(load).transpose()?;
-    check_http(settings, tls.as_deref())
+        warn_if_shared(&settings.data);
+        let cluster = match (cluster, &settings.tls) {
+            (None, Some(files)) => files.cluster()?,
+            _ => cluster,
+        };
+        check_listeners(settings, &Credentials::load(self, cluster.unwrap_or_default())?)
+    }
 }

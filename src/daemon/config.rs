@@ -5,19 +5,26 @@
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
 //! `jangada config show`.
 
+mod values;
+
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jangada_actors::SnapshotPolicy;
-use jangada_invariants::blackbox::MIN_BYTES;
 use jangada_net::Role;
 use jangada_net::tls::{IdentityFiles, TlsFiles};
 use jangada_raft::{ServerId, Timing};
 use jangada_script::parse_duration;
+use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
 use uuid::Uuid;
+
+use values::{
+    blackbox_bytes, hosts, log_format, origins, path, positive, positive_duration, positive_u32,
+    scrub_period, size, timeouts, uuid, whole, workers,
+};
+pub use values::{log_filter, toml_string};
 
 use super::peers::{PeerAddresses, address, server_id};
 use crate::http;
@@ -93,7 +100,15 @@ pub const KEYS: &[Key] = &[
         "The file with the tokens of HTTP clients; without it, only loopback addresses are served",
         None,
     ),
-    switch("https", "Serve HTTPS instead of HTTP, with the certificate of `tls`"),
+    switch("https", "Serve HTTPS instead of HTTP, with the certificate of `tls` or `https-cert`"),
+    key(
+        "https-cert",
+        "FILE",
+        "A certificate for HTTPS from any authority, followed by its intermediate ones; turns on \
+         `https`",
+        None,
+    ),
+    key("https-key", "FILE", "The private key of that certificate", None),
     switch(
         "http-open",
         "Serve other machines without tokens, because a proxy in front controls access",
@@ -101,7 +116,8 @@ pub const KEYS: &[Key] = &[
     key(
         "http-hosts",
         "NAME,...",
-        "Host names that clients may use for this server, besides `localhost` and `advertise-http`",
+        "Host names that clients may use for this server, besides `localhost`, its own addresses \
+         and the names in its certificate",
         Some(""),
     ),
     key(
@@ -215,7 +231,32 @@ pub struct ConfigError(pub(super) String);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Layers(BTreeMap<&'static str, (String, String)>);
 
-/// A server's settings.
+/// All settings of a server: [`Settings`], and those that are newer than that type.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The basic settings.
+    pub settings: Settings,
+    /// A certificate from any authority, with which to serve HTTPS.
+    pub https: Option<IdentityFiles>,
+}
+
+impl From<Settings> for Config {
+    fn from(settings: Settings) -> Self {
+        Self { settings, https: None }
+    }
+}
+
+impl Config {
+    pub(crate) fn serves_https(&self) -> bool {
+        self.settings.http_settings.secure || self.https.is_some()
+    }
+}
+
+/// The largest configuration file.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A server's settings. [`Config`] has more.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
     /// Its number.
@@ -290,7 +331,13 @@ pub enum LogFormat {
 
 impl ConfigError {
     pub(super) fn in_file(path: &Path, reason: impl fmt::Display) -> Self {
-        Self(format!("{}: {reason}", path.display()))
+        Self(format!("{}: {reason}", name(path)))
+    }
+
+    pub(super) fn https_without_certificate() -> Self {
+        let why = "`https` needs certificates: give `tls` instead of `insecure`, or `https-cert` \
+                   and `https-key`";
+        Self(why.to_owned())
     }
 }
 
@@ -349,6 +396,9 @@ impl Layers {
         };
         let mut layers = Self(KEYS.iter().filter_map(value).collect());
         layers.add_default_addresses();
+        if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
+            layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
+        }
         Ok(layers)
     }
 
@@ -368,7 +418,36 @@ impl Layers {
     ///
     /// # Errors
     /// If a value is invalid or missing, or contradicts another.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        let settings = self.basic_settings()?;
+        let secure = settings.http_settings.secure;
+        let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
+            (None, None) if secure && settings.tls.is_none() => {
+                return Err(ConfigError::https_without_certificate());
+            }
+            (None, None) => return Ok(settings.into()),
+            (Some(certificate), Some(key)) if secure => {
+                return Ok(Config { settings, https: Some(IdentityFiles { certificate, key }) });
+            }
+            (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
+            _ => "`https-cert` and `https-key` must be given together",
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
+    /// Parses the values, for a program that needs no more than [`Settings`].
+    ///
+    /// # Errors
+    /// As [`config`](Self::config), and if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
+        let config = self.config()?;
+        match config.https {
+            None => Ok(config.settings),
+            Some(_) => Err(ConfigError("this program does not support `https-cert`".to_owned())),
+        }
+    }
+
+    fn basic_settings(&self) -> Result<Settings, ConfigError> {
         let id = self.required("id", server_id)?;
         let (min, max) = self.required("election-timeout", timeouts)?;
         let heartbeat = self.required("heartbeat", parse_duration)?;
@@ -408,13 +487,8 @@ impl Layers {
     }
 
     fn http_settings(&self) -> Result<HttpSettings, ConfigError> {
-        let secure = self.required("https", boolean)?;
-        if secure && self.required("insecure", boolean)? {
-            let why = "`https` needs certificates, so it cannot be combined with `insecure`";
-            return Err(ConfigError(why.to_owned()));
-        }
         Ok(HttpSettings {
-            secure,
+            secure: self.required("https", boolean)?,
             open: self.required("http-open", boolean)?,
             hosts: self.required("http-hosts", hosts)?,
             origins: self.required("http-origins", origins)?,
@@ -493,22 +567,30 @@ impl fmt::Display for Layers {
                 writeln!(f, "# {} is not set", key.name)?;
                 continue;
             };
-            let plain = key.value.is_none() || value.parse::<u64>().is_ok();
-            match plain {
-                true => writeln!(f, "{} = {value}  # {origin}", key.name)?,
-                false => writeln!(f, "{} = {:?}  # {origin}", key.name, value)?,
-            }
+            let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
+            let is_bare = is_number || key.value.is_none() && value.parse::<bool>().is_ok();
+            let value = if is_bare { value.clone() } else { toml_string(value) };
+            // The name of a file may have anything in it.
+            writeln!(f, "{} = {value}  # {}", key.name, origin.replace(char::is_control, "?"))?;
         }
         Ok(())
     }
 }
 
+/// The quotes that word processors make.
+const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
+
 /// Reads the configuration file, with each value as a flag would give it.
 fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
-    let table: toml::Table =
-        toml::from_str(&read_text(path)?).map_err(|error| ConfigError::in_file(path, error))?;
+    let text = plain_blanks(&read_text(path, MAX_FILE_BYTES)?);
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
+        let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
+        ConfigError::in_file(path, format!("{error}{hint}"))
+    })?;
     let mut values = BTreeMap::new();
     for (key, value) in table {
+        let key = key.to_ascii_lowercase().replace('_', "-");
         if !KEYS.iter().any(|known| known.name == key) {
             let reason = format!("unknown setting `{key}`{}", hint(&key));
             return Err(ConfigError::in_file(path, reason));
@@ -517,14 +599,22 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigEr
             let wanted = "a string, a whole number, true, false, or a list of these";
             ConfigError::in_file(path, format!("`{key}` must be {wanted}"))
         })?;
-        values.insert(key, (text, path.display().to_string()));
+        if values.insert(key.clone(), (text, name(path).into_owned())).is_some() {
+            return Err(ConfigError::in_file(path, format!("`{key}` is set twice")));
+        }
     }
     Ok(values)
 }
 
-pub(super) fn read_text(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path)
-        .map_err(|error| ConfigError(format!("cannot read {}: {error}", path.display())))
+pub(super) fn read_text(path: &Path, limit: u64) -> Result<String, ConfigError> {
+    jangada_text::read(path, limit)
+        .map_err(|error| ConfigError(format!("cannot read {}: {error}", name(path))))
+}
+
+/// Whether this is standard input, a pipe or a device, which can be read only once.
+#[doc(hidden)]
+pub fn is_stream(path: &Path) -> bool {
+    is_standard(path) || expand_home(path).metadata().is_ok_and(|it| !it.is_file())
 }
 
 /// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as
@@ -551,170 +641,6 @@ fn hint(unknown: &str) -> String {
         Some((similarity, name)) if similarity > 0.8 => format!("; did you mean `{name}`?"),
         _ => "; `jangada config show` lists the settings".to_owned(),
     }
-}
-
-/// Parses host names, in the form that the `Host` header has them in, without the port.
-fn hosts(text: &str) -> Result<Vec<String>, String> {
-    let is_host = |word: &str| !word.contains([':', '/']) || word.parse::<IpAddr>().is_ok();
-    words_like("example.org", text, is_host)
-}
-
-/// Parses origins, in the form that the `Origin` header has them in.
-fn origins(text: &str) -> Result<Vec<String>, String> {
-    let is_origin = |word: &str| {
-        let site = word.split_once("://").map_or("", |(_, site)| site);
-        !site.is_empty() && !site.contains('/') && !word.contains(char::is_uppercase)
-    };
-    words_like("https://example.org", text, is_origin)
-}
-
-/// Parses a list of words that are compared literally with headers. One in another form would never
-/// match, so it is an error.
-fn words_like(
-    example: &str,
-    text: &str,
-    is_like_it: impl Fn(&str) -> bool,
-) -> Result<Vec<String>, String> {
-    let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
-    let words: Vec<_> = words.map(str::to_owned).collect();
-    if let Some(wrong) = words.iter().find(|word| !is_like_it(word)) {
-        return Err(format!("`{wrong}` would match no request: write it in the form `{example}`"));
-    }
-    Ok(words)
-}
-
-fn whole(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| "expected a whole number".to_owned())
-}
-
-fn positive(text: &str) -> Result<u64, String> {
-    let number = whole(text)?;
-    if number == 0 { Err("must be at least 1".to_owned()) } else { Ok(number) }
-}
-
-fn positive_u32(text: &str) -> Result<u32, String> {
-    u32::try_from(positive(text)?).map_err(|_| format!("must be at most {}", u32::MAX))
-}
-
-fn workers(text: &str) -> Result<usize, String> {
-    /// One for each processor of a large machine.
-    const MOST: usize = 256;
-    if text == "auto" {
-        // Every request takes time on the server's own thread, too.
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        return Ok((processors / 2).clamp(1, 4));
-    }
-    Some(positive_u32(text)? as usize)
-        .filter(|it| *it <= MOST)
-        .ok_or_else(|| format!("must be at most {MOST}"))
-}
-
-fn positive_duration(text: &str) -> Result<Duration, String> {
-    let time = parse_duration(text)?;
-    if time.is_zero() { Err("must be longer than zero".to_owned()) } else { Ok(time) }
-}
-
-fn path(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() { Err("expected a path".to_owned()) } else { Ok(text.into()) }
-}
-
-fn uuid(text: &str) -> Result<Uuid, String> {
-    text.parse()
-        .map_err(|_| "expected a uuid, such as 176832c1-8c8f-4703-a65b-f2e73aea0b4e".to_owned())
-}
-
-fn boolean(text: &str) -> Result<bool, String> {
-    text.parse().map_err(|_| "expected `true` or `false`".to_owned())
-}
-
-/// Checks a log filter, and returns it unchanged. The logger itself would take a misspelled level
-/// for the name of a module, and log nothing else. With two slashes it would log nothing at all.
-///
-/// # Errors
-/// What is invalid, and what would be valid.
-pub fn log_filter(text: &str) -> Result<String, String> {
-    let is_level = |word: &str| word.trim().parse::<log::LevelFilter>().is_ok();
-    // A pattern that lines must match may follow a slash.
-    let (levels, pattern) = text.split_once('/').unwrap_or((text, ""));
-    if pattern.contains('/') {
-        return Err("the pattern after the first `/` must not contain another `/`".to_owned());
-    }
-    let levels = levels.trim();
-    let makes_sense = |part: &str| match part.split_once('=') {
-        Some((_, level)) => is_level(level),
-        // Without any level, not even errors would be logged.
-        None if part.is_empty() => !levels.is_empty(),
-        // A module without a level means all levels.
-        None => is_level(part) || part.starts_with("jangada"),
-    };
-    match levels.split(',').map(str::trim).find(|part| !makes_sense(part)) {
-        None => Ok(text.to_owned()),
-        Some(wrong) => Err(format!(
-            "`{wrong}` has no valid level: use off, error, warn, info, debug or trace, or one of \
-             them for a module, as in `jangada::net=debug`"
-        )),
-    }
-}
-
-fn log_format(text: &str) -> Result<LogFormat, String> {
-    match text {
-        "text" => Ok(LogFormat::Text),
-        "json" => Ok(LogFormat::Json),
-        _ => Err("expected `text` or `json`".to_owned()),
-    }
-}
-
-/// Parses a range such as `300ms..600ms`.
-fn timeouts(text: &str) -> Result<(Duration, Duration), String> {
-    let wanted = || "expected a range, such as `300ms..600ms`".to_owned();
-    let (min, max) = text.split_once("..").ok_or_else(wanted)?;
-    let (min, max) = (parse_duration(min)?, parse_duration(max)?);
-    // With equal timeouts, servers would start elections at the same time again and again.
-    if min.is_zero() || min >= max { Err(wanted()) } else { Ok((min, max)) }
-}
-
-/// Parses a size such as `64MiB`, or a number of bytes.
-fn size(text: &str) -> Result<u64, String> {
-    let units = [("", 1), ("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
-    match quantity(text, &units) {
-        Some(bytes) if (1..u64::MAX).contains(&bytes) => Ok(bytes),
-        _ => Err("expected a size, such as `64MiB`".to_owned()),
-    }
-}
-
-/// Parses a time such as `7d` or `12h`, or `off`.
-fn scrub_period(text: &str) -> Result<Option<Duration>, String> {
-    const YEAR: u64 = 366 * 86_400;
-    if text == "off" {
-        return Ok(None);
-    }
-    match quantity(text, &[("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)]) {
-        Some(seconds @ 1..=YEAR) => Ok(Some(Duration::from_secs(seconds))),
-        Some(_) => Err("must be from one second to a year, or `off`".to_owned()),
-        None => Err("expected a time, such as `7d` or `12h`, or `off`".to_owned()),
-    }
-}
-
-/// Parses a size such as `64MiB`, or `off`.
-fn blackbox_bytes(text: &str) -> Result<Option<u64>, String> {
-    if text == "off" {
-        return Ok(None);
-    }
-    let bytes = size(text).map_err(|why| format!("{why}, or `off`"))?;
-    match bytes >= MIN_BYTES {
-        true => Ok(Some(bytes)),
-        false => Err(format!("must be at least {} MiB, or `off`", MIN_BYTES >> 20)),
-    }
-}
-
-/// Parses a whole number with one of these units, and multiplies it by the unit's factor. The
-/// result is `u64::MAX` if it is too large.
-fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim())?;
-    Some(number.parse::<u64>().ok()?.saturating_mul(*factor))
 }
 
 #[cfg(test)]

@@ -33,6 +33,15 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
+    /// The name at which it is to listen does not lead to this machine.
+    #[error("cannot listen at {address}: {error}; correct the name, or listen at an address")]
+    #[non_exhaustive]
+    Name {
+        /// The name and the port.
+        address: String,
+        /// Why not.
+        error: io::Error,
+    },
     /// Its storage failed while it ran.
     #[error(
         "the storage in {} failed, and the server ends: {error}{}",
@@ -84,7 +93,7 @@ impl ServerError {
             Self::Config(_) | Self::Tls(_) => 2,
             Self::Directory(_) => 3,
             Self::Storage { error, .. } if error.needs_operator() => 3,
-            Self::Peers(_) | Self::Http { .. } => 4,
+            Self::Peers(_) | Self::Http { .. } | Self::Name { .. } => 4,
             Self::Storage { .. } => 5,
         }
     }

@@ -1,15 +1,14 @@
 //! The metrics of a server, as OpenMetrics text. `docs/operations.md` says which to watch.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_actors::{EventKind, MetricsSink, Recorder};
 use jangada_files::Limits;
 use jangada_invariants::blackbox::RecordingMetrics;
-use jangada_net::tls::Tls;
 use jangada_net::{PeerStats, Peers};
-use jangada_raft::{Refusal, RoleKind};
+use jangada_raft::{Refusal, RoleKind, ServerId};
 use jangada_storage::DiskMetrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet, text};
@@ -21,6 +20,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
 use super::health::{HealthMonitor, HealthSample};
+use super::serve::Credentials;
 
 /// The metrics that a server updates while it works. Clones share their values.
 #[derive(Clone, Debug)]
@@ -153,7 +153,7 @@ pub(super) fn encode(registry: &Registry) -> String {
 pub(super) struct StateCollector {
     pub(super) health: HealthMonitor,
     pub(super) peers: Peers,
-    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) credentials: Credentials,
 }
 
 jangada_actors::impl_debug!(StateCollector);
@@ -164,15 +164,19 @@ impl Collector for StateCollector {
         let help = "The version that runs";
         let mut info = encoder.encode_descriptor("build", help, None, MetricType::Info)?;
         info.encode_info(&version)?;
+        let mut others = BTreeSet::from_iter(self.peers.known());
         if let Some(sample) = self.health.latest() {
+            // Addresses are forgotten at a restart, so a member that is down may be unknown.
+            let raft = &sample.seen.raft;
+            others.extend(raft.configuration.members().into_iter().filter(|id| *id != raft.id));
             encode_sample(&mut encoder, &sample)?;
             encode_lag(&mut encoder, &sample)?;
         }
-        if let Some(until) = self.tls.as_deref().and_then(Tls::valid_until) {
-            let help = "When the certificate expires, in Unix time";
+        if let Some(until) = self.credentials.valid_until() {
+            let help = "When the first certificate of the server's chains expires, in Unix time";
             encode_gauge(&mut encoder, "certificate_valid_until_seconds", help, until)?;
         }
-        encode_peers(&mut encoder, &self.peers)
+        encode_peers(&mut encoder, &self.peers, others)
     }
 }
 
@@ -239,9 +243,13 @@ fn encode_lag(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt
 /// The name, the help text and the value of a metric of a peer.
 type Measure<T> = (&'static str, &'static str, fn(&PeerStats) -> T);
 
-fn encode_peers(encoder: &mut DescriptorEncoder<'_>, peers: &Peers) -> fmt::Result {
-    let known = peers.known().into_iter();
-    let peers: Vec<_> = known.filter_map(|id| Some((id, peers.stats(id)?))).collect();
+fn encode_peers(
+    encoder: &mut DescriptorEncoder<'_>,
+    peers: &Peers,
+    ids: BTreeSet<ServerId>,
+) -> fmt::Result {
+    let peers: Vec<_> =
+        ids.into_iter().map(|id| (id, peers.stats(id).unwrap_or_default())).collect();
     let gauges: [Measure<Option<f64>>; 3] = [
         ("peer_connected", "1 with a connection to the peer, else 0", |stats| {
             Some(f64::from(u8::from(stats.connected.is_some())))

@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use jangada_raft::ServerId;
+use jangada_text::{is_blank, list, trim};
 
 /// The addresses of servers, as in `1=host:4001,2=host:4002`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -12,7 +13,7 @@ pub struct PeerAddresses(pub BTreeMap<ServerId, String>);
 
 /// Parses a server's number: from 1 to 99, with or without an `S`.
 pub(super) fn server_id(text: &str) -> Result<ServerId, String> {
-    let digits = text.trim().trim_start_matches(['S', 's']);
+    let digits = trim(text).trim_start_matches(['S', 's']);
     let number = digits.parse().ok().and_then(ServerId::from_number);
     number.ok_or_else(|| {
         format!("expected the number of a server, from 1 to {}", ServerId::MAX_NUMBER)
@@ -21,11 +22,11 @@ pub(super) fn server_id(text: &str) -> Result<ServerId, String> {
 
 /// Parses `HOST:PORT`, with IPv6 addresses in brackets.
 pub(super) fn address(text: &str) -> Result<String, String> {
-    let text = text.trim();
+    let text = trim(text);
     let wanted = "expected HOST:PORT, such as `127.0.0.1:4001` or `[::1]:4001`";
     let (host, port) = text.rsplit_once(':').ok_or(wanted)?;
     let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-    let spaces = host.contains(|c: char| c.is_whitespace() || c == '/' || c == '=');
+    let spaces = host.contains(|c: char| c.is_whitespace() || is_blank(c) || c == '/' || c == '=');
     if host.is_empty() || bare_v6 || spaces || port.parse::<u16>().is_err() {
         return Err(wanted.to_owned());
     }
@@ -38,7 +39,7 @@ pub(super) fn address(text: &str) -> Result<String, String> {
 /// What is wrong with them.
 pub fn server_ids(text: &str) -> Result<Vec<ServerId>, String> {
     let mut ids = Vec::new();
-    for id in text.split(',').filter(|part| !part.trim().is_empty()) {
+    for id in list(text) {
         let id = server_id(id)?;
         if ids.contains(&id) {
             return Err(format!("{id} is named twice"));
@@ -53,7 +54,7 @@ impl FromStr for PeerAddresses {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut peers: BTreeMap<ServerId, String> = BTreeMap::new();
-        for part in text.split(',').filter(|part| !part.trim().is_empty()) {
+        for part in list(text) {
             let wanted = || format!("`{part}` is not N=HOST:PORT");
             let (id, at) = part.split_once('=').ok_or_else(wanted)?;
             let id = server_id(id).map_err(|why| format!("`{part}`: {why}"))?;

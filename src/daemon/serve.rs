@@ -1,19 +1,23 @@
 //! Starts, runs and stops a server process.
 
+mod addresses;
+mod credentials;
 mod listeners;
 mod process;
+mod reload;
 mod replica;
 mod system;
 
 use jangada_actors::{ClockKind, run};
-use sd_notify::NotifyState;
 
-pub(super) use listeners::check_http;
+pub(super) use credentials::Credentials;
+pub(super) use listeners::check_listeners;
 pub(super) use process::Process;
 use process::{DISK_RESERVE, SHUTDOWN_RESERVE};
-use system::{exit_if_disk_hangs, exit_on_signal, notify, raise_file_limit};
+pub(super) use replica::warn_if_shared;
+use system::{exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_limit};
 
-use super::config::{ConfigError, Settings};
+use super::config::{Config, ConfigError, Settings};
 use super::error::ServerError;
 use super::signals::Signals;
 
@@ -23,8 +27,8 @@ use super::signals::Signals;
 /// serves, and if its disk hangs. To run a server in another program, use
 /// [`Server`](super::Server).
 ///
-/// On SIGHUP it calls `read` to read the settings again. Only the log filter takes effect; the
-/// others need a restart.
+/// It reads certificates and tokens again when their files change. On SIGHUP it also calls `read`
+/// to read the settings again. Only the log filter takes effect; the others need a restart.
 ///
 /// # Errors
 /// Why it could not start, or failed. [`ServerError::exit_code`] is the exit code for it.
@@ -32,7 +36,20 @@ pub fn serve(
     settings: Settings,
     read: impl Fn() -> Result<Settings, ConfigError> + 'static,
 ) -> Result<(), ServerError> {
-    run_in_system(run_server(settings, read))
+    Config::from(settings).serve(move || read().map(Config::from))
+}
+
+impl Config {
+    /// Does what [`serve`] does, with all settings.
+    ///
+    /// # Errors
+    /// Why the server could not start, or failed.
+    pub fn serve(
+        self,
+        read: impl Fn() -> Result<Self, ConfigError> + 'static,
+    ) -> Result<(), ServerError> {
+        run_in_system(run_server(self, read))
+    }
 }
 
 /// Runs a server in an actor system on the current thread, which is torn down afterwards.
@@ -49,20 +66,20 @@ pub(super) fn run_in_system(
 }
 
 async fn run_server(
-    settings: Settings,
-    read: impl Fn() -> Result<Settings, ConfigError>,
+    config: Config,
+    read: impl Fn() -> Result<Config, ConfigError>,
 ) -> Result<(), ServerError> {
     raise_file_limit();
     let starting = exit_on_signal();
     // Before certificates and tokens are read: a SIGHUP after that says that they have changed.
     let mut signals = Signals::new()?;
-    let (process, receivers) = Process::start(settings).await?;
+    let (process, receivers) = Process::start(config).await?;
     drop(starting);
     process.announce();
-    let watched = sd_notify::watchdog_enabled().is_some();
+    let watched = is_watched();
     let on_sample = || {
         if watched {
-            notify(&[NotifyState::Watchdog]);
+            notify("WATCHDOG=1");
         }
     };
     let signal = tokio::select! {
@@ -77,7 +94,7 @@ async fn run_server(
         signal = signals.wait_for_stop(|| process.reload(&read)) => signal,
     };
     log::info!(signal; "stopping: received a signal");
-    notify(&[NotifyState::Stopping]);
+    notify("STOPPING=1");
     let patience = process.settings.shutdown_timeout + DISK_RESERVE;
     let waiting = exit_if_disk_hangs(patience, "it received a signal to stop".to_owned(), 5);
     let stopped = tokio::select! {

@@ -7,7 +7,7 @@ use jangada_actors::ReplicaHandle;
 use tokio::sync::oneshot;
 
 use super::admin::Links;
-use super::config::Settings;
+use super::config::{Config, Settings};
 use super::error::ServerError;
 use super::serve::{Process, run_in_system, unexpected_end};
 
@@ -35,11 +35,19 @@ impl Server {
     /// # Errors
     /// Why it could not start. Its addresses and its data directory are free again then.
     pub fn start(settings: Settings) -> Result<Self, ServerError> {
+        Self::start_with(settings.into())
+    }
+
+    /// Does what [`start`](Self::start) does, with all settings.
+    ///
+    /// # Errors
+    /// Why it could not start.
+    pub fn start_with(config: Config) -> Result<Self, ServerError> {
         let (started_sender, started) = channel();
         let (stop, stopped) = oneshot::channel();
         let thread = Builder::new().name("jangada-server".to_owned());
         let thread =
-            thread.spawn(move || run_in_system(run_server(settings, started_sender, stopped)));
+            thread.spawn(move || run_in_system(run_server(config, started_sender, stopped)));
         let thread = thread.map_err(|error| ServerError::System { what: "a thread", error })?;
         match started.recv() {
             Ok((handle, links)) => Ok(Self { handle, links, stop, thread }),
@@ -76,11 +84,11 @@ impl Server {
 
 /// Runs a server until `stopped` is sent or its sender is dropped.
 async fn run_server(
-    settings: Settings,
+    config: Config,
     started: Sender<(ReplicaHandle, Links)>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), ServerError> {
-    let (process, receivers) = Process::start(settings).await?;
+    let (process, receivers) = Process::start(config).await?;
     // Cannot fail: `start` waits for this.
     let _ = started.send((process.server.handle(), process.links.clone()));
     tokio::select! {

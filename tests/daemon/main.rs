@@ -12,6 +12,7 @@
 
 mod blackbox;
 mod bootstrap;
+mod certificates;
 mod config;
 mod console;
 mod damage;
@@ -21,6 +22,7 @@ mod faults;
 mod lifecycle;
 mod load;
 mod manual;
+mod platforms;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod process;
 mod script;

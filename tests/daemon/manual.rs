@@ -171,9 +171,7 @@ fn cluster_is_operated_as_shown() {
     let mut founded = Founded::found();
     founded.run("echo first line > notes.txt; jangada put notes.txt; jangada cat notes.txt");
 
-    let renewal = block(OPERATIONS, RENEWAL);
-    assert!(renewal.contains(" PID"), "{renewal}");
-    founded.run(&renewal.replace("PID", &founded.servers[&1].id().to_string()));
+    founded.run(block(OPERATIONS, RENEWAL));
     until("the certificates are read again", || {
         let log = fs::read_to_string(founded.log(1)).unwrap();
         log.contains("certificates reloaded").then_some(())

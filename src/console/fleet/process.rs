@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use jangada_actors::Condition;
+use jangada_daemon::config::toml_string;
 use jangada_raft::ServerId;
 use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
@@ -59,10 +60,10 @@ impl Process {
         let Self { id, http, peer, .. } = self;
         let peers: Vec<_> = peers.iter().map(|peer| format!("\"{peer}\"")).collect();
         let text = format!(
-            "id = {}\ndata = {:?}\nlisten = \"{peer}\"\nhttp = \"{http}\"\npeers = [{}]\n\
+            "id = {}\ndata = {}\nlisten = \"{peer}\"\nhttp = \"{http}\"\npeers = [{}]\n\
              insecure = true\nchaos = true\n{more}",
             id.0,
-            self.data(),
+            toml_string(&self.data().to_string_lossy()),
             peers.join(", ")
         );
         fs::write(self.folder.join("config.toml"), text)

@@ -60,6 +60,49 @@ fn printed_settings_round_trip() {
     let first = layers(&given, &[], "").unwrap();
     let again = layers(&[], &[], &first.to_string()).unwrap();
     assert_eq!(again.settings().unwrap(), first.settings().unwrap());
+    for data in ["\u{1b}\u{7f}\u{85}\n\u{a0}\u{200b}e\u{301}'", "007", "18446744073709551615"] {
+        let first = layers(&[("id", "3"), ("data", data), ("insecure", "Yes")], &[], "").unwrap();
+        let again = layers(&[], &[], &first.to_string()).unwrap();
+        assert_eq!(again.settings().unwrap().data, Path::new(data));
+    }
+}
+
+#[test]
+fn settings_are_read_as_people_write_them() {
+    let clean = "id = 1\ninsecure = true\ndata = 'HOME/j'\nheartbeat = '50ms'\nscrub = 'off'\n\
+                 snapshot-bytes = 24000000\nelection-timeout = '1s..2s'\nlog-format = 'json'\n\
+                 peers = '1=a:1,2=b:2'\nhttp-origins = 'https://a.org,https://b.org'\n\
+                 log = 'warn,jangada=debug'";
+    let clean = clean.replace("HOME", std::env::home_dir().unwrap().to_str().unwrap());
+    let written = "ID\u{a0}= ' 1' # número\r\ninsecure = 'Yes'\r\ndata = '~/j'\r\n\
+                   Heartbeat = '50 ms'\r\nscrub = 'OFF'\r\nsnapshot_bytes = '24 MB'\r\n\
+                   election-timeout = '1 - 2 s'\r\nlog-format = 'JSON'\r\n\
+                   peers = '1 = a:1,\u{a0}2 = b:2'\r\nhttp-origins = 'https://A.org https://b.org'\r\n\
+                   log = 'warn, jangada = debug'";
+    let utf16 = format!("\u{feff}{written}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1 = written.chars().map(|character| character as u8).collect();
+    let clean = layers(&[], &[], &clean).unwrap().settings().unwrap();
+    for bytes in [format!("\u{feff}{written}").into_bytes(), utf16, latin1] {
+        let file = file("");
+        std::fs::write(&file, bytes).unwrap();
+        let read = Layers::new(&BTreeMap::new(), |_| None, Some(file.path())).unwrap();
+        assert_eq!(read.settings().unwrap(), clean);
+    }
+    let error = |text| layers(&[], &[], text).unwrap_err().to_string();
+    assert!(error("data = “d”").ends_with("quotes must be straight: \" or '"));
+    assert!(error("id = 1\nID = 2").ends_with("`id` is set twice"));
+}
+
+#[test]
+fn a_certificate_for_https_turns_it_on() {
+    let own = [("https-cert", "c"), ("https-key", "k")];
+    let given = [&own[..], &[("id", "1"), ("data", "d"), ("insecure", "true")]].concat();
+    let config = layers(&given, &[], "").unwrap().config().unwrap();
+    assert!(config.settings.http_settings.secure && config.https.is_some());
+    assert!(refusal(&own).contains("does not support `https-cert`"));
+    assert!(refusal(&own[..1]).contains("given together"));
+    assert!(refusal(&[own[0], own[1], ("https", "off")]).contains("`https` is off"));
+    assert!(refusal(&[("https", "on")]).contains("`https` needs certificates"));
 }
 
 #[test]
@@ -104,7 +147,7 @@ fn errors_name_the_key_and_where_its_value_came_from() {
     assert!(refusal(&[("heartbeat", "0ms")]).contains("(0ms, --heartbeat)"));
     assert!(refusal(&[("election-timeout", "2s..1s")]).contains("expected a range"));
     assert!(refusal(&[("election-timeout", "1s..1s")]).contains("expected a range"));
-    assert!(refusal(&[("snapshot-bytes", "99999999999999GiB")]).contains("expected a size"));
+    assert!(refusal(&[("snapshot-bytes", "99999999999999GiB")]).contains("too large"));
     assert!(refusal(&[("shutdown-timeout", "99999m")]).contains("at most 24h"));
     assert!(refusal(&[("insecure", "false")]).contains("no certificates"));
     assert!(refusal(&[("tls-ca", "x")]).contains("`insecure`"));
@@ -125,7 +168,7 @@ fn rejects_malformed_hosts_and_origins() {
     for (key, right, wrong) in [
         ("http-hosts", "Example.org, ::1, localhost", ["https://example.org", "example.org:443"]),
         ("http-origins", "https://a.org, http://b:1", ["a.org", "https://a.org/"]),
-        ("http-origins", "", ["https://A.org", "null"]),
+        ("http-origins", "", ["https://", "null"]),
     ] {
         let given = [("id", "1"), ("data", "d"), ("insecure", "true"), (key, right)];
         assert!(layers(&given, &[], "").unwrap().settings().is_ok(), "{key} {right}");

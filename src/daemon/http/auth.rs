@@ -92,8 +92,8 @@ impl AuthContext {
             }
             None if shared.config.tokens.is_none() => Ok(()),
             None if self.has_unknown_token => {
-                let detail = "this server does not know the token: it reads its tokens when it \
-                              starts, and on SIGHUP";
+                let detail = "this server does not know the token: it reads its tokens two \
+                              seconds after their file has changed, and on SIGHUP";
                 Err(Problem::new(Code::Unauthorized, detail))
             }
             None => {

@@ -118,12 +118,7 @@ impl Worker {
         let condition = match route {
             Route::Live => admin.live(),
             Route::Ready => admin.ready(),
-            Route::Metrics => {
-                let mut metrics = admin.metrics();
-                self.shared.metrics.append_to(&mut metrics);
-                let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-                return Ok(HttpResponse::Ok().insert_header((CONTENT_TYPE, kind)).body(metrics));
-            }
+            Route::Metrics => return Ok(self.shared.metrics.answer(request, admin.metrics())),
             _ => {
                 let version = env!("CARGO_PKG_VERSION").to_owned();
                 let version = Version { version, api: "v1".to_owned() };
@@ -230,8 +225,9 @@ impl Worker {
         };
         // The host may have several addresses, and the server listen at only one of them.
         let found = tokio::time::timeout(timeout, TcpStream::connect(address)).await??;
-        let client = client.connector(connector.rustls_0_23(tls.https_client_config())).finish();
-        let location = self.location(request, &tls.server_name(server));
+        let (name, config) = tls.client_of(server);
+        let client = client.connector(connector.rustls_0_23(config)).finish();
+        let location = self.location(request, &name);
         Ok(client.post(location).address(found.peer_addr()?))
     }
 }

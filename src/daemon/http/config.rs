@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::tls::Tls;
+use jangada_net::tls::Https;
 use jangada_raft::ServerId;
 
 use super::tokens::Tokens;
@@ -13,7 +13,7 @@ pub(crate) struct Config {
     /// The server that it belongs to, which answers stale reads and watches.
     pub(crate) server: ServerId,
     /// The certificates for HTTPS; `None` for plain HTTP.
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Option<Arc<Https>>,
     /// The host names that requests may be addressed to, besides IP addresses and `localhost`:
     /// without port, case-insensitive. Others are refused, against DNS rebinding.
     pub(crate) hosts: Vec<String>,

@@ -12,7 +12,7 @@ use actix_service::{ServiceFactoryExt, apply_fn_factory, fn_service, map_config}
 use actix_web::dev::{AppConfig, Payload, Server, ServerHandle};
 use actix_web::{App, HttpRequest, web};
 use jangada_actors::Client;
-use jangada_net::tls::Tls;
+use jangada_net::tls::Https;
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -118,8 +118,8 @@ impl Http {
 
 /// Offers HTTP/1.1 only. The limits do not work for HTTP/2: a connection may carry any number of
 /// requests, and it is not visible here which responses its client does not read.
-fn acceptor(tls: &Arc<Tls>) -> TlsAcceptor {
-    let mut config = tls.https_server_config();
+fn acceptor(tls: &Arc<Https>) -> TlsAcceptor {
+    let mut config = tls.server_config();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     TlsAcceptor::from(Arc::new(config))
 }
@@ -156,7 +156,8 @@ pub(crate) fn listen(
         Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
-        socket.set_only_v6(true)?;
+        // `[::]` takes IPv4, too, whatever the default of the system is.
+        socket.set_only_v6(false)?;
     }
     limit_unacknowledged(&socket, silence)?;
     socket.bind(&address.into())?;

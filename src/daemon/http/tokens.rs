@@ -66,7 +66,7 @@ pub(super) const MAX_BODY_MEMORY: usize = 144 << 20;
 impl Role {
     fn parse(word: &str) -> Option<Self> {
         let all = [Role::Metrics, Role::Read, Role::Write, Role::Admin, Role::Chaos];
-        all.into_iter().find(|role| role.to_string() == word)
+        all.into_iter().find(|role| role.to_string().eq_ignore_ascii_case(word))
     }
 }
 
@@ -88,8 +88,12 @@ pub fn hash_token(token: &str) -> String {
 }
 
 impl Tokens {
+    /// The largest token file.
+    #[doc(hidden)]
+    pub const MAX_FILE_BYTES: u64 = 1 << 20;
+
     /// Parses a token file. Each line is `NAME ROLES HASH [RATE/s]`, with commas between roles.
-    /// Empty lines and lines that begin with `#` are ignored.
+    /// Empty lines are ignored, and so is everything from a word that begins with `#`.
     ///
     /// # Errors
     /// If a line is malformed, or two lines have the same name or the same token: which one, and
@@ -97,8 +101,9 @@ impl Tokens {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut tokens: Vec<Arc<Token>> = Vec::new();
         for (line, text) in (1..).zip(text.lines()) {
-            let text = text.trim();
-            if text.is_empty() || text.starts_with('#') {
+            let words = jangada_text::words(text).take_while(|word| !word.starts_with('#'));
+            let words: Vec<_> = words.collect();
+            if words.is_empty() {
                 continue;
             }
             let wrong = |reason: String| {
@@ -107,7 +112,7 @@ impl Tokens {
                      as `backup read,write blake3:0f3a… 100/s`"
                 )
             };
-            let token = Token::parse(text).map_err(wrong)?;
+            let token = Token::parse(&words).map_err(wrong)?;
             if tokens.iter().any(|other| other.name == token.name) {
                 return Err(wrong(format!("the name `{}` is already used", token.name)));
             }
@@ -127,8 +132,12 @@ impl Tokens {
         lock(&self.0).is_empty()
     }
 
+    /// Takes over the tokens of `others`. One that is unchanged keeps counting towards its limits.
     pub(crate) fn replace(&self, others: &Self) {
-        *lock(&self.0) = lock(&others.0).clone();
+        let old = lock(&self.0).clone();
+        let kept = |new: &Arc<Token>| Arc::clone(old.iter().find(|it| it.is(new)).unwrap_or(new));
+        let new = lock(&others.0).iter().map(kept).collect();
+        *lock(&self.0) = new;
     }
 
     /// Whether this token admits to the native port, where every client can read and write.
@@ -152,33 +161,44 @@ impl Tokens {
 }
 
 impl Token {
-    fn parse(line: &str) -> Result<Self, String> {
-        let mut words = line.split_whitespace();
-        let mut word = || words.next();
-        let (Some(name), Some(roles), Some(hash), rate, None) =
-            (word(), word(), word(), word(), word())
-        else {
-            return Err(format!("it has {} words", line.split_whitespace().count()));
-        };
+    fn parse(words: &[&str]) -> Result<Self, String> {
+        const PREFIX: &str = "blake3:";
+        let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
+        if rest.len() < 2 {
+            return Err(format!("it has {} words", words.len()));
+        }
+        let at = rest.iter().position(|word| word.to_ascii_lowercase().starts_with(PREFIX));
+        let at = at.ok_or("the hash must begin with `blake3:`")?;
+        let (roles, digits, rate) =
+            (rest[..at].join(" "), &rest[at][PREFIX.len()..], rest[at + 1..].join(" "));
         let role = |word| Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"));
-        let roles = roles.split(',').map(role).collect::<Result<_, _>>()?;
-        let digits = hash.strip_prefix("blake3:").ok_or("the hash must begin with `blake3:`")?;
+        let roles: Vec<_> = jangada_text::list(&roles).map(role).collect::<Result<_, _>>()?;
+        if roles.is_empty() {
+            return Err("it has no roles".to_owned());
+        }
         let hash = blake3::Hash::from_hex(digits).map_err(|error| format!("the hash: {error}"))?;
         if hash == blake3::hash(b"") {
             return Err("the hash is that of an empty token".to_owned());
         }
-        let rate = match rate {
-            None => None,
-            Some(rate) => {
-                let number = rate.strip_suffix("/s").and_then(|number| number.parse().ok());
+        let rate = match rate.as_str() {
+            "" => None,
+            rate => {
+                let parts = rate.split_once('/');
+                let per_second = parts.filter(|(_, unit)| unit.trim().eq_ignore_ascii_case("s"));
+                let number = per_second.and_then(|(number, _)| number.trim().parse().ok());
                 let number = number.filter(|number| *number > 0);
                 Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
             }
         };
-        let (name, limiter) = (name.to_owned(), RateLimiter::default());
+        let (name, limiter) = ((*name).to_owned(), RateLimiter::default());
         let watches = Arc::new(Semaphore::new(MAX_WATCHES));
         let body_memory = Arc::new(Semaphore::new(MAX_BODY_MEMORY / MEMORY_UNIT));
         Ok(Self { name, roles, hash, rate, limiter, watches, body_memory })
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        (self.hash, &self.name, &self.roles, self.rate)
+            == (other.hash, &other.name, &other.roles, other.rate)
     }
 
     /// Whether it has the role, or one that includes it.
@@ -228,7 +248,7 @@ mod tests {
             (line("a", "read,write", ""), "an empty token"),
             (format!("{good} fast"), "`fast` is not a rate"),
             (format!("{good} 0/s"), "`0/s` is not a rate"),
-            (format!("{good} 1/s more"), "5 words"),
+            (format!("{good} 1/s more"), "`1/s more` is not a rate"),
             (format!("{good}\n{}", line("a", "read", "y")), "the name `a` is already used"),
             (format!("{good}\n{}", line("b", "read", "x")), "the token of `a`"),
         ];
@@ -237,6 +257,24 @@ mod tests {
             let line = format!("line {} of the tokens: ", text.lines().count());
             assert!(error.starts_with(&line) && error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn a_line_is_read_as_people_write_it() {
+        let parse = |text: String| Tokens::parse(&text).unwrap().find("x").unwrap();
+        let clean = parse(line("a", "read,write", "x") + " 5/s");
+        let hash = hash_token("x").to_uppercase();
+        assert!(parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's")).is(&clean));
+    }
+
+    /// Otherwise each change of the file would give every client new limits.
+    #[test]
+    fn an_unchanged_token_survives_a_reload() {
+        let file = |roles| format!("{}\n{}", line("a", "read", "x"), line("b", roles, "y"));
+        let tokens = Tokens::parse(&file("read,write")).unwrap();
+        let before = tokens.find("x").unwrap();
+        tokens.replace(&Tokens::parse(&file("read")).unwrap());
+        assert!(Arc::ptr_eq(&before, &tokens.find("x").unwrap()) && !tokens.admits("y"));
     }
 
     #[test]

@@ -2,27 +2,27 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use jangada_net::tls::Tls;
 use jangada_net::{PeersConfig, Role, Security, TokenCheck};
 use jangada_storage::DataDir;
 use rustix::process::{Resource, getrlimit};
 
+use super::addresses::{host, is_named, resolve};
+use super::credentials::Credentials;
 use crate::admin::AdminService;
-use crate::config::{ConfigError, HttpSettings, Settings, read_text};
+use crate::config::{ConfigError, HttpSettings, Settings};
 use crate::error::ServerError;
-use crate::http::{self, Http, Tokens};
+use crate::http::{self, Http};
 
 /// The configuration of the connections to other servers, without the HTTP address.
 pub(super) fn peers_config(
     settings: &Settings,
     directory: &DataDir,
-    tls: Option<Arc<Tls>>,
-    tokens: Option<Arc<Tokens>>,
+    credentials: &Credentials,
 ) -> PeersConfig {
+    let Credentials { tls, tokens, .. } = credentials.clone();
     let security = tls.map_or(Security::Insecure, Security::Tls);
     let (cluster, role) = (directory.identity().cluster, Role::Server(settings.id));
     let mut config = PeersConfig::new(cluster, role, security);
@@ -39,24 +39,21 @@ pub(super) fn peers_config(
 pub(super) fn start_http(
     settings: &Settings,
     listeners: Vec<(SocketAddr, TcpListener)>,
-    tls: Option<Arc<Tls>>,
-    tokens: Option<Arc<Tokens>>,
+    credentials: &Credentials,
     control: AdminService,
 ) -> io::Result<Http> {
-    let HttpSettings { secure, hosts, origins, workers, mut limits, .. } =
-        settings.http_settings.clone();
+    let Credentials { https: tls, tokens, .. } = credentials.clone();
+    let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
     let files = getrlimit(Resource::Nofile).current;
     limits.connections = limit_connections(limits.connections, files);
     let handle = control.handle.clone();
-    let own_name = settings.advertise_http.as_deref().and_then(|name| name.rsplit_once(':'));
-    let own_name = own_name.map(|(host, _)| host.to_owned());
-    let tls = tls.filter(|_| secure);
-    // Other servers forward requests to this name.
-    let certified = tls.as_ref().map(|tls| tls.server_name(settings.id));
+    let own = settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
+    // Other servers forward requests to one of these.
+    let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
     let config = http::Config {
         server: settings.id,
         tls,
-        hosts: hosts.into_iter().chain(own_name).chain(certified).collect(),
+        hosts: hosts.into_iter().chain(own).chain(certified).collect(),
         origins,
         tokens,
         workers,
@@ -84,20 +81,21 @@ fn limit_connections(connections: usize, files: Option<u64>) -> usize {
     connections.min(most)
 }
 
-/// The address at which HTTP clients reach this server, if it listens on this one.
-pub(super) fn advertised_http(settings: &Settings, own: SocketAddr) -> String {
-    settings.advertise_http.clone().unwrap_or_else(|| own.to_string())
-}
-
-/// Warns if the certificate is not valid for the address that HTTPS clients use. A certificate that
-/// was renewed without its hosts locks all of them out.
-pub(super) fn warn_of_certificate_mismatch(
+/// The address at which HTTP clients reach this server, if it listens on this one. A name in `http`
+/// stays a name, unless the certificate has only the address.
+pub(super) fn advertised_http(
     settings: &Settings,
-    tls: Option<&Tls>,
-    advertised: &str,
-) {
-    if let Some(tls) = tls.filter(|_| settings.http_settings.secure) {
-        tls.warn_unless_valid_for(advertised);
+    credentials: &Credentials,
+    own: SocketAddr,
+) -> String {
+    let name = host(&settings.http);
+    let only_by_address = credentials.https.as_ref().is_some_and(|https| {
+        !https.is_valid_for(name) && https.is_valid_for(&own.ip().to_string())
+    });
+    match &settings.advertise_http {
+        Some(advertised) => advertised.clone(),
+        None if is_named(&settings.http) && !only_by_address => format!("{name}:{}", own.port()),
+        None => own.to_string(),
     }
 }
 
@@ -105,56 +103,47 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
     ServerError::Http { address: address.to_string(), error }
 }
 
-/// The addresses at which to listen for HTTP clients: at least one.
-///
-/// # Errors
-/// If there is none, or anyone who reaches one would have full access.
-pub(super) fn http_addresses(
+/// Listens for HTTP clients at these addresses, of which there is at least one.
+pub(super) fn listen_for_http(
     settings: &Settings,
-    has_tokens: bool,
-) -> Result<Vec<SocketAddr>, ServerError> {
-    let failed = |error| listen_error(&settings.http, error);
-    let mut addresses: Vec<_> = settings.http.to_socket_addrs().map_err(failed)?.collect();
-    let Some(first) = addresses.first().copied() else {
-        return Err(failed(io::Error::new(io::ErrorKind::NotFound, "the name has no address")));
-    };
-    if first.port() == 0 {
+    mut addresses: Vec<SocketAddr>,
+) -> Result<Vec<(SocketAddr, TcpListener)>, ServerError> {
+    if addresses[0].port() == 0 {
         // It would be a different port for each address.
         addresses.truncate(1);
     }
-    if !has_tokens
-        && !settings.http_settings.open
-        && let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback())
-    {
-        return Err(ServerError::Config(ConfigError(format!(
+    check_access(settings, &addresses)?;
+    let listen = |address| {
+        let listener = http::listen(address, settings.http_settings.limits.silence);
+        listener.map_err(|error| listen_error(address, error))
+    };
+    addresses.into_iter().map(listen).collect()
+}
+
+/// Fails if anyone who reaches one of these addresses would have full access.
+fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), ConfigError> {
+    let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
+    match addresses.iter().find(|address| !is_guarded && !address.ip().is_loopback()) {
+        None => Ok(()),
+        Some(address) => Err(ConfigError(format!(
             "anyone who reaches {address} could read and change everything: give --tokens FILE, \
              set --http to a loopback address, or use --http-open if a proxy in front controls \
              access"
-        ))));
+        ))),
     }
-    Ok(addresses)
 }
 
-/// Checks the tokens, and that HTTP would not be open to everyone. Warns if the certificate is not
-/// valid for the address that clients use.
-pub(crate) fn check_http(settings: &Settings, tls: Option<&Tls>) -> Result<(), ServerError> {
-    let tokens = settings.tokens.as_deref().map(read_tokens).transpose()?;
-    let addresses = http_addresses(settings, tokens.is_some())?;
-    warn_of_certificate_mismatch(settings, tls, &advertised_http(settings, addresses[0]));
+/// Checks that HTTP would not be open to everyone, and logs the warnings of a server that starts.
+pub(crate) fn check_listeners(
+    settings: &Settings,
+    credentials: &Credentials,
+) -> Result<(), ServerError> {
+    let addresses = resolve(&settings.http)
+        .map_err(|error| ServerError::Name { address: settings.http.clone(), error })?;
+    check_access(settings, &addresses)?;
+    let advertised = advertised_http(settings, credentials, addresses[0]);
+    credentials.warnings(settings, &advertised).iter().for_each(|it| log::warn!("{it}"));
     Ok(())
-}
-
-pub(super) fn read_tokens(path: &Path) -> Result<Tokens, ServerError> {
-    let tokens = Tokens::parse(&read_text(path)?);
-    let tokens = tokens.map_err(|error| ConfigError::in_file(path, error))?;
-    if tokens.is_empty() {
-        log::warn!(
-            file:% = path.display();
-            "there are no tokens, so every HTTP client is refused: add one with `jangada token`, \
-             and reload the file with SIGHUP"
-        );
-    }
-    Ok(tokens)
 }
 
 #[cfg(test)]

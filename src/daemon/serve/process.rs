@@ -5,27 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_actors::Replica;
-use jangada_net::tls::Tls;
-use jangada_net::{Peers, Role};
+use jangada_net::Peers;
 use jangada_storage::DataDir;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use sd_notify::NotifyState;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::listeners::{
-    advertised_http, http_addresses, listen_error, peers_config, read_tokens, start_http,
-    warn_of_certificate_mismatch,
-};
+use super::addresses::to_listen_at;
+use super::credentials::Credentials;
+use super::listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
+use super::reload::{Files, Reloader};
 use super::replica::{open_directory, start_server, watch_failures};
 use super::system::notify;
 use super::unexpected_end;
 use crate::admin::{AdminService, Links};
-use crate::config::{ConfigError, Settings};
+use crate::config::{Config, ConfigError, Settings};
 use crate::error::ServerError;
 use crate::health::HealthMonitor;
-use crate::http::{self, Http, Tokens};
+use crate::http::Http;
 use crate::jobs::{self, Job, run_jobs};
 use crate::metrics::StateCollector;
 use crate::why::initial_members;
@@ -38,8 +37,9 @@ pub(crate) struct Process {
     pub(crate) server: Replica,
     pub(crate) links: Links,
     http: Http,
-    tls: Option<Arc<Tls>>,
-    tokens: Option<Arc<Tokens>>,
+    /// What it was started with.
+    config: Config,
+    reloader: Reloader,
     health: HealthMonitor,
     stopping: watch::Sender<bool>,
 }
@@ -58,13 +58,16 @@ pub(super) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 
 impl Process {
     /// Starts the server, its connections and the HTTP API.
-    pub(crate) async fn start(settings: Settings) -> Result<(Self, Receivers), ServerError> {
+    pub(crate) async fn start(config: Config) -> Result<(Self, Receivers), ServerError> {
+        let settings = config.settings.clone();
         let began = Instant::now();
         let seed = Uuid::new_v4().as_u64_pair().0;
         let directory = open_directory(&settings, seed)?;
-        let (id, cluster) = (settings.id, directory.identity().cluster);
-        let tls = settings.tls.clone();
-        let tls = tls.map(|files| Tls::load(files, cluster, Role::Server(id))).transpose()?;
+        let cluster = directory.identity().cluster;
+        let files = Files::of(&config);
+        let credentials = Credentials::load(&config, cluster)?;
+        to_listen_at(&settings.listen).await?;
+        let http_addresses = to_listen_at(&settings.http).await?;
         let mut registry = Registry::with_prefix("jangada");
         let server = start_server(&settings, &directory, seed, &mut registry)?;
         let failed = watch_failures(server.events(), &directory);
@@ -72,29 +75,28 @@ impl Process {
         directory.on_progress(move || handle.wake());
         let initial = server.handle().observe().await;
 
-        let tokens = settings.tokens.as_deref().map(read_tokens).transpose()?.map(Arc::new);
-        let mut listeners = Vec::new();
-        for address in http_addresses(&settings, tokens.is_some())? {
-            let listener = http::listen(address, settings.http_settings.limits.silence);
-            listeners.push(listener.map_err(|error| listen_error(address, error))?);
-        }
-        let own_http = advertised_http(&settings, listeners[0].0);
-        warn_of_certificate_mismatch(&settings, tls.as_deref(), &own_http);
-        let mut config = peers_config(&settings, &directory, tls.clone(), tokens.clone());
-        config.advertise.http = Some(own_http.clone());
-        config.seed = seed;
+        let listeners = listen_for_http(&settings, http_addresses)?;
+        let own_http = advertised_http(&settings, &credentials, listeners[0].0);
+        let mut of_peers = peers_config(&settings, &directory, &credentials);
+        of_peers.advertise.http = Some(own_http.clone());
+        of_peers.seed = seed;
         let inbound = server.handle();
-        let peers = Peers::start(config, move |delivery| inbound.deliver(delivery)).await?;
+        let peers = Peers::start(of_peers, move |delivery| inbound.deliver(delivery)).await?;
         server.connect(Arc::new(peers.clone()));
         let own_peer = peers.local_address().map(|address| address.to_string());
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
         let links = Links { peers, http: own_http, peer: own_peer };
 
+        let warnings = Gauge::default();
+        let help = "What is wrong with the certificates, tokens and addresses; the log says what";
+        registry.register("setup_warnings", help, warnings.clone());
+        let own = (settings.clone(), links.http.clone());
+        let reloader = Reloader::start(files, credentials.clone(), own, warnings)?;
         let health = HealthMonitor::default();
         registry.register_collector(Box::new(StateCollector {
             health: health.clone(),
             peers: links.peers.clone(),
-            tls: tls.clone(),
+            credentials: credentials.clone(),
         }));
         let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
         let (stopping, stops) = watch::channel(false);
@@ -110,10 +112,10 @@ impl Process {
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
         };
-        let http = start_http(&settings, listeners, tls.clone(), tokens.clone(), control);
+        let http = start_http(&settings, listeners, &credentials, control);
         let http = http.map_err(|error| listen_error(&settings.http, error))?;
         let process =
-            Self { settings, directory, server, links, http, tls, tokens, health, stopping };
+            Self { settings, directory, server, links, http, config, reloader, health, stopping };
         Ok((process, Receivers { failed, jobs }))
     }
 
@@ -133,7 +135,7 @@ impl Process {
         // Standard output may be closed.
         let mut out = io::stdout().lock();
         let _ = writeln!(out, "{line}").and_then(|()| out.flush());
-        notify(&[NotifyState::Ready]);
+        notify("READY=1");
     }
 
     /// Runs the background tasks of the server until it fails, and returns the error. Calls
@@ -153,37 +155,24 @@ impl Process {
             () = run_jobs(&self.server, jobs) => None,
             () = idle_uploads::drop_abandoned(handle.clone()) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
-            () = watch_certificate_expiry(self.tls.as_deref()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
     }
 
     /// Reads the log filter, the certificates and the tokens again. Each that cannot be read stays
     /// as it was.
-    pub(super) fn reload(&self, read: impl Fn() -> Result<Settings, ConfigError>) {
+    pub(super) fn reload(&self, read: impl Fn() -> Result<Config, ConfigError>) {
         match read() {
-            Ok(settings) => {
-                logging::set_filter(&settings.log, self.settings.log_format);
-                if settings != (Settings { log: settings.log.clone(), ..self.settings.clone() }) {
+            Ok(mut config) => {
+                logging::set_filter(&config.settings.log, self.settings.log_format);
+                config.settings.log.clone_from(&self.settings.log);
+                if config != self.config {
                     log::warn!("other settings have changed: restart the server to apply them");
                 }
             }
             Err(error) => log::error!("the log filter was not changed: {error}"),
         }
-        match self.tls.as_deref().map(Tls::reload) {
-            Some(Err(error)) => log::error!("the certificates were not reloaded: {error}"),
-            _ => {
-                warn_of_certificate_mismatch(&self.settings, self.tls.as_deref(), &self.links.http);
-            }
-        }
-        let (Some(tokens), Some(path)) = (&self.tokens, &self.settings.tokens) else { return };
-        match read_tokens(path) {
-            Ok(read) => {
-                tokens.replace(&read);
-                log::info!(file:% = path.display(); "tokens reloaded");
-            }
-            Err(error) => log::error!("the tokens were not reloaded: {error}"),
-        }
+        self.reloader.reload();
     }
 
     /// Stops the server gracefully, within the configured shutdown timeout.
@@ -209,17 +198,6 @@ impl Process {
     }
 }
 
-/// Warns daily when the certificate expires soon: the process may run for years.
-async fn watch_certificate_expiry(tls: Option<&Tls>) {
-    const DAY: Duration = Duration::from_secs(86_400);
-    loop {
-        tokio::time::sleep(DAY).await;
-        if let Some(tls) = tls {
-            tls.warn_if_expiring();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,7 +215,7 @@ mod tests {
         let mut settings = Settings::new(id, &data, None).unwrap();
         (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
         let ended = run_in_system(async move {
-            let (process, _receivers) = Process::start(settings).await?;
+            let (process, _receivers) = Process::start(settings.into()).await?;
             process.abandon().await;
             DataDir::open(&data, ExpectedIdentity::default())?;
             Ok(())

@@ -1,5 +1,7 @@
 //! Starts the actors of a server from its disk, and watches for their failure.
 
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::rc::Rc;
 
 use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
@@ -31,7 +33,21 @@ pub(super) fn open_directory(settings: &Settings, seed: u64) -> Result<DataDir, 
     if let Some(tail) = directory.torn() {
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
+    warn_if_shared(&settings.data);
     Ok(directory)
+}
+
+/// Warns if others than its owner have access to a data directory. That is no error, because
+/// platforms set the modes of a volume at each mount.
+pub(crate) fn warn_if_shared(data: &Path) {
+    let mode = data.metadata().map_or(0, |it| it.permissions().mode() & 0o777);
+    if mode & 0o077 != 0 {
+        log::warn!(
+            "users other than its owner have access to {data} (mode {mode:03o}). Unless a platform \
+             sets that, run `chmod 700 {data}`",
+            data = data.display()
+        );
+    }
 }
 
 /// Starts the actors, without connections yet.

@@ -1,11 +1,14 @@
 //! What a server asks of the operating system: limits, systemd, and an exit that nothing delays.
 
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
+use std::{env, io};
 
 use jangada_actors::{ClockKind, run};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use sd_notify::NotifyState;
 use tokio::sync::oneshot;
 
 use crate::signals::Signals;
@@ -57,9 +60,25 @@ pub(super) fn raise_file_limit() {
     }
 }
 
-/// Notifies systemd, if it has started the process.
-pub(super) fn notify(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+/// Tells systemd of a state, if it has started the process: see sd_notify(3).
+pub(super) fn notify(state: &str) {
+    let Some(name) = env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty()) else { return };
+    let send = || -> io::Result<usize> {
+        let address = match name.as_encoded_bytes() {
+            #[cfg(target_os = "linux")]
+            [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+            _ => SocketAddr::from_pathname(&name)?,
+        };
+        UnixDatagram::unbound()?.send_to_addr(format!("{state}\n").as_bytes(), &address)
+    };
+    if let Err(error) = send() {
         log::warn!("cannot notify systemd: {error}");
     }
+}
+
+/// Whether systemd expects signs of life from this process: see sd_watchdog_enabled(3).
+pub(super) fn is_watched() -> bool {
+    let number = |name| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    number("WATCHDOG_USEC").is_some_and(|period| period > 0)
+        && number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()))
 }

@@ -1,6 +1,6 @@
 //! A cluster's own certificate authority, which signs the certificates of its servers and clients.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -12,7 +12,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
-use tokio_rustls::rustls::pki_types::UnixTime;
+use tokio_rustls::rustls::pki_types::{DnsName, UnixTime};
 use uuid::Uuid;
 
 use super::files::{self, IdentityFiles, TlsFiles};
@@ -114,14 +114,11 @@ impl Authority {
     pub fn open(directory: &Path) -> Result<Self, CertError> {
         let IdentityFiles { certificate, key } = files_of_authority(directory);
         let text = |path: &Path| {
-            let read = fs::read_to_string(path);
-            read.map_err(|error| {
-                let is_missing = error.kind() == io::ErrorKind::NotFound;
-                let error = TlsError::Read { path: path.display().to_string(), error };
-                match is_missing {
-                    true => CertError::NoAuthority(error, directory.display().to_string()),
-                    false => CertError::Read(error),
+            files::read(path).map_err(|failure| match &failure {
+                TlsError::Read { error, .. } if error.kind() == io::ErrorKind::NotFound => {
+                    CertError::NoAuthority(failure, directory.display().to_string())
                 }
+                _ => CertError::Read(failure),
             })
         };
         let (pem, key) = (text(&certificate)?, KeyPair::from_pem(&text(&key)?)?);
@@ -154,7 +151,6 @@ impl Authority {
         validity: Validity,
     ) -> Result<IdentityFiles, CertError> {
         check_role(role)?;
-        let is_host = |host: &str| host.parse::<IpAddr>().is_ok() || host.split('.').all(is_label);
         if let Some(wrong) = hosts.iter().find(|host| !is_host(host)) {
             return Err(CertError::Host(wrong.clone()));
         }
@@ -204,6 +200,12 @@ fn check_role(role: &Role) -> Result<(), CertError> {
     }
 }
 
+/// Whether this is an address or a host name. A mistyped address, such as `10.0.0.256`, is neither.
+fn is_host(host: &str) -> bool {
+    let is_name = host.split('.').all(is_label) && DnsName::try_from(host).is_ok();
+    is_name || host.parse::<IpAddr>().is_ok()
+}
+
 /// Whether this can be a label of a host name (RFC 1123).
 fn is_label(name: &str) -> bool {
     let inner = |c: u8| c.is_ascii_alphanumeric() || c == b'-';
@@ -214,11 +216,20 @@ fn is_label(name: &str) -> bool {
 }
 
 fn make_directory(path: &Path) -> Result<(), CertError> {
+    let missing = path.ancestors().take_while(|it| !it.exists()).count();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| CertError::Write { path: path.display().to_string(), error })
+    made.and_then(|()| path.ancestors().take(missing).try_for_each(sync_name))
+        .map_err(|error| CertError::Write { path: path.display().to_string(), error })
 }
 
-/// Writes both files, neither of which may exist.
+/// Makes the name of a file or directory durable.
+fn sync_name(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Durably writes both files, neither of which may exist. If that fails, neither is left: it would
+/// stand in the way of the next attempt.
 fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Result<(), CertError> {
     let shown = |path: &Path| path.display().to_string();
     if let Some(there) = [&files.certificate, &files.key].into_iter().find(|it| it.exists()) {
@@ -226,14 +237,22 @@ fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Resul
     }
     let both =
         [(&files.key, key.serialize_pem(), 0o600), (&files.certificate, certificate.into(), 0o644)];
-    for (path, content, mode) in both {
-        let created = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-        let written = created
-            .and_then(|mut file| file.write_all(content.as_bytes()).and_then(|()| file.sync_all()));
-        written.map_err(|error| match error.kind() {
+    let mut made = Vec::new();
+    let written = both.into_iter().try_for_each(|(path, content, mode)| {
+        let mut write = || {
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+            made.push(path);
+            file.write_all(content.as_bytes())?;
+            file.sync_all()?;
+            sync_name(path)
+        };
+        write().map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => CertError::Exists(shown(path)),
             _ => CertError::Write { path: shown(path), error },
-        })?;
+        })
+    });
+    if written.is_err() {
+        made.into_iter().for_each(|path| drop(fs::remove_file(path)));
     }
-    Ok(())
+    written
 }

@@ -1,15 +1,15 @@
 //! The files that TLS needs, and the contents of certificates.
 
 use std::fmt;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use uuid::Uuid;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{GeneralName, X509Name};
 
+use super::chain::{parse, seconds};
 use super::{TlsError, cluster_in};
 use crate::handshake::Role;
 
@@ -43,6 +43,7 @@ pub(super) struct Identity {
     pub(super) path: String,
     pub(super) certificates: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
+    pub(super) key_path: PathBuf,
 }
 
 /// The contents of a certificate.
@@ -64,9 +65,9 @@ pub struct CertificateInfo {
     pub days_left: i64,
 }
 
-/// With fewer days left than this, a warning is logged.
-const EXPIRY_WARNING_DAYS: i64 = 30;
-const SECONDS_OF_A_DAY: i64 = 24 * 60 * 60;
+pub(super) const SECONDS_OF_A_DAY: i64 = 24 * 60 * 60;
+/// The largest file with certificates or a key. All authorities that browsers trust take 220 KiB.
+const MAX_PEM_BYTES: u64 = 4 << 20;
 
 impl TlsFiles {
     /// The paths that `jangada cert` uses in its directory.
@@ -96,13 +97,7 @@ impl TlsFiles {
     }
 
     pub(super) fn read(&self) -> Result<LoadedFiles, TlsError> {
-        let identity = self.identity.as_ref().map(|identity| {
-            Ok(Identity {
-                path: text(&identity.certificate),
-                certificates: certificates(&identity.certificate)?,
-                key: key(&identity.key)?,
-            })
-        });
+        let identity = self.identity.as_ref().map(IdentityFiles::read);
         Ok(LoadedFiles {
             authorities: certificates(&self.authority)?,
             identity: identity.transpose()?,
@@ -110,23 +105,15 @@ impl TlsFiles {
     }
 }
 
-/// Logs a warning if the first of these certificates, from the file `path`, expires soon.
-pub(super) fn warn_if_expiring(path: &str, certificates: &[CertificateDer<'_>]) {
-    if let Some(info) = certificates.first().and_then(info)
-        && info.days_left < EXPIRY_WARNING_DAYS
-    {
-        log::warn!(
-            certificate = path, days_left = info.days_left;
-            "the certificate expires soon: make a new one with `jangada cert`, and reload it with \
-             SIGHUP"
-        );
+impl IdentityFiles {
+    pub(super) fn read(&self) -> Result<Identity, TlsError> {
+        Ok(Identity {
+            path: text(&self.certificate),
+            certificates: certificates(&self.certificate)?,
+            key: key(&self.key)?,
+            key_path: self.key.clone(),
+        })
     }
-}
-
-/// When a certificate expires, in seconds of Unix time.
-pub(super) fn valid_until(certificate: &CertificateDer<'_>) -> Option<i64> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    Some(parsed.validity().not_after.timestamp())
 }
 
 impl CertificateInfo {
@@ -141,7 +128,7 @@ impl CertificateInfo {
 }
 
 pub(super) fn info(certificate: &CertificateDer<'_>) -> Option<CertificateInfo> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let parsed = parse(certificate)?;
     let mut names = Vec::new();
     if let Ok(Some(alternative)) = parsed.subject_alternative_name() {
         names.extend(alternative.value.general_names.iter().map(|name| match name {
@@ -150,12 +137,8 @@ pub(super) fn info(certificate: &CertificateDer<'_>) -> Option<CertificateInfo> 
             other => other.to_string(),
         }));
     }
-    let common_name = |name: &x509_parser::x509::X509Name<'_>| {
-        let first = name.iter_common_name().next().and_then(|it| it.as_str().ok());
-        first.map_or_else(|| name.to_string(), str::to_owned)
-    };
     let validity = parsed.validity();
-    let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
+    let now = seconds(UnixTime::now());
     Some(CertificateInfo {
         subject: common_name(parsed.subject()),
         names,
@@ -165,6 +148,11 @@ pub(super) fn info(certificate: &CertificateDer<'_>) -> Option<CertificateInfo> 
         not_after: validity.not_after.to_string(),
         days_left: (validity.not_after.timestamp() - now).div_euclid(SECONDS_OF_A_DAY),
     })
+}
+
+pub(super) fn common_name(name: &X509Name<'_>) -> String {
+    let first = name.iter_common_name().next().and_then(|it| it.as_str().ok());
+    first.map_or_else(|| name.to_string(), str::to_owned)
 }
 
 fn address(bytes: &[u8]) -> String {
@@ -178,7 +166,8 @@ fn address(bytes: &[u8]) -> String {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
+    let found =
+        CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.ok().filter(|found| !found.is_empty());
     found.ok_or_else(|| TlsError::Content { path: text(path), what: "certificate" })
 }
@@ -186,37 +175,37 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 /// Returns the certificate in this PEM text that is for this public key.
 pub(super) fn certificate_for(public_key: &[u8], pem: &str) -> Option<CertificateDer<'static>> {
     let mut all = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok);
-    all.find(|certificate| {
-        let parsed = X509Certificate::from_der(certificate);
-        parsed.is_ok_and(|(_, parsed)| parsed.public_key().raw == public_key)
-    })
+    all.find(|certificate| parse(certificate).is_some_and(|it| it.public_key().raw == public_key))
 }
 
 fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let nothing = |_| TlsError::Content { path: text(path), what: "private key" };
-    let key = PrivateKeyDer::from_pem_slice(&read(path)?).map_err(nothing)?;
-    warn_if_world_readable(path);
-    Ok(key)
+    let pem = read(path)?;
+    let what = if pem.contains("ENCRYPTED") { "unencrypted private key" } else { "private key" };
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
+    key.map_err(|_| TlsError::Content { path: text(path), what })
 }
 
-/// Logs a warning if every user of this machine may read this key.
-fn warn_if_world_readable(path: &Path) {
-    if std::fs::metadata(path).is_ok_and(|it| it.permissions().mode() & 0o004 != 0) {
-        log::warn!(
-            key:% = path.display();
-            "every user of this machine may read the private key: remove that permission with \
-             `chmod o-r`"
-        );
-    }
+/// A warning, if every user of this machine may read this key.
+pub(super) fn exposure(key: &Path) -> Option<String> {
+    let mode = std::fs::metadata(key).ok()?.permissions().mode();
+    (mode & 0o004 != 0).then(|| {
+        format!(
+            "every user of this machine may read the private key {}: remove that permission with \
+             `chmod o-r`",
+            key.display()
+        )
+    })
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let error = |error: io::Error| TlsError::Read { path: text(path), error };
-    std::fs::read(path).map_err(error)
+/// Reads a PEM file. One that was copied from a mail or from YAML is indented.
+pub(super) fn read(path: &Path) -> Result<String, TlsError> {
+    let pem = jangada_text::read(path, MAX_PEM_BYTES)
+        .map_err(|error| TlsError::Read { path: text(path), error: error.into() })?;
+    Ok(pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect())
 }
 
-fn text(path: &Path) -> String {
-    path.display().to_string()
+pub(super) fn text(path: &Path) -> String {
+    jangada_text::name(path).to_string()
 }
 
 impl fmt::Display for CertificateInfo {

@@ -10,13 +10,15 @@
 //! that every new connection uses the certificates that [`Tls::reload`] has read last.
 
 mod authority;
+mod chain;
 mod files;
+mod https;
 mod verifier;
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::client::{
     Resumption, VerifierBuilderError, WebPkiServerVerifier, verify_server_name,
 };
@@ -24,8 +26,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{
-    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
-    WebPkiClientVerifier,
+    NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier,
 };
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
@@ -35,12 +36,15 @@ use uuid::Uuid;
 
 pub use authority::{Authority, CertError, Validity};
 pub use files::{CertificateInfo, IdentityFiles, TlsFiles};
+#[doc(hidden)]
+pub use https::Https;
 
 use jangada_raft::ServerId;
 
 use super::handshake::Role;
 use super::lock;
 use super::peers::ByteStream;
+use chain::Chain;
 use files::{Identity, LoadedFiles};
 use verifier::ShortChains;
 
@@ -59,12 +63,15 @@ struct Current {
     /// `None` without a certificate of its own: such a client accepts no connections.
     acceptor: Option<TlsAcceptor>,
     /// Its own certificate.
-    identity: Option<Arc<CertifiedKey>>,
+    identity: Option<Arc<Certified>>,
 }
 
-/// Presents HTTPS clients the certificate that was read last.
+/// A certificate with its key and its issuers.
 #[derive(Debug)]
-struct ReloadingResolver(Arc<Tls>);
+struct Certified {
+    key: Arc<CertifiedKey>,
+    chain: Chain,
+}
 
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +94,7 @@ pub enum TlsError {
         what: &'static str,
     },
     /// The certificate is not valid, or does not match its key or its authority.
-    #[error("{path} cannot be used: {error}")]
+    #[error("{path} cannot be used: {error}{}", advice(.error))]
     Unusable {
         /// The file with the certificate.
         path: String,
@@ -109,6 +116,15 @@ pub enum TlsError {
         /// The command that makes a new one.
         make: String,
     },
+    /// Others would refuse the certificate, for a reason that only its authority can mend.
+    #[error("{path} cannot be used: {reason}")]
+    #[non_exhaustive]
+    Refused {
+        /// The file with the certificate.
+        path: String,
+        /// Why, and what to do.
+        reason: String,
+    },
     /// The certificate is for another server or client.
     #[error("{path} is not for {name}: give the files of this server, or make them with `{make}`")]
     Name {
@@ -129,6 +145,22 @@ fn next_step(error: &io::Error) -> &'static str {
     }
 }
 
+/// What to do about a certificate that the TLS library rejects, as the end of a message.
+fn advice(error: &rustls::Error) -> &'static str {
+    use CertificateError::{BadSignature, InvalidPurposeContext, UnknownIssuer};
+    match error {
+        rustls::Error::InconsistentKeys(_) => "; the key must be that of the first certificate",
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "; it must be signed by the cluster's authority, or be followed by the intermediate \
+             certificates that lead there"
+        }
+        rustls::Error::InvalidCertificate(InvalidPurposeContext { .. }) => {
+            "; the chain of a server must allow both serverAuth and clientAuth"
+        }
+        _ => "",
+    }
+}
+
 /// The name in the certificate of a server or client of this cluster.
 pub(crate) fn certificate_name(role: &Role, cluster: Uuid) -> String {
     match role {
@@ -144,12 +176,19 @@ fn cluster_in(name: &str) -> Option<Uuid> {
 }
 
 impl Tls {
-    /// Reads the certificates of a server or client of this cluster.
+    /// Reads the certificates of a server or client of this cluster. Logs a warning if one of
+    /// them expires soon, or some clients would refuse it.
     ///
     /// # Errors
     /// If a file cannot be read, or the certificate is not signed by the authority, not for this
     /// role, not for this key, or not valid today.
     pub fn load(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Self>, TlsError> {
+        Self::load_quietly(files, cluster, role).inspect(|tls| tls.warn())
+    }
+
+    /// As [`load`](Self::load), for a caller that logs the [`warnings`](Self::warnings) itself.
+    #[doc(hidden)]
+    pub fn load_quietly(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Self>, TlsError> {
         let current = Current::read(&files, cluster, &role, UnixTime::now())?;
         let current = Mutex::new(Arc::new(current));
         Ok(Arc::new(Self { files, cluster, role, current }))
@@ -160,64 +199,39 @@ impl Tls {
     /// # Errors
     /// As [`load`](Self::load). The previous certificates stay in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
-        *lock(&self.current) = Arc::new(read);
+        self.reload_quietly()?;
         log::info!(authority:% = self.files.authority.display(); "certificates reloaded");
+        self.warn();
         Ok(())
     }
 
-    /// When its own certificate expires, in seconds of Unix time.
+    /// As [`reload`](Self::reload), but logs nothing.
+    #[doc(hidden)]
+    pub fn reload_quietly(&self) -> Result<(), TlsError> {
+        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
+        *lock(&self.current) = Arc::new(read);
+        Ok(())
+    }
+
+    /// When its own certificate or one of its issuers expires, in seconds of Unix time.
     #[doc(hidden)]
     pub fn valid_until(&self) -> Option<i64> {
-        let current = self.current();
-        current.identity.as_ref()?.cert.first().and_then(files::valid_until)
+        self.current().identity.as_ref().map(|own| own.chain.valid_until())
     }
 
-    /// Logs a warning if its own certificate expires soon.
+    /// What an operator should mend, although the certificates can be used.
     #[doc(hidden)]
-    pub fn warn_if_expiring(&self) {
-        if let (Some(from), Some(identity)) = (&self.files.identity, &self.current().identity) {
-            files::warn_if_expiring(&from.certificate.display().to_string(), &identity.cert);
-        }
+    pub fn warnings(&self) -> Vec<String> {
+        let own = self.current().identity.clone();
+        own.map(|own| own.chain.warnings(UnixTime::now())).unwrap_or_default()
     }
 
-    /// Logs a warning if its own certificate is not valid for the host in `address` (`HOST:PORT`),
-    /// which HTTPS clients are referred to. Skips unspecified addresses, at which nobody can
-    /// connect.
-    #[doc(hidden)]
-    pub fn warn_unless_valid_for(&self, address: &str) {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']);
-        let is_wildcard = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
-        if let (Some(from), Some(identity)) = (&self.files.identity, &self.current().identity)
-            && !is_wildcard
-            && identity.cert.first().is_none_or(|certificate| !has_name(certificate, host))
-        {
-            log::warn!(
-                certificate:% = from.certificate.display();
-                "the certificate is not valid for {host}, the address for HTTPS clients, so they \
-                 refuse it. Make a new one with `--host {host}`, and reload it with SIGHUP"
-            );
-        }
-    }
-
-    /// The configuration of an HTTPS server with the same certificate. Clients need none.
-    #[doc(hidden)]
-    pub fn https_server_config(self: &Arc<Self>) -> ServerConfig {
-        only_tls13(ServerConfig::builder_with_provider, &Arc::new(ring::default_provider()))
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(ReloadingResolver(self.clone())))
-    }
-
-    /// The configuration of an HTTPS client that trusts the authorities that were read last.
-    #[doc(hidden)]
-    pub fn https_client_config(&self) -> Arc<ClientConfig> {
-        self.current().connector.config().clone()
+    fn warn(&self) {
+        self.warnings().iter().for_each(|warning| log::warn!("{warning}"));
     }
 
     /// The name in the certificate of a server of this cluster.
-    #[doc(hidden)]
-    pub fn server_name(&self, id: ServerId) -> String {
+    fn server_name(&self, id: ServerId) -> String {
         certificate_name(&Role::Server(id), self.cluster)
     }
 
@@ -259,11 +273,11 @@ impl Tls {
 impl Current {
     fn read(files: &TlsFiles, cluster: Uuid, role: &Role, now: UnixTime) -> Result<Self, TlsError> {
         let LoadedFiles { authorities, identity } = files.read()?;
-        let unusable =
-            |error| TlsError::Unusable { path: files.authority.display().to_string(), error };
+        let trusted = files::text(&files.authority);
+        let unusable = |error| TlsError::Unusable { path: trusted.clone(), error };
         let mut roots = RootCertStore::empty();
-        for authority in authorities {
-            roots.add(authority).map_err(unusable)?;
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(unusable)?;
         }
         let (roots, provider) = (Arc::new(roots), Arc::new(ring::default_provider()));
         let no_verifier =
@@ -271,9 +285,10 @@ impl Current {
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(no_verifier)?;
+        let of_servers = Arc::new(ShortChains(verifier));
         let client = only_tls13(ClientConfig::builder_with_provider, &provider)
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ShortChains(verifier)));
+            .with_custom_certificate_verifier(of_servers.clone());
         let Some(identity) = identity else {
             let connector = connector(client.with_no_client_auth());
             return Ok(Self { connector, acceptor: None, identity: None });
@@ -283,12 +298,12 @@ impl Current {
             .build()
             .map_err(no_verifier)?;
         let verifier = Arc::new(ShortChains(verifier));
-        check_identity(&identity, &*verifier, cluster, role, now)?;
-        files::warn_if_expiring(&identity.path, &identity.certificates);
-        let Identity { path, certificates, key } = identity;
+        let chain = Chain::new(&identity, (&trusted, &authorities), now)?;
+        check_identity(&identity, &chain, (&*verifier, &*of_servers), cluster, role, now)?;
+        let certified = Certified::new(&identity, chain)?;
+        let Identity { path, certificates, key, .. } = identity;
         let unusable = |error| TlsError::Unusable { path: path.clone(), error };
         let client = client.with_client_auth_cert(certificates.clone(), key.clone_key());
-        let pair = CertifiedKey::from_der(certificates.clone(), key.clone_key(), &provider);
         let mut server = only_tls13(ServerConfig::builder_with_provider, &provider)
             .with_client_cert_verifier(verifier)
             .with_single_cert(certificates, key)
@@ -298,14 +313,18 @@ impl Current {
         Ok(Self {
             connector: connector(client.map_err(unusable)?),
             acceptor: Some(TlsAcceptor::from(Arc::new(server))),
-            identity: Some(Arc::new(pair.map_err(unusable)?)),
+            identity: Some(certified),
         })
     }
 }
 
-impl ResolvesServerCert for ReloadingResolver {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.current().identity.clone()
+impl Certified {
+    fn new(identity: &Identity, chain: Chain) -> Result<Arc<Self>, TlsError> {
+        let Identity { path, certificates, key, .. } = identity;
+        let provider = ring::default_provider();
+        let key = CertifiedKey::from_der(certificates.clone(), key.clone_key(), &provider)
+            .map_err(|error| TlsError::Unusable { path: path.clone(), error })?;
+        Ok(Arc::new(Self { key: Arc::new(key), chain }))
     }
 }
 
@@ -317,7 +336,8 @@ fn connector(mut client: ClientConfig) -> TlsConnector {
 /// Verifies the process's own certificate as others will: a wrong one fails here, with advice.
 fn check_identity(
     identity: &Identity,
-    verifier: &dyn ClientCertVerifier,
+    chain: &Chain,
+    (of_clients, of_servers): (&dyn ClientCertVerifier, &dyn ServerCertVerifier),
     cluster: Uuid,
     role: &Role,
     now: UnixTime,
@@ -330,21 +350,18 @@ fn check_identity(
     let Some((first, between)) = identity.certificates.split_first() else {
         return Err(TlsError::Content { path: path(), what: "certificate" });
     };
-    if let Err(error) = verifier.verify_client_cert(first, between, now) {
-        return Err(match files::info(first) {
-            Some(CertificateInfo { not_before: from, not_after: to, .. })
-                if is_outdated(&error) =>
-            {
-                TlsError::Outdated { path: path(), from, to, make: make() }
-            }
-            _ => TlsError::Unusable { path: path(), error },
-        });
+    let explain = |error| {
+        let outdated = is_outdated(&error).then(|| chain.outdated(now, Some(make()))).flatten();
+        outdated.unwrap_or_else(|| TlsError::Unusable { path: path(), error })
+    };
+    of_clients.verify_client_cert(first, between, now).map_err(explain)?;
+    let lacks = |name| TlsError::Name { path: path(), name, make: make() };
+    check_name(first, role, cluster).map_err(lacks)?;
+    // A server is at both ends of connections, and a chain may allow only one of the two.
+    if let (Role::Server(_), Ok(name)) = (role, certificate_name(role, cluster).try_into()) {
+        of_servers.verify_server_cert(first, between, &name, &[], now).map_err(explain)?;
     }
-    check_name(first, role, cluster).map_err(|name| TlsError::Name {
-        path: path(),
-        name,
-        make: make(),
-    })
+    Ok(())
 }
 
 /// Whether a certificate was rejected because of the time.

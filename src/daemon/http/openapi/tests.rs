@@ -406,7 +406,7 @@ const OPERATIONS: &[Operation] = &[
     },
     Operation {
         path: "/metrics",
-        summary: "Returns the metrics, as OpenMetrics text",
+        summary: "Returns the metrics, as OpenMetrics or in the text format of Prometheus",
         answers: &[("200", "The metrics", Some(Media::Metrics))],
         ..DEFAULT
     },
@@ -538,6 +538,9 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
         let mut answer = ResponseBuilder::new().description(*description);
         if let Some(media) = media {
             let content = ContentBuilder::new().schema(Some(media.schema())).build();
+            if matches!(media, Media::Metrics) {
+                answer = answer.content(Media::Text.kind(), content.clone());
+            }
             answer = answer.content(media.kind(), content);
         }
         built = built.response(*status, operation.with_headers(answer, status));

@@ -1,0 +1,266 @@
+//! The addresses of a server: waiting for its names, and whether others can reach it there.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::config::Settings;
+use crate::error::ServerError;
+
+/// How long a server waits for its own name. Name servers remember for a minute or so that there
+/// was no such name.
+const NAME_PATIENCE: Duration = Duration::from_secs(120);
+const NAME_RETRY: Duration = Duration::from_millis(500);
+
+/// The host of `HOST:PORT`, without the brackets of IPv6.
+pub(super) fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+/// Whether the host of `HOST:PORT` is a name.
+pub(super) fn is_named(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err()
+}
+
+/// The addresses of `HOST:PORT`: at least one.
+pub(super) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let mut found: Vec<_> = address.to_socket_addrs()?.collect();
+    found.dedup();
+    match found.is_empty() {
+        true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
+        false => Ok(found),
+    }
+}
+
+/// Those addresses of `HOST:PORT` that this machine has: at least one.
+fn resolve_here(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let all = resolve(address)?;
+    let here: Vec<_> = all.iter().copied().filter(is_here).collect();
+    let elsewhere = || io::Error::other(format!("{} is not of this machine", all[0].ip()));
+    if here.is_empty() { Err(elsewhere()) } else { Ok(here) }
+}
+
+fn is_here(address: &SocketAddr) -> bool {
+    let mut any_port = *address;
+    any_port.set_port(0);
+    UdpSocket::bind(any_port).is_ok()
+}
+
+/// The addresses at which to listen for `HOST:PORT`. The name of a new container or machine may not
+/// resolve yet, or still lead to its predecessor, so that is waited for.
+pub(super) async fn to_listen_at(address: &str) -> Result<Vec<SocketAddr>, ServerError> {
+    match address.parse() {
+        Ok(literal) => Ok(vec![literal]),
+        Err(_) => wait_for_name(address, resolve_here).await,
+    }
+}
+
+async fn wait_for_name<T>(
+    address: &str,
+    look_up: impl Fn(&str) -> io::Result<T>,
+) -> Result<T, ServerError> {
+    let (deadline, mut said) = (Instant::now() + NAME_PATIENCE, false);
+    loop {
+        match look_up(address) {
+            Ok(found) => return Ok(found),
+            Err(error) if Instant::now() >= deadline => {
+                return Err(ServerError::Name { address: address.to_owned(), error });
+            }
+            Err(_) if said => {}
+            Err(error) => {
+                let (name, seconds) = (host(address), NAME_PATIENCE.as_secs());
+                log::warn!("waiting up to {seconds} s for {name} to lead to this machine: {error}");
+                said = true;
+            }
+        }
+        sleep(NAME_RETRY).await;
+    }
+}
+
+/// How a server looks from the other servers that its settings name. Finding out asks name servers,
+/// and sends nothing to the others.
+pub(super) struct Surroundings<'a> {
+    settings: &'a Settings,
+    /// One that is on another machine.
+    remote: Option<SocketAddr>,
+    /// The addresses from which they see this server connect. They take these for a server that
+    /// listens at all addresses, and advertises none.
+    sources: Vec<IpAddr>,
+}
+
+impl<'a> Surroundings<'a> {
+    pub(super) fn of(settings: &'a Settings) -> Self {
+        let others = settings.peers.0.iter().filter(|(id, _)| **id != settings.id);
+        let others: Vec<_> = others.filter_map(|(_, at)| Some(resolve(at).ok()?[0])).collect();
+        let remote = others.iter().copied().find(|it| !it.ip().is_loopback() && !is_here(it));
+        let mut sources: Vec<_> = others.iter().filter_map(|to| source_for(*to).ok()).collect();
+        if sources.is_empty() {
+            let own = settings.advertise.as_ref().unwrap_or(&settings.listen);
+            sources.extend(resolve(own).map(|own| own[0].ip()));
+            sources.retain(|own| !own.is_unspecified());
+        }
+        sources.sort_unstable();
+        sources.dedup();
+        Self { settings, remote, sources }
+    }
+
+    /// The hosts that HTTP clients use, or are sent to, if this is the advertised address.
+    pub(super) fn client_hosts(&self, advertised: &str) -> Vec<String> {
+        let mut hosts = match advertised.parse::<SocketAddr>() {
+            Ok(all) if all.ip().is_unspecified() => {
+                self.sources.iter().map(ToString::to_string).collect()
+            }
+            _ => vec![host(advertised).to_owned()],
+        };
+        hosts.extend(self.settings.http_settings.hosts.iter().cloned());
+        hosts.sort_unstable();
+        hosts.dedup();
+        hosts
+    }
+
+    /// Why other servers or clients would fail to reach this server. Proxies and forwarded ports
+    /// cannot be seen from here, so none of it is an error.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let Settings { id, listen, http, advertise, advertise_http, peers, .. } = self.settings;
+        let mut warnings = Vec::new();
+        let mut look_up = |setting: &str, address: &str, how: fn(&str) -> io::Result<_>| {
+            how(address).unwrap_or_else(|error| {
+                warnings.push(format!("nobody reaches {address} (`{setting}`): {error}"));
+                Vec::new()
+            })
+        };
+        let listening = look_up("listen", listen, resolve_here);
+        let serving = look_up("http", http, resolve_here);
+        let [advertised, advertised_http, in_peers] = [
+            ("advertise", advertise.as_ref()),
+            ("advertise-http", advertise_http.as_ref()),
+            ("peers", peers.0.get(id).filter(|own| *own != listen)),
+        ]
+        .map(|(setting, address)| address.map(|it| look_up(setting, it, resolve_target)));
+
+        if listening.iter().any(|one| serving.iter().any(|other| overlap(one, other))) {
+            warnings.push(format!("`listen` and `http` need different ports, and both are {http}"));
+        }
+        for (setting, told) in [("advertise", &advertised), ("peers", &in_peers)] {
+            let is_deaf = |at: &SocketAddr| {
+                is_here(at) && !listening.iter().any(|own| own.port() == 0 || overlap(own, at))
+            };
+            if let Some(told @ [first, ..]) = told.as_deref()
+                && !listening.is_empty()
+                && told.iter().all(is_deaf)
+            {
+                warnings.push(format!(
+                    "others look for this server at {first} (`{setting}`), but it listens at \
+                     {listen}: make the two agree"
+                ));
+            }
+        }
+        let for_servers = match &advertised {
+            Some(advertised) => ("advertise", advertised),
+            None => ("listen", &listening),
+        };
+        warnings.extend(self.out_of_reach(for_servers, "other servers"));
+        let for_clients = match &advertised_http {
+            Some(advertised) => ("advertise-http", advertised),
+            None => ("http", &serving),
+        };
+        let whom = "requests that other servers forward or redirect";
+        warnings.extend(self.out_of_reach(for_clients, whom));
+        warnings
+    }
+
+    /// Why the address that others are told, or derive, does not lead here from where they are.
+    fn out_of_reach(
+        &self,
+        (setting, told): (&str, &Vec<SocketAddr>),
+        whom: &str,
+    ) -> Option<String> {
+        let first = told.first()?;
+        let why = match (self.remote, self.sources.iter().find(|it| it.is_ipv6())) {
+            (Some(remote), _) if told.iter().all(|it| it.ip().is_loopback()) => {
+                format!("it is a loopback address, and {remote} is on another machine")
+            }
+            (_, Some(source)) if first.ip().is_unspecified() && first.is_ipv4() => {
+                format!("they use {source}, and only `[::]` takes both IPv6 and IPv4")
+            }
+            _ => return None,
+        };
+        Some(format!("{whom} do not reach this server at {first} (`{setting}`): {why}"))
+    }
+}
+
+/// The addresses of `HOST:PORT`, to which others are to connect.
+fn resolve_target(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let found = resolve(address)?;
+    if found[0].port() == 0 { Err(io::Error::other("there is no port 0")) } else { Ok(found) }
+}
+
+/// The address of this machine from which it connects to this one.
+fn source_for(to: SocketAddr) -> io::Result<IpAddr> {
+    let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    socket.connect(to)?;
+    Ok(socket.local_addr()?.ip())
+}
+
+/// Whether a connection can be meant for both addresses.
+fn overlap(one: &SocketAddr, other: &SocketAddr) -> bool {
+    let covers = |all: &SocketAddr, it: &SocketAddr| {
+        all.ip().is_unspecified() && (all.is_ipv6() || it.is_ipv4())
+    };
+    (one.port() == other.port() && one.port() != 0)
+        && (one.ip() == other.ip() || covers(one, other) || covers(other, one))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use jangada_raft::ServerId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_is_waited_for_but_not_for_ever() {
+        let after = |seconds| {
+            let then = Instant::now() + Duration::from_secs(seconds);
+            move |_: &str| (Instant::now() >= then).then_some(()).ok_or(io::Error::other("unknown"))
+        };
+        wait_for_name("store-0:1", after(100)).await.unwrap();
+        let error = wait_for_name("store-0:1", after(200)).await.unwrap_err();
+        assert_eq!(error.exit_code(), 4);
+        assert!(error.to_string().contains("store-0:1"), "{error}");
+    }
+
+    /// The warnings of a server that has a peer on another machine.
+    fn warnings(source: &str, change: impl Fn(&mut Settings)) -> Vec<String> {
+        let mut settings = Settings::new(ServerId(1), Path::new("d"), None).unwrap();
+        (settings.listen, settings.http) = ("0.0.0.0:1".into(), "0.0.0.0:2".into());
+        change(&mut settings);
+        let (remote, sources) = ("192.0.2.2:1".parse().ok(), vec![source.parse().unwrap()]);
+        Surroundings { settings: &settings, remote, sources }.warnings()
+    }
+
+    #[test]
+    fn addresses_that_others_cannot_reach_are_warned_of() {
+        type Change = fn(&mut Settings);
+        let cases: [(Change, &str); 8] = [
+            (|it| it.listen = "127.0.1.1:1".into(), "(`listen`)"),
+            (|it| it.http = "127.0.0.1:2".into(), "(`http`): it is a loopback address"),
+            (|it| it.advertise = Some("127.0.0.1:1".into()), "(`advertise`): it is a loopback"),
+            (|it| it.advertise_http = Some("192.0.2.1:0".into()), "there is no port 0"),
+            (|it| it.listen = "192.0.2.1:1".into(), "192.0.2.1 is not of this machine"),
+            (|it| it.http = "0.0.0.0:1".into(), "need different ports"),
+            (|it| it.peers = "1=127.0.0.1:9".parse().unwrap(), "but it listens at 0.0.0.0:1"),
+            (|it| it.advertise = Some("192.0.2.1:9".into()), ""),
+        ];
+        for (change, part) in cases {
+            let found = warnings("192.0.2.1", change);
+            assert_eq!(found.len(), usize::from(!part.is_empty()), "{part}: {found:?}");
+            assert!(found.concat().contains(part), "{part}: {found:?}");
+        }
+        let over_ipv6 = warnings("2001:db8::1", |_| {});
+        assert_eq!(over_ipv6.iter().filter(|it| it.contains("only `[::]`")).count(), 2);
+    }
+}

@@ -1,0 +1,178 @@
+//! The path from a process's own certificate to its authority, and what others would object to.
+
+use std::path::PathBuf;
+
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Error};
+
+use super::TlsError;
+use super::files::{self, Identity, SECONDS_OF_A_DAY, common_name};
+use super::verifier::MAX_INTERMEDIATES;
+
+/// A certificate and its issuers, as far as the files have them. Other certificates in the files,
+/// such as the second authority while a cluster changes it, are not part of it.
+#[derive(Debug)]
+pub(super) struct Chain {
+    own: Link,
+    issuers: Vec<Link>,
+    key: PathBuf,
+    /// What some clients refuse, and others accept.
+    flaws: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Link {
+    /// The file that has it.
+    path: String,
+    subject: String,
+    validity: x509_parser::certificate::Validity,
+}
+
+/// With fewer days left than this, there is a warning.
+const EXPIRY_WARNING_DAYS: i64 = 30;
+
+impl Chain {
+    /// Finds the issuers among the certificates that are sent along, and among the `trusted` ones
+    /// of the file `trusted_path`.
+    pub(super) fn new(
+        identity: &Identity,
+        (trusted_path, trusted): (&str, &[CertificateDer<'_>]),
+        now: UnixTime,
+    ) -> Result<Self, TlsError> {
+        let path = identity.path.as_str();
+        let invalid = || TlsError::Content { path: path.to_owned(), what: "certificate" };
+        let (first, sent) = identity.certificates.split_first().ok_or_else(invalid)?;
+        let mut last = parse(first).ok_or_else(invalid)?;
+        let (own, mut issuers, mut flaws) = (Link::new(path, &last), Vec::new(), Vec::new());
+        if last.is_ca() {
+            flaws.push(format!(
+                "{path} is the certificate of an authority, which `jangada` and other clients \
+                 refuse from a server: use one with CA:FALSE"
+            ));
+        }
+        if last.key_usage().is_ok_and(|it| it.is_some_and(|it| !it.value.digital_signature())) {
+            flaws.push(format!(
+                "{path} lacks the key usage digitalSignature, so some clients refuse it"
+            ));
+        }
+        let sent = sent.iter().filter_map(|it| Some((false, parse(it)?)));
+        let trusted = trusted.iter().filter_map(|it| Some((true, parse(it)?)));
+        let candidates: Vec<_> = sent.chain(trusted).collect();
+        while issuers.len() <= MAX_INTERMEDIATES && !has_signed(&last, &last) {
+            // A verifier succeeds if any path does.
+            let merit = |(is_trusted, it): &&(bool, X509Certificate<'_>)| {
+                (Link::new(path, it).is_valid_at(now), *is_trusted, it.validity().not_after)
+            };
+            let signers = candidates.iter().filter(|(_, it)| has_signed(it, &last));
+            let Some((is_trusted, issuer)) = signers.max_by_key(merit) else { break };
+            let link = Link::new(if *is_trusted { trusted_path } else { path }, issuer);
+            let usage = issuer.key_usage().ok().flatten();
+            if !issuer.is_ca() || usage.is_some_and(|it| !it.value.key_cert_sign()) {
+                flaws.push(format!(
+                    "the authority {:?} in {} may not sign certificates, so HTTPS clients refuse \
+                     {path}: it needs CA:TRUE and the key usage keyCertSign",
+                    link.subject, link.path
+                ));
+            }
+            issuers.push(link);
+            last = issuer.clone();
+            if *is_trusted {
+                break;
+            }
+        }
+        if issuers.is_empty() && identity.certificates.len() > 1 {
+            flaws.push(format!(
+                "none of the further certificates in {path} has signed the first: append that of \
+                 {:?} instead",
+                common_name(last.issuer())
+            ));
+        }
+        Ok(Self { own, issuers, key: identity.key_path.clone(), flaws })
+    }
+
+    /// When the first of the certificates expires, in seconds of Unix time.
+    pub(super) fn valid_until(&self) -> i64 {
+        self.issuers.iter().map(Link::until).fold(self.own.until(), i64::min)
+    }
+
+    /// The first certificate that is not valid now, as an error. `make` is the command that renews
+    /// the process's own, if jangada has one.
+    pub(super) fn outdated(&self, now: UnixTime, make: Option<String>) -> Option<TlsError> {
+        let is_own = !self.own.is_valid_at(now);
+        let link =
+            std::iter::once(&self.own).chain(&self.issuers).find(|it| !it.is_valid_at(now))?;
+        let (path, validity) = (link.path.clone(), &link.validity);
+        let (from, to) = (validity.not_before.to_string(), validity.not_after.to_string());
+        Some(match make.filter(|_| is_own) {
+            Some(make) => TlsError::Outdated { path, from, to, make },
+            None => TlsError::Refused {
+                path,
+                reason: format!(
+                    "{} is valid from {from} to {to}, and not now: renew it, or correct the clock \
+                     of this machine",
+                    link.describe(is_own)
+                ),
+            },
+        })
+    }
+
+    /// What makes some clients refuse the chain, now or soon, and whether its key is exposed.
+    pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
+        let links = std::iter::once((true, &self.own));
+        let links = links.chain(self.issuers.iter().map(|link| (false, link)));
+        let expiring = links.filter_map(|(is_own, link)| {
+            let when = match (link.until() - seconds(now)).div_euclid(SECONDS_OF_A_DAY) {
+                ..0 => "has expired".to_owned(),
+                _ if !link.is_valid_at(now) => "is not valid yet".to_owned(),
+                days @ ..EXPIRY_WARNING_DAYS => format!("expires soon (days left: {days})"),
+                _ => return None,
+            };
+            Some(format!("{} in {} {when}: renew it", link.describe(is_own), link.path))
+        });
+        expiring.chain(self.flaws.iter().cloned()).chain(files::exposure(&self.key)).collect()
+    }
+
+    /// The file with the process's own certificate.
+    pub(super) fn path(&self) -> &str {
+        &self.own.path
+    }
+}
+
+impl Link {
+    fn new(path: &str, certificate: &X509Certificate<'_>) -> Self {
+        let subject = common_name(certificate.subject());
+        Self { path: path.to_owned(), subject, validity: certificate.validity().clone() }
+    }
+
+    fn until(&self) -> i64 {
+        self.validity.not_after.timestamp()
+    }
+
+    fn is_valid_at(&self, now: UnixTime) -> bool {
+        (self.validity.not_before.timestamp()..=self.until()).contains(&seconds(now))
+    }
+
+    fn describe(&self, is_own: bool) -> String {
+        match is_own {
+            true => "the certificate".to_owned(),
+            false => format!("the certificate of the authority {:?}", self.subject),
+        }
+    }
+}
+
+pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
+}
+
+/// The name alone does not tell: the old and the new authority of a cluster have the same.
+fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    issuer.subject().as_raw() == certificate.issuer().as_raw()
+        && matches!(
+            certificate.verify_signature(Some(issuer.public_key())),
+            Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm)
+        )
+}
+
+pub(super) fn seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,150 @@
+//! The certificate of a server's HTTPS port: that of the cluster, or one of its own.
+
+use std::sync::{Arc, Mutex};
+
+use jangada_raft::ServerId;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::UnixTime;
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::{ClientConfig, ServerConfig};
+
+use super::chain::{self, Chain};
+use super::files::{self, IdentityFiles};
+use super::verifier::AnyServer;
+use super::{Certified, Tls, TlsError, certificate_name, has_name, only_tls13};
+use crate::lock;
+
+/// What a server presents to HTTPS clients, and how it is a client of the other servers.
+///
+/// A certificate of its own may be from any authority. Other servers need not know that authority:
+/// they ask for the server's name in the cluster, and get the certificate of the cluster.
+#[derive(Debug)]
+pub struct Https {
+    cluster: Option<Arc<Tls>>,
+    own: Option<(IdentityFiles, Mutex<Arc<Certified>>)>,
+}
+
+impl Https {
+    /// Reads the certificate of its `own`, if there is one. `None` if there is no certificate.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the certificate is not for servers, not for this key, or not
+    /// valid today.
+    pub fn load(
+        cluster: Option<Arc<Tls>>,
+        own: Option<IdentityFiles>,
+    ) -> Result<Option<Arc<Self>>, TlsError> {
+        let own =
+            own.map(|files| read(&files).map(|read| (files, Mutex::new(read)))).transpose()?;
+        Ok((cluster.is_some() || own.is_some()).then(|| Arc::new(Self { cluster, own })))
+    }
+
+    /// Reads the certificate of its own again.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load). The previous certificate stays in use then.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        if let Some((files, current)) = &self.own {
+            let read = read(files)?;
+            *lock(current) = read;
+        }
+        Ok(())
+    }
+
+    /// When the chain of its own certificate expires, in seconds of Unix time.
+    pub fn valid_until(&self) -> Option<i64> {
+        self.own().map(|own| own.chain.valid_until())
+    }
+
+    /// Why clients that connect to these hosts would refuse the certificate. What is wrong with
+    /// that of the cluster for everybody is among [`Tls::warnings`].
+    pub fn warnings(&self, hosts: &[String]) -> Vec<String> {
+        let Some(presented) = self.presented() else { return Vec::new() };
+        let refused = hosts.iter().filter(|host| !self.is_valid_for(host)).map(|host| {
+            let advice = match self.own {
+                Some(_) => "Get one that is, or name one of its hosts in `advertise-http`".into(),
+                None => format!("Make a new one with `--host {host}`"),
+            };
+            format!(
+                "{} is not valid for {host}, an address for HTTPS clients, so they refuse it. \
+                 {advice}",
+                presented.chain.path()
+            )
+        });
+        let own = self.own().map(|own| own.chain.warnings(UnixTime::now()));
+        refused.chain(own.unwrap_or_default()).collect()
+    }
+
+    /// Whether the certificate for clients has this host name or address.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        self.presented().is_some_and(|it| has_name(&it.key.cert[0], host))
+    }
+
+    /// The names in the certificates.
+    pub fn names(&self) -> Vec<String> {
+        let all = self.own().into_iter().chain(self.of_cluster());
+        all.filter_map(|it| files::info(&it.key.cert[0])).flat_map(|info| info.names).collect()
+    }
+
+    /// The configuration of the server. Clients need no certificate.
+    pub fn server_config(self: &Arc<Self>) -> ServerConfig {
+        only_tls13(ServerConfig::builder_with_provider, &Arc::new(ring::default_provider()))
+            .with_no_client_auth()
+            .with_cert_resolver(self.clone())
+    }
+
+    /// The host name and the configuration with which to ask another server. Without certificates
+    /// of the cluster, servers do not prove to each other who they are, and here neither.
+    pub fn client_of(&self, server: ServerId) -> (String, Arc<ClientConfig>) {
+        if let Some(tls) = &self.cluster {
+            return (tls.server_name(server), tls.current().connector.config().clone());
+        }
+        let provider = Arc::new(ring::default_provider());
+        let verifier = Arc::new(AnyServer(provider.signature_verification_algorithms));
+        let config = only_tls13(ClientConfig::builder_with_provider, &provider)
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_no_client_auth();
+        // Every server answers to this name.
+        ("localhost".to_owned(), Arc::new(config))
+    }
+
+    fn own(&self) -> Option<Arc<Certified>> {
+        self.own.as_ref().map(|(_, current)| lock(current).clone())
+    }
+
+    fn of_cluster(&self) -> Option<Arc<Certified>> {
+        self.cluster.as_ref()?.current().identity.clone()
+    }
+
+    fn presented(&self) -> Option<Arc<Certified>> {
+        self.own().or_else(|| self.of_cluster())
+    }
+}
+
+impl ResolvesServerCert for Https {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let in_cluster = self.cluster.as_ref().map(|tls| certificate_name(&tls.role, tls.cluster));
+        let chosen = match hello.server_name() {
+            Some(name) if Some(name) == in_cluster.as_deref() => self.of_cluster(),
+            _ => self.presented(),
+        };
+        chosen.map(|it| it.key.clone())
+    }
+}
+
+/// Reads a certificate, and checks what can be checked without its authority.
+fn read(files: &IdentityFiles) -> Result<Arc<Certified>, TlsError> {
+    let (identity, now) = (files.read()?, UnixTime::now());
+    let chain = Chain::new(&identity, ("", &[]), now)?;
+    let certified = Certified::new(&identity, chain)?;
+    certified.chain.outdated(now, None).map_or(Ok(()), Err)?;
+    let own = chain::parse(&identity.certificates[0]);
+    let usage = own.as_ref().and_then(|own| own.extended_key_usage().ok().flatten());
+    if usage.is_some_and(|usage| !usage.value.server_auth) {
+        let reason = "it lacks the extended key usage serverAuth, so clients refuse it".to_owned();
+        return Err(TlsError::Refused { path: identity.path.clone(), reason });
+    }
+    Ok(certified)
+}
