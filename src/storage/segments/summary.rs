@@ -78,6 +78,8 @@ impl LogSummary {
             self.records += 1;
             self.visit(file, bytes, record, on_line).is_some()
         })?;
+        // Recovery reads them again, which would take twice the memory that a server needs.
+        drop(files);
         let found = recover(disk, identity)?;
         self.torn = found.torn;
         let Position { index: base, .. } = found.log.base;
