@@ -16,7 +16,7 @@ pub(crate) struct Completions {
 
 #[derive(Args)]
 pub(crate) struct Man {
-    /// The folder to write to; it is created if it does not exist
+    /// The folder to write to; it is created if it does not exist. `-` prints the main page
     dir: PathBuf,
 }
 
@@ -43,6 +43,13 @@ pub(crate) fn completions(arguments: &Completions, mut command: Command) -> Outc
 
 /// Writes a manual page for every command.
 pub(crate) fn man(arguments: &Man, command: Command) -> Outcome {
+    if jangada_text::is_standard(&arguments.dir) {
+        let mut page = Vec::new();
+        let printed =
+            clap_mangen::Man::new(command).render(&mut page).and_then(|()| print_result(&page));
+        printed.map_err(|error| failed(format!("jangada: standard output: {error}")))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let dir = &jangada_text::expand_home(&arguments.dir);
     std::fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(command, dir))

@@ -102,6 +102,7 @@ fn a_dash_is_never_a_directory() {
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(!output.status.success() && error.contains("standard"), "{line}: {error}");
     }
+    assert!(output_of(shell("jangada man -", folder.path())).contains(".TH jangada 1"));
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 }
 

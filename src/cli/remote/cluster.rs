@@ -7,7 +7,7 @@ use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMembe
 use serde_json::json;
 
 use super::failure::{Failure, UNAVAILABLE, code_of};
-use super::{ClientCommand, Screen, print_error};
+use super::{ClientCommand, Screen, options, print_error};
 
 #[derive(Args)]
 pub(crate) struct Status {}
@@ -47,8 +47,8 @@ pub(crate) struct Remove {
 #[derive(Args)]
 pub(crate) struct Set {
     /// The numbers of the voters
-    #[arg(required = true, value_delimiter = ',', value_name = "N,...")]
-    voters: Vec<u64>,
+    #[arg(required = true, value_name = "N,...")]
+    voters: Vec<options::List<u64>>,
     #[command(flatten)]
     condition: Expected,
 }
@@ -298,8 +298,9 @@ impl ClientCommand for Remove {
 
 impl ClientCommand for Set {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let change = ChangeMembers { voters: Some(self.voters.clone()), ..Default::default() };
-        let voters: Vec<_> = self.voters.iter().map(|id| format!("S{id}")).collect();
+        let voters = options::List::join(&self.voters);
+        let change = ChangeMembers { voters: Some(voters.clone()), ..Default::default() };
+        let voters: Vec<_> = voters.iter().map(|id| format!("S{id}")).collect();
         let what = format!("the voters become {}", voters.join(", "));
         self.condition.change(client, screen, change, what).await
     }

@@ -1,7 +1,9 @@
 //! The options that all client commands share, and signals.
 
+use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -18,8 +20,8 @@ use super::failure::Failure;
 pub(super) struct Options {
     /// Some servers of the cluster, as `http://HOST[:PORT][/PATH]`; they are tried until one
     /// answers [default: http://127.0.0.1:3001 to 3005]
-    #[arg(long, value_name = "URL,...", env = "JANGADA_ENDPOINTS", value_delimiter = ',')]
-    endpoints: Vec<Endpoint>,
+    #[arg(long, value_name = "URL,...", env = "JANGADA_ENDPOINTS")]
+    endpoints: Vec<List<Endpoint>>,
     /// For `https`: the certificate of the only authority to trust [default: those of the system]
     #[arg(long, value_name = "FILE", env = "JANGADA_CACERT")]
     cacert: Option<PathBuf>,
@@ -70,6 +72,28 @@ pub(super) struct PreconditionArguments {
     if_revision: Option<Precondition>,
 }
 
+/// An argument that is a list, with commas or blanks between its items.
+#[derive(Clone)]
+pub(super) struct List<T>(Vec<T>);
+
+impl<T: Clone> List<T> {
+    pub(super) fn join(lists: &[Self]) -> Vec<T> {
+        lists.iter().flat_map(|list| list.0.clone()).collect()
+    }
+}
+
+impl<T: FromStr<Err: Display>> FromStr for List<T> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let items: Result<Vec<T>, _> = jangada_text::list(text).map(str::parse).collect();
+        match items.map_err(|error| error.to_string())? {
+            items if items.is_empty() => Err("the list is empty".to_owned()),
+            items => Ok(Self(items)),
+        }
+    }
+}
+
 impl PreconditionArguments {
     pub(super) fn precondition(&self) -> Precondition {
         self.if_revision.unwrap_or_default()
@@ -102,7 +126,7 @@ impl Options {
         let defaults = || DEFAULT_ENDPOINTS.split(',').filter_map(|text| text.parse().ok());
         let endpoints = match self.uses_default_endpoints() {
             true => defaults().collect(),
-            false => self.endpoints.clone(),
+            false => List::join(&self.endpoints),
         };
         let token = client::read_token(self.token_file.as_deref())
             .map_err(|error| Failure::Usage(error.to_string()))?;
@@ -168,6 +192,13 @@ pub(super) fn parse_put_precondition(text: &str) -> Result<Precondition, String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lists_may_have_blanks() {
+        let lists = ["1,", "2, 3\u{a0}4"].map(|text| text.parse().unwrap());
+        assert_eq!(List::<u64>::join(&lists), [1, 2, 3, 4]);
+        assert!(["", ",", "1,x"].iter().all(|text| text.parse::<List<u64>>().is_err()));
+    }
 
     #[test]
     fn times_and_revisions_are_read() {
