@@ -133,7 +133,7 @@ impl Reloader {
             let (mut logged, mut asked) = (Vec::new(), false);
             for looks in 0_u64.. {
                 let is_news = files.poll(&credentials, asked);
-                if is_news || looks % LOOKS_PER_REVIEW == 0 {
+                if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
                     let warnings = credentials.warnings(&settings, &advertised);
                     // That of an expiry has the days left, and so is logged daily.
                     for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
