@@ -17,6 +17,7 @@
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]
 
 mod call;
+mod chronicle;
 mod client;
 mod clock;
 mod event;
@@ -72,6 +73,7 @@ pub use traffic::Traffic;
 pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use chronicle::Chronicle;
 pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use jangada_invariants::{Fact, Monitor, Property, Violation};
 use jangada_raft::{Message, RequestVoteReply, RoleKind, ServerId, Time};
 
+use super::chronicle::Chronicle;
 use super::clock::Clock;
 use super::panic::last_panic_message;
 use super::{Event, EventKind, MetricsSink, TraceEvent, TraceKind};
@@ -35,7 +36,9 @@ struct Record {
     commands: bool,
     /// The latest votes and refusals.
     votes: VecDeque<TraceEvent>,
-    violation: Option<Violation>,
+    /// The first violation of each property, oldest first.
+    violations: Vec<Violation>,
+    chronicle: Chronicle,
 }
 
 /// Held by an actor. If a panic ends the actor, this records it; nobody else would notice.
@@ -64,7 +67,8 @@ impl Recorder {
             fact_watcher: None,
             commands,
             votes: VecDeque::new(),
-            violation: None,
+            violations: Vec::new(),
+            chronicle: Chronicle::default(),
         };
         Self {
             record: Rc::new(RefCell::new(record)),
@@ -184,6 +188,7 @@ impl Recorder {
         if let Record { fact_watcher: Some(watcher), clock, .. } = &mut *self.record.borrow_mut() {
             watcher(clock.now(), fact);
         }
+        self.record.borrow_mut().chronicle.observe(fact);
         if let Some(monitor) = &self.monitor
             && let Err(violation) = monitor.borrow_mut().observe(fact)
         {
@@ -194,7 +199,20 @@ impl Recorder {
     /// Returns the first violation of an invariant.
     #[doc(hidden)]
     pub fn violation(&self) -> Option<Violation> {
-        self.record.borrow().violation.clone()
+        self.record.borrow().violations.first().cloned()
+    }
+
+    /// Returns the first violation of each property, oldest first. The later ones may follow from
+    /// the first.
+    #[doc(hidden)]
+    pub fn violations(&self) -> Vec<Violation> {
+        self.record.borrow().violations.clone()
+    }
+
+    /// Looks at what has become of entries and elections; `None` without a monitor.
+    #[doc(hidden)]
+    pub fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Option<T> {
+        self.has_monitor().then(|| look(&self.record.borrow().chronicle))
     }
 
     /// Returns a guard for an actor, which records its panic as a violation.
@@ -250,8 +268,11 @@ impl Record {
     }
 
     fn add_violation(&mut self, violation: Violation) {
-        if self.violation.is_none() {
-            self.violation = Some(violation.clone());
+        if self.violations.iter().any(|known| known.property == violation.property) {
+            return;
+        }
+        self.violations.push(violation.clone());
+        if self.violations.len() == 1 {
             self.add(EventKind::Violated(violation));
         }
     }

@@ -58,6 +58,27 @@ pub struct Violation {
 pub(super) type Check = Result<(), Violation>;
 
 impl Property {
+    /// Every property.
+    #[doc(hidden)]
+    pub const ALL: &[Self] = &[
+        Self::ElectionSafety,
+        Self::LeaderAppendOnly,
+        Self::LogMatching,
+        Self::LeaderCompleteness,
+        Self::StateMachineSafety,
+        Self::OneVoteATerm,
+        Self::Monotonic,
+        Self::StableStorage,
+        Self::AcknowledgedIsKept,
+        Self::Configuration,
+        Self::CommittedIsFixed,
+        Self::SessionsApplyOnce,
+        Self::FreshReads,
+        Self::StateHash,
+        Self::MemoryBounds,
+        Self::Assertion,
+    ];
+
     /// The name of the property, which is also the name of its file.
     pub fn name(self) -> &'static str {
         match self {

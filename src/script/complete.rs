@@ -1,12 +1,14 @@
 //! Completion of the word at the cursor.
 
 use jangada_actors::MESSAGE_KINDS;
+use jangada_invariants::Property;
 use jangada_museum::Bug;
 use jangada_raft::ServerId;
 
 use super::display::MaybeQuoted;
 use super::expect::EXPECTATIONS;
 use super::keywords::{self, Grammar, Keyword};
+use super::{Bound, glossary};
 
 /// The names in the cluster that completion offers.
 #[derive(Clone, Debug, Default)]
@@ -85,7 +87,11 @@ fn quoted_length(text: &str, quote: char) -> Option<usize> {
 fn arguments_after(words: &[&str]) -> &'static str {
     match words {
         [] => "COMMAND",
-        ["&"] | ["expect", "unknown"] | ["expect", "refused", "because", _] => "FILE-COMMAND/at",
+        ["&"] | ["expect", "unknown"] => "FILE-COMMAND/at",
+        ["expect", "refused", "because", _] => "FILE-COMMAND/ORDER/at",
+        ["expect", "not", condition @ ..] if condition.first() != Some(&"not") => {
+            arguments_after(&[&["expect"], condition].concat())
+        }
         ["at", _] => "FILE-COMMAND",
         ["&", command @ ..]
         | ["at", _, command @ ..]
@@ -134,6 +140,12 @@ impl Completion {
             "SERVERS" => {
                 self.add_matching(["all", "leader", "followers"], partial);
                 self.add_numbers(partial, context);
+            }
+            "SIGN" => self.add_matching(Bound::SIGNS, partial),
+            "PROPERTY" => self.add_matching(Property::ALL.iter().map(|it| it.name()), partial),
+            "WORD" => {
+                let is_new = |name: &&str| keywords::find(keywords::all(), name).is_none();
+                self.add_matching(glossary::names().filter(is_new), partial);
             }
             "KIND" => self.add_matching(MESSAGE_KINDS, partial),
             "BUG" => {

@@ -12,8 +12,9 @@ use jangada_text::is_blank;
 use super::remark::TYPOGRAPHIC_QUOTES;
 use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
-    Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Inquiry,
-    Load, OneServer, Question, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles,
+    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
+    Inquiry, Load, OneServer, Question, Role, Setting, Snapshots, Statement, TimeTravel, Wait,
+    WatchFiles,
 };
 
 impl Display for OneServer {
@@ -144,6 +145,9 @@ impl Display for FileCommand {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Load(load) => load.fmt(f),
+            Self::Write { name, content, revision } => {
+                write!(f, "write {} {content}{}", MaybeQuoted(name), Condition(*revision))
+            }
             Self::List(consistency) => write!(f, "list{}", Reading(*consistency)),
             Self::Get { file, path, view, consistency } => {
                 write!(
@@ -222,10 +226,27 @@ impl Display for Binding {
 impl Display for Expectation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str("expect ")?;
+        self.write_condition(f)
+    }
+}
+
+impl Expectation {
+    fn write_condition(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::State { state, within: Duration::ZERO } => state.fmt(f),
             Self::State { state, within } => write!(f, "{state} within {}", Time(*within)),
-            Self::NoLeaderFor(time) => write!(f, "no leader for {}", Time(*time)),
+            Self::Lasting { state, within, time } => {
+                state.clone().within(*within).write_condition(f)?;
+                write!(f, " for {}", Time(*time))
+            }
+            Self::Not(expectation) => {
+                f.write_str("not ")?;
+                expectation.write_condition(f)
+            }
+            Self::RefusedOrder { because: None, order } => write!(f, "refused {order}"),
+            Self::RefusedOrder { because: Some(reason), order } => {
+                write!(f, "refused because {} {order}", Quoted(reason.as_bytes()))
+            }
             Self::Linearizable => f.write_str("linearizable"),
             Self::Progress { within } => write!(f, "progress within {}", Time(*within)),
             Self::Refused { because: None, call } => write!(f, "refused {call}"),
@@ -250,14 +271,30 @@ impl Display for ClusterState {
             Self::Learners(learners) => write!(f, "learners {}", numbers(learners)),
             Self::Snapshot { servers, index: None } => write!(f, "snapshot {servers}"),
             Self::Snapshot { servers, index: Some(index) } => {
-                write!(f, "snapshot {servers} >= {index}")
+                write!(f, "snapshot {servers} {index}")
             }
             Self::FilesEqual => f.write_str("files equal"),
             Self::LogsEqual => f.write_str("logs equal"),
             Self::Role { servers, role } => write!(f, "role {servers} {role}"),
-            Self::Commit { servers, index } => write!(f, "commit {servers} >= {index}"),
+            Self::Commit { servers, index } => write!(f, "commit {servers} {index}"),
+            Self::Term { servers, term } => write!(f, "term {servers} {term}"),
+            Self::Leaders(count) => write!(f, "leaders {count}"),
+            Self::HasEntry { servers, entry } => write!(f, "entry {entry} in {servers}"),
+            Self::Committed(entry) => write!(f, "entry {entry} committed"),
+            Self::Overwritten(entry) => write!(f, "entry {entry} overwritten"),
+            Self::SplitVote => f.write_str("split vote"),
+            Self::StaleRead => f.write_str("stale read"),
+            Self::Violated(None) => f.write_str("violated"),
+            Self::Violated(Some(property)) => write!(f, "violated {property}"),
+            Self::Not(state) => write!(f, "not {state}"),
             Self::CaughtUp(servers) => write!(f, "caught-up {servers}"),
         }
+    }
+}
+
+impl Display for Bound {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.sign, self.number)
     }
 }
 

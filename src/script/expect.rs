@@ -1,16 +1,21 @@
 //! The keywords that may follow `expect`, and their parsers.
 
+use jangada_actors::Servers;
+use jangada_invariants::Property;
+use jangada_raft::{Index, Position, Term};
+
 use super::cursor::{Cursor, Result};
-use super::keywords::{Grammar, Keyword};
-use super::{ClusterState, Expectation, Statement, files, parse, value};
+use super::error::quoted;
+use super::keywords::{self, Grammar, Keyword};
+use super::{Bound, ClusterState, Expectation, Statement, files, parse, value};
 
 pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {
         names: &["leader"],
-        usage: "expect leader [SERVER] [within DURATION]",
-        help: "There is a leader that a majority follows; if SERVER is given, it is that one",
+        usage: "expect leader [SERVER] [within DURATION] [for DURATION]",
+        help: "A majority follows a leader: SERVER, if it is given; with `for`, the same one stays",
         example: "expect leader within 2s",
-        arguments: "NUMBERS/within within",
+        arguments: "NUMBERS/within/for within/for",
         grammar: Grammar::Statement(leader),
     },
     Keyword {
@@ -19,7 +24,33 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "There is no leader: now, during all of this time, or at some moment within it",
         example: "expect no leader for 3s",
         arguments: "for/within",
-        grammar: Grammar::Statement(no_leader),
+        grammar: Grammar::Statement(|c| expected_state(c, ClusterState::NoLeader)),
+    },
+    Keyword {
+        names: &["leaders"],
+        usage: "expect leaders COMPARISON [within DURATION]",
+        help: "This many servers believe that they lead, stale ones included",
+        example: "expect leaders >= 2",
+        arguments: "SIGN _ within/for",
+        grammar: Grammar::Statement(|c| {
+            bound(c).and_then(|it| expected_state(c, ClusterState::Leaders(it)))
+        }),
+    },
+    Keyword {
+        names: &["term"],
+        usage: "expect term [SERVERS] COMPARISON [within DURATION]",
+        help: "The term of these servers, or of all, is in this bound",
+        example: "expect term all <= 2 for 5s",
+        arguments: "SERVERS/SIGN SIGN _ within/for",
+        grammar: Grammar::Statement(term),
+    },
+    Keyword {
+        names: &["split"],
+        usage: "expect split vote [within DURATION]",
+        help: "A term with several candidates has ended without a leader",
+        example: "expect split vote within 1s",
+        arguments: "vote within",
+        grammar: Grammar::Statement(|c| after(c, "vote", ClusterState::SplitVote)),
     },
     Keyword {
         names: &["role"],
@@ -57,10 +88,10 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
     },
     Keyword {
         names: &["snapshot"],
-        usage: "expect snapshot SERVERS [>= INDEX] [within DURATION]",
-        help: "Servers have a durable snapshot, up to this log index or a later one",
+        usage: "expect snapshot SERVERS [COMPARISON] [within DURATION]",
+        help: "Servers have a durable snapshot; its last index is in this bound",
         example: "expect snapshot 2 >= 100 within 2s",
-        arguments: "SERVERS >=/within _ within",
+        arguments: "SERVERS SIGN/within _ within",
         grammar: Grammar::Statement(snapshot),
     },
     Keyword {
@@ -69,7 +100,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "All servers that are up hold the same files",
         example: "expect files equal within 5s",
         arguments: "equal within",
-        grammar: Grammar::Statement(|c| equal(c, ClusterState::FilesEqual)),
+        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::FilesEqual)),
     },
     Keyword {
         names: &["logs"],
@@ -77,7 +108,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "All servers that are up hold the same log",
         example: "expect logs equal within 5s",
         arguments: "equal within",
-        grammar: Grammar::Statement(|c| equal(c, ClusterState::LogsEqual)),
+        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::LogsEqual)),
     },
     Keyword {
         names: &["caught-up"],
@@ -89,11 +120,19 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
     },
     Keyword {
         names: &["commit"],
-        usage: "expect commit SERVERS >= INDEX [within DURATION]",
-        help: "The commit index of these servers is INDEX or higher",
+        usage: "expect commit SERVERS COMPARISON [within DURATION]",
+        help: "The commit index of these servers is in this bound",
         example: "expect commit all >= 4 within 2s",
-        arguments: "SERVERS >= _ within",
+        arguments: "SERVERS SIGN _ within",
         grammar: Grammar::Statement(commit),
+    },
+    Keyword {
+        names: &["entry"],
+        usage: "expect entry INDEX@TERM in SERVERS|committed|overwritten [within DURATION]",
+        help: "Servers have this entry; or some server has committed it, or has had to give it up",
+        example: "expect entry 4@1 in 1,2",
+        arguments: "_ in/committed/overwritten SERVERS/within within/for",
+        grammar: Grammar::Statement(entry),
     },
     Keyword {
         names: &["content"],
@@ -113,10 +152,10 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
     },
     Keyword {
         names: &["refused"],
-        usage: "expect refused [because TEXT] FILE-COMMAND",
+        usage: "expect refused [because TEXT] FILE-COMMAND|ORDER",
         help: "The command is refused, for a reason that contains TEXT",
         example: "expect refused because \"no quorum\" append notes.txt \"x\"",
-        arguments: "because/FILE-COMMAND/at",
+        arguments: "because/FILE-COMMAND/ORDER/at",
         grammar: Grammar::Statement(refused),
     },
     Keyword {
@@ -136,6 +175,31 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         grammar: Grammar::Statement(|_| expected(Expectation::Linearizable)),
     },
     Keyword {
+        names: &["stale"],
+        usage: "expect stale read [within DURATION]",
+        help: "A `cat` or `get` has missed a change that was acknowledged before it began",
+        example: "expect stale read",
+        arguments: "read within",
+        grammar: Grammar::Statement(|c| after(c, "read", ClusterState::StaleRead)),
+    },
+    Keyword {
+        names: &["violated"],
+        usage: "expect violated [PROPERTY] [within DURATION]",
+        help: "This property, or any, was violated; in a scenario with this line, that is no \
+               failure",
+        example: "expect violated election_safety within 1s",
+        arguments: "PROPERTY/within within",
+        grammar: Grammar::Statement(violated),
+    },
+    Keyword {
+        names: &["not"],
+        usage: "expect not CONDITION",
+        help: "The condition does not hold; if it is about several servers, for none of them",
+        example: "expect not role followers candidate for 2s",
+        arguments: "EXPECTATION",
+        grammar: Grammar::Statement(not),
+    },
+    Keyword {
         names: &["progress"],
         usage: "expect progress within DURATION",
         help: "A new command is committed and applied, and a read is answered",
@@ -149,27 +213,111 @@ fn expected(expectation: Expectation) -> Result<Statement> {
     Ok(Statement::Expect(expectation))
 }
 
-/// Parses `[within DURATION]` after a state.
+/// Parses `[within DURATION] [for DURATION]` after a state, in any order.
 fn expected_state(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> {
-    let within = c.optional("within", |c| value::duration(c, None))?;
-    expected(state.within(within.unwrap_or_default()))
+    let mut duration = |keyword| c.optional(keyword, |c| value::duration(c, None));
+    let (mut within, time) = (duration("within")?, duration("for")?);
+    if within.is_none() {
+        within = duration("within")?;
+    }
+    let within = within.unwrap_or_default();
+    expected(match time {
+        Some(time) => Expectation::Lasting { state, within, time },
+        None => state.within(within),
+    })
+}
+
+/// Whether nothing follows but `within` and `for`.
+fn only_times_follow(c: &Cursor<'_>) -> bool {
+    let mut ahead = c.clone();
+    ahead.at_end() || ahead.eat_keyword("within") || ahead.eat_keyword("for")
 }
 
 fn leader(c: &mut Cursor<'_>) -> Result<Statement> {
-    let mut ahead = c.clone();
-    let server = if c.at_end() || ahead.eat_keyword("within") {
-        None
-    } else {
-        Some(value::server_number(c, "a server's number, or `within`")?)
+    let server = match only_times_follow(c) {
+        true => None,
+        false => Some(value::server_number(c, "a server's number, `within` or `for`")?),
     };
     expected_state(c, ClusterState::Leader(server))
 }
 
-fn no_leader(c: &mut Cursor<'_>) -> Result<Statement> {
-    match c.optional("for", |c| value::duration(c, None))? {
-        Some(time) => expected(Expectation::NoLeaderFor(time)),
-        None => expected_state(c, ClusterState::NoLeader),
+fn sign(c: &mut Cursor<'_>) -> Option<&'static str> {
+    match c.eat_symbol("==") {
+        true => Some("="),
+        false => Bound::SIGNS.into_iter().find(|sign| c.eat_symbol(sign)),
     }
+}
+
+fn bound(c: &mut Cursor<'_>) -> Result<Bound> {
+    let sign = sign(c).ok_or_else(|| c.expected("a comparison: =, !=, <, <=, > or >="))?;
+    Ok(Bound { sign, number: value::number(c, "a number to compare with", 0, u64::MAX)? })
+}
+
+fn term(c: &mut Cursor<'_>) -> Result<Statement> {
+    let servers = if sign(&mut c.clone()).is_some() { Servers::All } else { value::servers(c)? };
+    let term = bound(c)?;
+    expected_state(c, ClusterState::Term { servers, term })
+}
+
+fn entry(c: &mut Cursor<'_>) -> Result<Statement> {
+    let token = c.next_word("an entry, such as 4@1")?;
+    let number = |text| value::plain_number(text).filter(|number| *number > 0);
+    let numbers =
+        token.text.split_once('@').and_then(|(index, term)| number(index).zip(number(term)));
+    let Some((index, term)) = numbers else {
+        let found = quoted(&token.text);
+        return Err(
+            token.error(format!("{found} is not an entry: 4@1 is that of index 4 and term 1"))
+        );
+    };
+    let entry = Position::new(Term(term), Index(index));
+    let state = if c.eat_keyword("in") {
+        ClusterState::HasEntry { servers: value::servers(c)?, entry }
+    } else if c.eat_keyword("committed") {
+        ClusterState::Committed(entry)
+    } else if c.eat_keyword("overwritten") {
+        ClusterState::Overwritten(entry)
+    } else {
+        return Err(c.expected("`in` and servers, `committed` or `overwritten`"));
+    };
+    expected_state(c, state)
+}
+
+fn violated(c: &mut Cursor<'_>) -> Result<Statement> {
+    if only_times_follow(c) {
+        return expected_state(c, ClusterState::Violated(None));
+    }
+    let token = c.next_word("a property")?;
+    let name = token.text.to_ascii_lowercase().replace('-', "_");
+    let Some(property) = Property::ALL.iter().find(|property| property.name() == name) else {
+        let names = Property::ALL.iter().map(|property| property.name());
+        let advice = match keywords::nearest(&name, names.clone()) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None => format!("valid are {}", names.collect::<Vec<_>>().join(", ")),
+        };
+        return Err(token.error(format!("{} is not a property; {advice}", quoted(&token.text))));
+    };
+    expected_state(c, ClusterState::Violated(Some(*property)))
+}
+
+/// A second `not` is refused before it is parsed, so that a line of many cannot exhaust the stack.
+fn not(c: &mut Cursor<'_>) -> Result<Statement> {
+    if let Ok(next) = c.clone().next_word("a condition")
+        && next.text.eq_ignore_ascii_case("not")
+    {
+        return Err(next.error("`not` is given twice"));
+    }
+    let Statement::Expect(expectation) = parse::expect(c)? else {
+        return Err(c.expected("a condition"));
+    };
+    let not = |state| ClusterState::Not(Box::new(state));
+    expected(match expectation {
+        Expectation::State { state, within } => not(state).within(within),
+        Expectation::Lasting { state, within, time } => {
+            Expectation::Lasting { state: not(state), within, time }
+        }
+        other => Expectation::Not(Box::new(other)),
+    })
 }
 
 fn members(c: &mut Cursor<'_>) -> Result<Statement> {
@@ -184,15 +332,13 @@ fn learners(c: &mut Cursor<'_>) -> Result<Statement> {
 
 fn snapshot(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
-    let index = match c.eat_symbol(">=") {
-        true => Some(value::index(c)?),
-        false => None,
-    };
+    let index = if only_times_follow(c) { None } else { Some(bound(c)?) };
     expected_state(c, ClusterState::Snapshot { servers, index })
 }
 
-fn equal(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> {
-    c.expect_keyword("equal")?;
+/// Parses the second word of a state.
+fn after(c: &mut Cursor<'_>, word: &str, state: ClusterState) -> Result<Statement> {
+    c.expect_keyword(word)?;
     expected_state(c, state)
 }
 
@@ -205,6 +351,9 @@ fn progress(c: &mut Cursor<'_>) -> Result<Statement> {
 
 fn refused(c: &mut Cursor<'_>) -> Result<Statement> {
     let because = c.optional("because", |c| Ok(c.next_word("part of the reason")?.text))?;
+    if let Some(order) = parse::order(c)? {
+        return expected(Expectation::RefusedOrder { because, order: Box::new(order) });
+    }
     expected(Expectation::Refused { because, call: parse::file_call(c)? })
 }
 
@@ -228,10 +377,7 @@ fn role(c: &mut Cursor<'_>) -> Result<Statement> {
 
 fn commit(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
-    if !c.eat_symbol(">=") {
-        return Err(c.expected("`>=`"));
-    }
-    let index = value::index(c)?;
+    let index = bound(c)?;
     expected_state(c, ClusterState::Commit { servers, index })
 }
 

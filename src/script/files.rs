@@ -62,6 +62,11 @@ pub(super) fn append(c: &mut Cursor<'_>) -> Result<FileCommand> {
     Ok(FileCommand::Append { file, content, revision: condition(c)? })
 }
 
+pub(super) fn write(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    let (name, content) = file_and_content(c)?;
+    Ok(FileCommand::Write { name, content, revision: condition(c)? })
+}
+
 pub(super) fn delete(c: &mut Cursor<'_>) -> Result<FileCommand> {
     Ok(FileCommand::Delete { file: file(c)?, revision: condition(c)? })
 }
@@ -92,7 +97,7 @@ pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
         let Some(command) = command else {
             let found = quoted(&token.text);
             return Err(token.error(format!(
-                "a batch can have `load`, `append`, `delete` and `rename`, but not {found}"
+                "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not {found}"
             )));
         };
         parts.push(command);

@@ -4,6 +4,7 @@ use jangada_museum::Bug;
 
 use super::error::quoted;
 use super::expect::EXPECTATIONS;
+use super::glossary::{self, Definition};
 use super::keywords::{self, Keyword, SECTIONS};
 
 /// The width of the column of usages. After a longer usage, the explanation is on the next line.
@@ -18,7 +19,7 @@ pub fn help() -> String {
         let names: Vec<_> = words.iter().map(Keyword::name).collect();
         text.push_str(&indented(&names.join(", ")));
     }
-    text.push_str("`help crash` explains a command, `help all` explains all of them.\n");
+    text.push_str("`help crash` explains a command, `help all` all, `help words` those of Raft.\n");
     text
 }
 
@@ -63,17 +64,27 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     if topic.eq_ignore_ascii_case("bugs") {
         return Ok(Bug::ALL.iter().map(|bug| format!("{bug}\n  {}\n", bug.info().what)).collect());
     }
+    if topic.eq_ignore_ascii_case("words") {
+        let words: Vec<_> = glossary::glossary().iter().map(|it| it.names[0]).collect();
+        return Ok(format!("`help WORD` explains each of these:\n{}", indented(&words.join(", "))));
+    }
     let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
-    let expectation = match command.eq_ignore_ascii_case("expect") {
-        true => keywords::find(EXPECTATIONS, rest),
-        false => None,
+    let expectation = |topic: &str| {
+        let find = |name| keywords::find(EXPECTATIONS, name);
+        find(topic).or_else(|| find(topic.split_once(' ')?.0))
     };
-    let Some(word) = expectation.or_else(|| keywords::find(keywords::all(), command)) else {
-        let advice = match keywords::nearest(command, keywords::names(keywords::all())) {
-            Some(near) => format!("did you mean `help {near}`?"),
-            None => "`help` lists the commands".to_owned(),
-        };
-        return Err(format!("there is no command {}; {advice}", quoted(command)));
+    let asked = if command.eq_ignore_ascii_case("expect") { expectation(rest) } else { None };
+    let definition = glossary::find(topic).or_else(|| glossary::find(command)).map(define);
+    let word = asked.or_else(|| keywords::find(keywords::all(), command));
+    let Some(word) = word.or_else(|| expectation(topic).filter(|_| definition.is_none())) else {
+        return definition.ok_or_else(|| {
+            let known = keywords::names(keywords::all()).chain(glossary::names());
+            let advice = match keywords::nearest(command, known) {
+                Some(near) => format!("did you mean `help {near}`?"),
+                None => "`help` lists the commands".to_owned(),
+            };
+            format!("there is no command {}; {advice}", quoted(command))
+        });
     };
     let mut text = format!("{}\n  {}.\n  For example: {}\n", word.usage, word.help, word.example);
     if let [_, aliases @ ..] = word.names
@@ -83,8 +94,22 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     }
     if word.name() == "expect" {
         EXPECTATIONS.iter().for_each(|word| text.push_str(&entry(word)));
+        text.push_str(
+            "COMPARISON is =, !=, <, <=, > or >= and a number. Wherever `within` may be left out, \
+             `for DURATION`\nasks that the condition lasts; with both, that it begins in time and \
+             then lasts.\n",
+        );
     }
-    Ok(text)
+    Ok(text + &definition.unwrap_or_default())
+}
+
+fn define(Definition { names, text, section }: &Definition) -> String {
+    let source = match *section {
+        "" => String::new(),
+        _ if section.starts_with("thesis") => format!(" ({section})"),
+        _ => format!(" (paper, {section})"),
+    };
+    format!("{}{source}\n{}", names.join(", "), indented(text))
 }
 
 /// Returns the usage of a keyword or an alias; `None` if there is no such word.

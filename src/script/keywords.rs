@@ -107,6 +107,14 @@ const FILES: &[Keyword] = &[
         grammar: Grammar::File(files::load),
     },
     Keyword {
+        names: &["write"],
+        usage: "write NAME TEXT|@PATH [if revision NUMBER]",
+        help: "Creates a file with this content (TEXT as for `append`), or replaces it",
+        example: "write notes.txt \"first line\\n\"",
+        arguments: "FILE @PATH",
+        grammar: Grammar::File(files::write),
+    },
+    Keyword {
         names: &["list", "files", "ls"],
         usage: "list [lease|stale]",
         help: "Lists the files: uuid, name, size, revision",
@@ -241,10 +249,10 @@ const INSPECTION: &[Keyword] = &[
     },
     Keyword {
         names: &["help"],
-        usage: "help [COMMAND|all]",
-        help: "Lists the commands, or explains one with an example, or all",
+        usage: "help [COMMAND|WORD|all|words|bugs]",
+        help: "Lists the commands, or explains one with an example, or a word such as `term`",
         example: "help crash",
-        arguments: "COMMAND/all",
+        arguments: "COMMAND/WORD/all/words/bugs",
         grammar: Grammar::Statement(parse::help),
     },
     Keyword {

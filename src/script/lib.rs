@@ -15,7 +15,7 @@
 //! - `$name` and `${name}` are replaced with the value that `let` bound; the result is never split
 //!   into words. Any other `$` is literal.
 //!
-//! The text of `append FILE TEXT` and `expect content FILE TEXT` is the rest of the line after the
+//! The text of `append FILE TEXT`, `write NAME TEXT` and `expect content FILE TEXT` is the rest of the line after the
 //! blanks that follow FILE, byte for byte, including trailing blanks, `#` and `$`. If it starts
 //! with a double quote, it is a quoted text as above; if it starts with `@`, it is the path of a
 //! host file that holds the content. Anything after a quoted text or a path, such as `if revision
@@ -41,6 +41,7 @@ mod expect;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
+mod glossary;
 mod help;
 mod interventions;
 mod keywords;
@@ -70,12 +71,13 @@ pub use value::parse_duration;
 pub use complete::{Completion, CompletionContext, complete};
 pub use cursor::MAX_LINE;
 pub use display::MaybeQuoted;
+pub use glossary::{Definition, glossary};
 pub use help::help_for;
 pub use parse::parse;
 pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;
 pub use statement::{
-    Binding, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView, Load,
-    OneServer, Role, Setting, Statement, TimeTravel, Value, Variables, Wait, WatchFiles,
+    Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
+    Load, OneServer, Role, Setting, Statement, TimeTravel, Value, Variables, Wait, WatchFiles,
 };
 pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};

@@ -128,6 +128,23 @@ pub(super) fn file_call(c: &mut Cursor<'_>) -> Result<FileCall> {
     finish(c, word, command).map(|command| FileCall { at, command })
 }
 
+/// Parses an order inside another statement, if one comes next.
+pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
+    let mut ahead = c.clone();
+    let Ok(token) = ahead.next_word("an order") else { return Ok(None) };
+    let Some(word @ Keyword { grammar: Grammar::Order(parse), .. }) =
+        keywords::find(keywords::all(), &token.text)
+    else {
+        return Ok(None);
+    };
+    *c = ahead;
+    let parsed = parse(c);
+    match finish(c, word, parsed)? {
+        Statement::Members => Err(token.error("this shows the members, which is never refused")),
+        order => Ok(Some(order)),
+    }
+}
+
 pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut token = c.next_word("what to expect; `help expect` lists it")?;
     if token.text.eq_ignore_ascii_case("no") {

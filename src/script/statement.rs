@@ -1,11 +1,13 @@
 //! The types of parsed statements.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use jangada_actors::{Consistency, Intervention, Order, Servers};
-use jangada_raft::{Index, ServerId};
+use jangada_invariants::Property;
+use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
@@ -164,13 +166,43 @@ pub enum OneServer {
 #[doc(hidden)]
 pub enum FileCommand {
     Load(Load),
+    /// Creates a file, or replaces it.
+    Write {
+        name: String,
+        content: Content,
+        revision: Option<u64>,
+    },
     List(Consistency),
-    Get { file: String, path: String, view: FileView, consistency: Consistency },
-    Cat { file: String, view: FileView, consistency: Consistency },
-    Append { file: String, content: Content, revision: Option<u64> },
-    Delete { file: String, revision: Option<u64> },
-    Rename { file: String, name: String, revision: Option<u64> },
-    Stat { file: String, at: Option<Index>, consistency: Consistency },
+    Get {
+        file: String,
+        path: String,
+        view: FileView,
+        consistency: Consistency,
+    },
+    Cat {
+        file: String,
+        view: FileView,
+        consistency: Consistency,
+    },
+    Append {
+        file: String,
+        content: Content,
+        revision: Option<u64>,
+    },
+    Delete {
+        file: String,
+        revision: Option<u64>,
+    },
+    Rename {
+        file: String,
+        name: String,
+        revision: Option<u64>,
+    },
+    Stat {
+        file: String,
+        at: Option<Index>,
+        consistency: Consistency,
+    },
     Batch(Vec<FileCommand>),
 }
 
@@ -255,13 +287,18 @@ pub enum Binding {
     Follower,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 #[doc(hidden)]
 pub enum Expectation {
     /// The cluster is in this state, or will be within some time; zero means now.
     State { state: ClusterState, within: Duration },
-    /// There is no leader that a majority follows, during all of this time from now on.
-    NoLeaderFor(Duration),
+    /// The cluster stays in this state for `time`, from a moment `within` this long. A leader must
+    /// stay the same.
+    Lasting { state: ClusterState, within: Duration, time: Duration },
+    /// This expectation, which is not about a state, does not hold.
+    Not(Box<Expectation>),
+    /// The order, a [`Statement::Order`] or the like, is refused for a reason that contains this text.
+    RefusedOrder { because: Option<String>, order: Box<Statement> },
     /// The history of the clients so far is linearizable.
     Linearizable,
     /// A new command is committed and applied, and a linearizable read is answered.
@@ -289,21 +326,106 @@ pub enum ClusterState {
     Members(Vec<ServerId>),
     /// Exactly these members are learners, and the leader knows this to be committed.
     Learners(Vec<ServerId>),
-    /// Each of these servers has a snapshot that covers at least this index.
-    Snapshot { servers: Servers, index: Option<Index> },
+    /// Each of these servers has a snapshot, or one whose last index is within this bound.
+    Snapshot { servers: Servers, index: Option<Bound> },
     /// All servers that are up hold the same files with the same contents.
     FilesEqual,
     /// All servers that are up hold the same log.
     LogsEqual,
     /// Each of these servers has this role.
     Role { servers: Servers, role: Role },
-    /// The `commit_index` of each of these servers is at least this.
-    Commit { servers: Servers, index: Index },
+    /// The `commit_index` of each of these servers is within this bound.
+    Commit { servers: Servers, index: Bound },
+    /// The term of each of these servers is within this bound.
+    Term { servers: Servers, term: Bound },
+    /// This many servers believe that they lead.
+    Leaders(Bound),
+    /// Each of these servers has this entry.
+    HasEntry { servers: Servers, entry: Position },
+    /// A server has taken this entry for committed.
+    Committed(Position),
+    /// A server has had this entry, and has given it up for its leader's log.
+    Overwritten(Position),
+    /// A term with several candidates has ended without a leader.
+    SplitVote,
+    /// A read has missed a change that was acknowledged before it began.
+    StaleRead,
+    /// This property was violated, or any.
+    Violated(Option<Property>),
+    /// The cluster is not in this state. If it is about several servers, none of them is.
+    Not(Box<ClusterState>),
     /// Each of these servers has applied all that the leader has committed.
     CaughtUp(Servers),
 }
 
+/// A comparison with a number, such as `<= 4`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct Bound {
+    /// One of [`SIGNS`](Self::SIGNS).
+    pub(crate) sign: &'static str,
+    pub(crate) number: u64,
+}
+
+impl Bound {
+    /// Each comes before those that it begins with.
+    pub(crate) const SIGNS: [&str; 6] = [">=", "<=", "!=", ">", "<", "="];
+
+    pub fn at_least(number: u64) -> Self {
+        Self { sign: ">=", number }
+    }
+
+    pub fn admits(self, number: u64) -> bool {
+        match number.cmp(&self.number) {
+            Ordering::Less => self.sign.starts_with(['<', '!']),
+            Ordering::Equal => matches!(self.sign, ">=" | "<=" | "="),
+            Ordering::Greater => self.sign.starts_with(['>', '!']),
+        }
+    }
+}
+
+impl Statement {
+    /// Whether it asks for a violation, which is then no failure of its run.
+    pub fn expects_violation(&self) -> bool {
+        use Expectation::{Lasting, State};
+        let Self::Expect(State { state, .. } | Lasting { state, .. }) = self else { return false };
+        matches!(state, ClusterState::Violated(_))
+    }
+
+    /// Whether a cluster of processes cannot carry it out, because only a sandbox has what it needs.
+    pub fn needs_sandbox(&self) -> bool {
+        use Expectation::{Lasting, RefusedOrder, State};
+        match self {
+            Self::Intervene(_) | Self::TryIntervene(_) | Self::Messages(_) => true,
+            Self::Expect(RefusedOrder { order, .. }) => order.needs_sandbox(),
+            Self::Expect(State { state, .. } | Lasting { state, .. }) => state.needs_monitor(),
+            _ => false,
+        }
+    }
+}
+
 impl ClusterState {
+    /// Returns the servers of which each must be in this state, if it is about servers.
+    pub fn servers_mut(&mut self) -> Option<&mut Servers> {
+        match self {
+            Self::Snapshot { servers, .. }
+            | Self::Role { servers, .. }
+            | Self::Commit { servers, .. }
+            | Self::Term { servers, .. }
+            | Self::HasEntry { servers, .. }
+            | Self::CaughtUp(servers) => Some(servers),
+            _ => None,
+        }
+    }
+
+    fn needs_monitor(&self) -> bool {
+        match self {
+            Self::Committed(_) | Self::Overwritten(_) | Self::SplitVote | Self::Violated(_) => true,
+            Self::Not(state) => state.needs_monitor(),
+            _ => false,
+        }
+    }
+
     /// Expects this state within some time.
     pub fn within(self, within: Duration) -> Expectation {
         Expectation::State { state: self, within }

@@ -104,6 +104,62 @@ fn every_keyword_has_help_and_a_valid_example() {
 }
 
 #[test]
+fn help_explains_the_words_of_raft() {
+    for name in glossary::names() {
+        let text = help_for(name).unwrap();
+        let definition = glossary::find(name).unwrap();
+        assert!(definition.names.contains(&name), "`{name}` leads to another word");
+        assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(definition.text));
+    }
+    for (topic, same) in [("nextIndex", "next_index"), ("17@3", "4@1"), ("Pre Vote", "pre-vote")] {
+        assert_eq!(help_for(topic), help_for(same));
+    }
+    assert_eq!(help_for("violated"), help_for("expect violated"));
+    assert!(help_for("qourum").unwrap_err().ends_with("did you mean `help quorum`?"));
+    assert!(help_for("words").unwrap().contains("no-op"));
+    assert!(help_for("bugs").unwrap().contains("votes-twice\n  A server votes"));
+}
+
+#[test]
+fn mistakes_in_staging_and_goals_are_explained() {
+    for (line, part) in [
+        ("drop 2", "expected `message` and its number"),
+        ("drop message #17", "without #"),
+        ("hold next RequestVotes", "did you mean `RequestVote`?"),
+        ("hold every heartbeat with 4", "a heartbeat carries none"),
+        ("rate 1 -> 2 3", "`3` is not a rate"),
+        ("rate 1 -> 2 3MB", "`3MB` is not a rate"),
+        ("rate 1 -> 2 0Mbit", "is not a rate"),
+        ("rate 1 -> 2 3Mbit queue 1GiB", "at most 24MiB"),
+        ("timer 1", "hold, run or expire"),
+        ("bug vote-twice", "did you mean `votes-twice`?"),
+        ("entries-per-message 0", "from 1 to 4096"),
+        ("expect term 3", "expected a comparison"),
+        ("expect entry 4 committed", "`4` is not an entry"),
+        ("expect violated safety", "valid are election_safety,"),
+        ("expect refused members", "never refused"),
+        (&format!("expect {}", "not ".repeat(16_000)), "`not` is given twice"),
+    ] {
+        assert!(error(line).message.contains(part), "{line}: {}", error(line).message);
+    }
+    assert_eq!(
+        canonical("rate 1<->2 1.5 mbit/s queue 64 KiB"),
+        "rate 1 <-> 2 1500kbit queue 64KiB"
+    );
+    assert_eq!(
+        canonical("expect term == 2 for 1s within 2s"),
+        "expect term all = 2 within 2s for 1s"
+    );
+}
+
+#[test]
+fn bounds_compare() {
+    let admitted =
+        Bound::SIGNS.map(|sign| [1, 2, 3].map(|it| u8::from(Bound { sign, number: 2 }.admits(it))));
+    assert_eq!(admitted, [[0, 1, 1], [1, 1, 0], [1, 0, 1], [0, 0, 1], [1, 0, 0], [0, 1, 0]]);
+}
+
+#[test]
 fn keyword_names_are_unique() {
     for words in [Vec::from_iter(keywords::all()), Vec::from_iter(EXPECTATIONS)] {
         let mut names: Vec<&str> = keywords::names(words).collect();
@@ -456,7 +512,7 @@ fn wrong_arguments_report_what_was_expected() {
             "`&` can only precede a file command, and `expect` is not one".into(),
             "&",
         ),
-        ("expect refused crash 1", "`crash` is not a file command".into(), "crash"),
+        ("expect refused status", "`status` is not a file command".into(), "status"),
         (
             "let 2x = leader",
             "expected a name: a letter or _, then letters, digits and _, found `2x`".into(),
@@ -498,12 +554,14 @@ fn wrong_arguments_report_what_was_expected() {
         ("delete a if 3", "expected `revision` and a number, found `3`".into(), "3"),
         (
             "batch cat a",
-            "a batch can have `load`, `append`, `delete` and `rename`, but not `cat`".into(),
+            "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not `cat`"
+                .into(),
             "cat",
         ),
         (
             "batch delete a; batch delete b",
-            "a batch can have `load`, `append`, `delete` and `rename`, but not `batch`".into(),
+            "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not `batch`"
+                .into(),
             "batch",
         ),
         (
@@ -666,7 +724,7 @@ fn completion_offers_matching_candidates() {
         ("watch ", &["files", "from", "for"]),
         ("try rem", &["remove"]),
         ("expect no leader ", &["for", "within"]),
-        ("expect refused because \"no quorum\" app", &["append"]),
+        ("expect refused because \"no quorum\" app", &["append", "apply"]),
         ("expect refused append n", &["notes.txt"]),
         ("expect unknown de", &["delete"]),
         ("expect role 1 st", &["stale"]),
@@ -676,6 +734,12 @@ fn completion_offers_matching_candidates() {
         ("try cra", &["crash"]),
         ("try disk-te", &["disk-tear"]),
         ("try app", &["apply"]),
+        ("try drop next requestv", &["RequestVote", "RequestVoteReply"]),
+        ("duplicate every hea", &["heartbeat"]),
+        ("bug votes-tw", &["votes-twice"]),
+        ("expect not violated elec", &["election_safety"]),
+        ("expect refused cra", &["crash"]),
+        ("help quo", &["quorum"]),
         ("bicycle ", &[]),
         ("append notes.txt te", &[]),
     ] {

@@ -57,9 +57,7 @@ fn check(
         let why = match &statement {
             Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
             Statement::BothWays { there, .. } => unsupported_reason(there),
-            Statement::Intervene(_) | Statement::TryIntervene(_) | Statement::Messages(_) => {
-                Some(ONLY_IN_A_SANDBOX)
-            }
+            _ if statement.needs_sandbox() => Some(ONLY_IN_A_SANDBOX),
             Statement::Submit(other) if depth > 0 => {
                 let folder = path.parent().unwrap_or(Path::new(""));
                 let other = jangada_text::resolve(folder, Path::new(other));

@@ -14,6 +14,7 @@ use jangada_script::pluralize;
 use uuid::Uuid;
 
 use super::known_names::{KnownNames, is_uuid};
+use super::stale_reads::StaleReads;
 
 /// The longest content that is kept, in bytes. A file that had a longer one is not checked.
 pub(super) const MAX_CONTENT: usize = 1 << 20;
@@ -43,6 +44,7 @@ pub(super) struct CallHistory {
     unmodelled: Vec<Vec<String>>,
     /// The first read whose result proved false.
     false_read: Option<String>,
+    pub(super) stale_reads: StaleReads,
 }
 
 /// A call that waits for its answer. `None` if it is not recorded.

@@ -78,6 +78,13 @@ impl Caller {
     async fn carry_out(&self, command: &FileCommand) -> Result<String, Failure> {
         match command {
             FileCommand::Load(load) => self.load(load).await.map(|file| describe_loaded(&file)),
+            FileCommand::Write { name, content, revision } => {
+                let (data, path) = self.data(content)?;
+                let done = self.conditional(name, *revision).create(name, data, true).await;
+                let answer = done.map_err(|error| source_failure(error, &path))?.answer;
+                self.warn_of_twin(&answer).await;
+                describe_change(&answer)
+            }
             FileCommand::List(consistency) => {
                 let (index, files) = self.client.with(*consistency).list_with_index().await?;
                 let count = pluralize(files.len(), "file");
@@ -240,7 +247,11 @@ impl Caller {
         files: Vec<String>,
     ) -> Result<ClientResponse, ClientError> {
         let number = self.calls.borrow_mut().exclude_change(files);
+        self.calls.borrow_mut().stale_reads.may_be_gone = true;
         let done = self.client.change(command, data).await;
+        if let Ok(done) = &done {
+            self.calls.borrow_mut().stale_reads.acknowledge(&done.answer, done.index);
+        }
         if done.as_ref().is_err_and(|error| outcome_of(error) != Outcome::Unknown) {
             self.calls.borrow_mut().readmit_change(number);
         }
@@ -265,6 +276,13 @@ impl Caller {
                 let (replace, file) = (load.replace, name.clone());
                 let command = Command::Create { uuid, name, size, upload: None, replace };
                 (command, data, file, load.revision)
+            }
+            FileCommand::Write { name, content, revision } => {
+                let data = whole(self.data(content)?.0)?;
+                let (uuid, size) = (self.client.new_uuid(), data.len() as u64);
+                let command =
+                    Command::Create { uuid, name: name.clone(), size, upload: None, replace: true };
+                (command, data, name.clone(), *revision)
             }
             FileCommand::Append { file, content, revision } => {
                 let data = whole(self.data(content)?.0)?;
@@ -469,6 +487,7 @@ impl Caller {
             kept.take_if(|content| content.len() > MAX_CONTENT);
             sink(bytes)
         };
+        let latest = self.calls.borrow().stale_reads.latest();
         let read = self.client.with(consistency).read(file, keep).await;
         let calls = &mut *self.calls.borrow_mut();
         let now = self.clock.now();
@@ -483,10 +502,14 @@ impl Caller {
                         "a read of `{file}` was neither of one version nor of another"
                     ));
                 }
+                if let ClientError::Refused(Refusal::NoSuchFile { .. }) = error {
+                    calls.stale_reads.check(file, latest, None);
+                }
                 calls.end(&pending, now, None, outcome_of(&error));
                 return Err(error);
             }
         };
+        calls.stale_reads.check(file.name.as_str(), latest, Some(index));
         let content = kept.map(Bytes::from);
         if consistency == Consistency::Stale {
             return Ok(ReadResult { file, content, index });
@@ -550,6 +573,7 @@ impl Caller {
         operation: impl FnOnce(jangada_invariants::Content) -> Operation,
     ) -> Result<ClientResponse, ClientError> {
         let pending = self.begin(Some(&[]), operation);
+        self.calls.borrow_mut().stale_reads.may_be_gone = true;
         let done = self.client.change(command, &[]).await;
         self.end(&pending, None, done)
     }
@@ -588,6 +612,9 @@ impl Caller {
         done: Result<ClientResponse, ClientError>,
     ) -> Result<ClientResponse, ClientError> {
         let calls = &mut *self.calls.borrow_mut();
+        if let Ok(done) = &done {
+            calls.stale_reads.acknowledge(&done.answer, done.index);
+        }
         let now = self.clock.now();
         let done = match done {
             Ok(done) => done,

@@ -1,14 +1,17 @@
 //! Checks expectations, and says what was found instead.
 
+mod past;
+
 use std::time::Duration;
 
 use jangada_actors::{
-    ClientError, ClusterStatus, Consistency, LogLine, Membership, ServerStatus, Servers, Source,
+    ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
+    Servers, Source,
 };
 use jangada_files::{ByteSize, Query, Refusal};
 use jangada_invariants::LinearizabilityError;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId};
-use jangada_script::{ClusterState, Content, Expectation, FileCall, Role};
+use jangada_script::{Bound, ClusterState, Content, Expectation, FileCall, Role, Statement};
 
 use super::caller::ReadResult;
 use super::failure::{Failure, UnmetExpectation};
@@ -48,7 +51,18 @@ impl<C: Cluster> Runner<C> {
             Expectation::State { state, within } => {
                 self.poll_until(*within, async || self.check_state(state).await).await
             }
-            Expectation::NoLeaderFor(time) => self.no_leader_for(*time).await,
+            Expectation::Lasting { state, within, time } => self.lasts(state, *within, *time).await,
+            Expectation::Not(expectation) => {
+                if let Expectation::Content { file, .. } = &**expectation {
+                    // A read that gets no answer does not show that the content is another.
+                    drop(self.no_file(file).await?);
+                }
+                let checked = Box::pin(self.check(expectation)).await?;
+                Ok(checked.map_or(Ok(()), |()| Err(format!("`{expectation}` holds"))))
+            }
+            Expectation::RefusedOrder { because, order } => {
+                self.refused_order(because.as_deref().unwrap_or_default(), order).await
+            }
             Expectation::Linearizable => self.linearizable(),
             Expectation::Progress { within } => {
                 Ok(self.progress(*within).await.map_err(|error| error.to_string()))
@@ -73,7 +87,11 @@ impl<C: Cluster> Runner<C> {
     }
 
     async fn check_state(&self, state: &ClusterState) -> CheckResult {
-        let status = &self.cluster.status().await?;
+        self.check_status(&self.cluster.status().await?, state).await
+    }
+
+    async fn check_status(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
+        let holds = |holds: bool, or: &str| if holds { Ok(()) } else { Err(or.to_owned()) };
         Ok(match state {
             ClusterState::Leader(None) => check_leader(status, |leader| leader.is_some()),
             ClusterState::Leader(server) => check_leader(status, |leader| leader == *server),
@@ -87,7 +105,7 @@ impl<C: Cluster> Runner<C> {
             ClusterState::Snapshot { servers, index } => self.resolve(servers).and_then(|meant| {
                 let snapshot =
                     |it: &ServerStatus| it.raft.as_ref().map_or(Index(0), |raft| raft.snapshot);
-                let index = index.unwrap_or(Index(1));
+                let index = index.unwrap_or(Bound::at_least(1));
                 check_indexes(status, &meant, snapshot, index, "has a snapshot up to")
             }),
             ClusterState::FilesEqual => self.files_equal(status).await?,
@@ -99,7 +117,58 @@ impl<C: Cluster> Runner<C> {
                 check_indexes(status, &meant, |it| it.commit_index, *index, "knows of")
             }),
             ClusterState::CaughtUp(servers) => self.caught_up(status, servers),
+            ClusterState::Term { servers, term } => self.resolve(servers).and_then(|meant| {
+                let mut meant = meant.iter().filter_map(|id| status.server(*id));
+                let wrong = meant.find(|server| !term.admits(server.term.0));
+                wrong.map_or(Ok(()), |it| Err(format!("{} is in term {}", it.id, it.term)))
+            }),
+            ClusterState::Leaders(count) => {
+                let leaders = status.servers.iter().filter(|server| server.leads()).count();
+                holds(count.admits(leaders as u64), &describe_roles(status))
+            }
+            ClusterState::HasEntry { servers, entry } => match self.resolve(servers) {
+                Ok(meant) => self.has_entry(status, &meant, *entry).await?,
+                Err(found) => Err(found),
+            },
+            ClusterState::Committed(entry) => {
+                holds(self.chronicle(|it| it.is_committed(*entry))?, "no server has committed it")
+            }
+            ClusterState::Overwritten(entry) => {
+                holds(self.chronicle(|it| it.was_overwritten(*entry))?, "no server has given it up")
+            }
+            ClusterState::SplitVote => holds(
+                self.chronicle(|it| it.split_term().is_some())?,
+                "no term with several candidates has ended without a leader",
+            ),
+            ClusterState::StaleRead => holds(
+                self.calls.borrow().stale_reads.first().is_some(),
+                "no read has missed a change that was acknowledged before it",
+            ),
+            ClusterState::Violated(property) => self.violated(*property)?,
+            ClusterState::Not(state) => self.check_opposite(status, state).await?,
         })
+    }
+
+    /// Checks that the cluster is not in this state, or none of the servers that it is about.
+    async fn check_opposite(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
+        let mut state = state.clone();
+        let each = match state.servers_mut().map(|servers| self.resolve(servers)) {
+            None => vec![None],
+            Some(Ok(meant)) => meant.into_iter().map(Some).collect(),
+            Some(Err(found)) => return Ok(Err(found)),
+        };
+        for server in each {
+            if let Some((servers, server)) = state.servers_mut().zip(server) {
+                *servers = server.into();
+            }
+            if Box::pin(self.check_status(status, &state)).await?.is_ok() {
+                let stale = self.calls.borrow().stale_reads.first().map(str::to_owned);
+                let stale = stale.filter(|_| state == ClusterState::StaleRead);
+                let how = stale.unwrap_or_else(|| describe_roles(status));
+                return Ok(Err(format!("`{state}` holds: {how}")));
+            }
+        }
+        Ok(Ok(()))
     }
 
     /// Checks that these servers have applied all that the leader has committed.
@@ -111,7 +180,8 @@ impl<C: Cluster> Runner<C> {
             // Servers that are not members receive no entries.
             meant.retain(|id| status.membership(*id) != Membership::NonMember);
         }
-        check_indexes(status, &meant, |it| it.applied_index, leader.commit_index, "has applied")
+        let committed = Bound::at_least(leader.commit_index.0);
+        check_indexes(status, &meant, |it| it.applied_index, committed, "has applied")
     }
 
     fn linearizable(&self) -> CheckResult {
@@ -141,16 +211,30 @@ impl<C: Cluster> Runner<C> {
             Err(Failure::File(ClientError::Unknown)) => {
                 Ok(Err("its outcome is unknown".to_owned()))
             }
-            Err(failure) if failure.is_refusal() => {
-                let reason = failure.to_string();
-                if !reason.contains(because) {
-                    return Ok(Err(format!("it is refused because of: {reason}")));
-                }
-                self.screen.info(&format!("refused, as expected: {reason}"));
-                Ok(Ok(()))
-            }
+            Err(failure) if failure.is_refusal() => Ok(self.check_reason(&failure, because)),
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Expects the order to be refused, for a reason that contains `because`.
+    async fn refused_order(&self, because: &str, order: &Statement) -> CheckResult {
+        if order.needs_sandbox() {
+            self.sandbox()?;
+        }
+        match self.give(order).await {
+            Ok(()) => Ok(Err("it was carried out".to_owned())),
+            Err(OrderError::Unknown) => Ok(Err("its outcome is unknown".to_owned())),
+            Err(error) => Ok(self.check_reason(&error.into(), because)),
+        }
+    }
+
+    fn check_reason(&self, refusal: &Failure, because: &str) -> Result<(), String> {
+        let reason = refusal.to_string();
+        if !reason.contains(because) {
+            return Err(format!("it is refused because of: {reason}"));
+        }
+        self.screen.info(&format!("refused, as expected: {reason}"));
+        Ok(())
     }
 
     /// Expects the client not to learn whether the call was carried out.
@@ -191,20 +275,38 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    async fn no_leader_for(&self, time: Duration) -> CheckResult {
+    /// Checks that a state lasts for `time`. If it ends, it may begin again until `within` is over.
+    async fn lasts(&self, state: &ClusterState, within: Duration, time: Duration) -> CheckResult {
         let clock = self.cluster.clock();
         let began = clock.now();
+        // Since when it holds, and under which leader in which term, if it is about a leader.
+        let mut holding = None;
         loop {
             let status = self.cluster.status().await?;
             let passed = status.at.since(began);
-            if let Err(found) = check_leader(&status, |leader| leader.is_none()) {
-                let seconds = passed.as_secs_f64();
-                return Ok(Err(format!("after {seconds:.3} s: {found}")));
+            let leader = status.leader().filter(|_| matches!(state, ClusterState::Leader(_)));
+            let leader = leader.map(|leader| (leader.id, leader.term));
+            let mut found = self.check_status(&status, state).await?;
+            if found.is_ok() && holding.is_some_and(|(_, before)| before != leader) {
+                found = Err(format!("there was an election: {}", describe_roles(&status)));
             }
-            if passed >= time {
+            let left = match found {
+                Ok(()) => {
+                    let (since, _) = *holding.get_or_insert((passed.min(within), leader));
+                    (since + time).saturating_sub(passed)
+                }
+                Err(found) if passed >= within => {
+                    return Ok(Err(format!("after {:.3} s: {found}", passed.as_secs_f64())));
+                }
+                Err(_) => {
+                    holding = None;
+                    within - passed
+                }
+            };
+            if left.is_zero() {
                 return Ok(Ok(()));
             }
-            clock.sleep(POLL.min(time - passed)).await;
+            clock.sleep(POLL.min(left)).await;
         }
     }
 
@@ -373,23 +475,25 @@ fn check_members(
     }
 }
 
-/// Checks that these servers have all reached an index.
+/// Checks that an index of each of these servers is within a bound.
 fn check_indexes(
     status: &ClusterStatus,
     meant: &[ServerId],
     reached: impl Fn(&ServerStatus) -> Index,
-    index: Index,
+    bound: Bound,
     verb: &str,
 ) -> Result<(), String> {
     let servers: Vec<_> = meant.iter().filter_map(|id| status.server(*id)).collect();
-    if servers.iter().all(|server| server.is_up() && reached(server) >= index) {
+    if servers.iter().all(|server| server.is_up() && bound.admits(reached(server).0)) {
         return Ok(());
     }
     let found = servers.iter().map(|server| match role_of(server) {
         Role::Dead => format!("{} is down", server.id),
         _ => format!("{} {verb} {}", server.id, reached(server)),
     });
-    Err(format!("{}, of {index}", found.collect::<Vec<_>>().join("; ")))
+    let bound = bound.to_string();
+    let wanted = bound.strip_prefix(">= ").map_or(String::new(), |index| format!(", of {index}"));
+    Err(found.collect::<Vec<_>>().join("; ") + &wanted)
 }
 
 fn describe_roles(status: &ClusterStatus) -> String {

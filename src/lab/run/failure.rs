@@ -123,7 +123,8 @@ impl Display for Failure {
             Self::Violated { violation, events } => {
                 write!(
                     f,
-                    "{violation}\n    this is a bug in jangada: its servers violated a guarantee"
+                    "{violation}\n    unless `bug` has switched one on, this is a bug in jangada: its \
+                     servers violated a guarantee"
                 )?;
                 write_events(f, events)
             }

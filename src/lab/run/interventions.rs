@@ -7,13 +7,13 @@ use super::{Cluster, Failure, Runner};
 
 /// Why a cluster of processes refuses them.
 #[doc(hidden)]
-pub const ONLY_IN_A_SANDBOX: &str = "this needs the network, the timers and the code of all \
-                                     servers in one process; `jangada --virtual` has them";
+pub const ONLY_IN_A_SANDBOX: &str = "this needs all servers in one process, as `jangada` and `jangada \
+                                     run` have them without `--cluster`";
 /// How many messages `messages` lists.
 const SHOWN_MESSAGES: usize = 50;
 
 impl<C: Cluster> Runner<C> {
-    fn sandbox(&self) -> Result<&Sandbox, OrderError> {
+    pub(super) fn sandbox(&self) -> Result<&Sandbox, OrderError> {
         self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
     }
 

@@ -20,6 +20,7 @@ mod references;
 mod scenario_file;
 mod screen;
 mod shown_calls;
+mod stale_reads;
 #[cfg(test)]
 mod tests;
 mod twins;
@@ -93,6 +94,8 @@ pub struct Runner<C = Sandbox> {
     founders: u64,
     /// Whether a violation has failed a statement already.
     violation_reported: bool,
+    /// Whether a line expects a violation, so that one fails no statement.
+    pub(crate) expects_violation: bool,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
 }
@@ -141,6 +144,7 @@ impl<C: Cluster> Runner<C> {
             current_line: String::new(),
             as_typed: None,
             violation_reported: false,
+            expects_violation: false,
             host_writes: Rc::new(Cell::new(true)),
         }
     }
@@ -167,6 +171,7 @@ impl<C: Cluster> Runner<C> {
             as_typed: None,
             founders: self.founders,
             violation_reported: self.violation_reported,
+            expects_violation: self.expects_violation,
             host_writes: self.host_writes.clone(),
         }
     }
@@ -280,6 +285,7 @@ impl<C: Cluster> Runner<C> {
     /// background failed after the last line.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
+        self.expects_violation |= scenario.steps.iter().any(|step| expects_violation(&step.text));
         let done = self.run_steps(scenario, path).await;
         self.scenario_dirs.pop();
         let as_typed = self.as_typed.take_if(|depth| *depth > self.scenario_dirs.len());
@@ -331,7 +337,11 @@ impl<C: Cluster> Runner<C> {
             recording.add(statement, leader, began, outcome, self.cluster.clock().now());
         }
         self.settle_after(statement).await;
-        self.check_violation().and(done)
+        let expected = self.expects_violation;
+        self.expects_violation |= statement.expects_violation();
+        let checked = self.check_violation();
+        self.expects_violation = expected;
+        checked.and(done)
     }
 
     /// Returns the server that must lead when this statement is replayed, unless the recording
@@ -358,6 +368,10 @@ impl<C: Cluster> Runner<C> {
             return Ok(());
         };
         self.violation_reported = true;
+        if self.expects_violation {
+            self.screen.print(&violation.to_string());
+            return Ok(());
+        }
         let mut events = self.cluster.events().latest(usize::MAX);
         let seen = |event: &Event| matches!(event.kind, EventKind::Violated(_));
         events.truncate(events.iter().position(seen).unwrap_or(events.len()));
@@ -397,13 +411,10 @@ impl<C: Cluster> Runner<C> {
         outcome: &Rc<Cell<CommandOutcome>>,
     ) -> Result<Flow, Failure> {
         match statement {
-            Statement::Order(order) => self.order(order).await?,
-            Statement::BothWays { there, back } => {
-                self.order(there).await?;
-                self.cluster.order(back.clone()).await?;
+            Statement::Order(_) | Statement::BothWays { .. } | Statement::Intervene(_) => {
+                self.give(statement).await?;
             }
             Statement::Try(order) => self.tolerate(self.order(order).await),
-            Statement::Intervene(order) => self.intervene(order).await?,
             Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
             Statement::Messages(number) => self.show_messages(*number)?,
             Statement::TryFor { time, line } => self.try_for(*time, line).await,
@@ -481,6 +492,19 @@ impl<C: Cluster> Runner<C> {
             }
         }
         Ok(Flow::Next)
+    }
+
+    /// Carries out a statement that is an order of any kind.
+    async fn give(&self, statement: &Statement) -> Result<(), OrderError> {
+        match statement {
+            Statement::Order(order) => self.order(order).await,
+            Statement::BothWays { there, back } => {
+                self.order(there).await?;
+                self.cluster.order(back.clone()).await.map(drop)
+            }
+            Statement::Intervene(order) => self.intervene(order).await,
+            _ => Ok(()),
+        }
     }
 
     /// Carries out an order, and shows which servers it meant by `leader` or `followers`.
@@ -769,6 +793,11 @@ impl<C: Cluster> Runner<C> {
         }
         Ok(path)
     }
+}
+
+/// Whether this line of a scenario is `expect violated`.
+pub(crate) fn expects_violation(line: &str) -> bool {
+    matches!(parse(line, &Variables::new()), Ok(Some(statement)) if statement.expects_violation())
 }
 
 /// Returns the statement to record, if it is worth repeating.

@@ -41,9 +41,7 @@ pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
 
 pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMut(Reference<'_>)) {
     match statement {
-        Statement::File { call, .. }
-        | Statement::ExpectUnknownInBackground(call)
-        | Statement::Expect(Expectation::Refused { call, .. } | Expectation::Unknown(call)) => {
+        Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {
             of_command(&mut call.command, visit);
         }
         Statement::TryFor { line, .. } => for_each_reference(line, visit),
@@ -51,11 +49,22 @@ pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMu
         | Statement::Submit(path) => {
             visit(Reference::Path(path));
         }
-        Statement::Expect(Expectation::Content { file, content }) => {
+        Statement::Expect(expectation) => of_expectation(expectation, visit),
+        _ => {}
+    }
+}
+
+fn of_expectation(expectation: &mut Expectation, visit: &mut dyn FnMut(Reference<'_>)) {
+    match expectation {
+        Expectation::Refused { call, .. } | Expectation::Unknown(call) => {
+            of_command(&mut call.command, visit);
+        }
+        Expectation::Content { file, content } => {
             visit(Reference::File(file));
             of_content(content, visit);
         }
-        Statement::Expect(Expectation::NoFile(file)) => visit(Reference::File(file)),
+        Expectation::NoFile(file) => visit(Reference::File(file)),
+        Expectation::Not(expectation) => of_expectation(expectation, visit),
         _ => {}
     }
 }
@@ -63,6 +72,7 @@ pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMu
 fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
     match command {
         FileCommand::Load(Load { path, .. }) => visit(Reference::Path(path)),
+        FileCommand::Write { content, .. } => of_content(content, visit),
         FileCommand::List(_) => {}
         FileCommand::Get { file, path, .. } => {
             visit(Reference::File(file));

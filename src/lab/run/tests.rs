@@ -1,5 +1,6 @@
 //! Statements, carried out in virtual time.
 
+mod goals;
 mod interventions;
 mod save;
 

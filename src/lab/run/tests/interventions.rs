@@ -9,7 +9,7 @@ use super::*;
 use crate::replay::{StopReason, Timeline, Until};
 
 /// Three servers with the Raft of the paper, none of which does anything by itself.
-const STAGE: &str = "servers 3\nraft paper\nlatency 10ms\ntimer all hold\n";
+pub(super) const STAGE: &str = "servers 3\nraft paper\nlatency 10ms\ntimer all hold\n";
 
 /// Runs a scenario, which must pass. Returns what it has shown, and its trace.
 pub(super) fn played(text: &str) -> (String, String) {

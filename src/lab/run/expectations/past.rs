@@ -1,0 +1,54 @@
+//! Checks expectations about entries, and about what has happened in the run.
+
+use jangada_actors::{Chronicle, ClusterStatus};
+use jangada_invariants::Property;
+use jangada_raft::{Position, ServerId};
+
+use super::{CheckResult, Cluster, Failure, Runner};
+
+impl<C: Cluster> Runner<C> {
+    /// Looks at the past, which is known only of a sandbox with a monitor.
+    pub(super) fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Result<T, Failure> {
+        self.sandbox()?.events().chronicle(look).ok_or_else(|| {
+            Failure::Other("this sandbox has no monitor, so its past is not known".to_owned())
+        })
+    }
+
+    /// Checks that each of these servers has the entry, in its log or in its snapshot.
+    pub(super) async fn has_entry(
+        &self,
+        status: &ClusterStatus,
+        meant: &[ServerId],
+        entry: Position,
+    ) -> CheckResult {
+        for server in meant.iter().filter_map(|id| status.server(*id)) {
+            let (id, last) = (server.id, server.last_log);
+            if last.index < entry.index {
+                return Ok(Err(format!("the log of {id} ends with {last}")));
+            }
+            let lines = self.cluster.log(id, entry.index.previous(), entry.index).await?;
+            match lines.iter().find(|line| line.index == entry.index) {
+                Some(line) if line.term == entry.term => {}
+                Some(line) => {
+                    let other = Position::new(line.term, line.index);
+                    return Ok(Err(format!("{id} has {other} there ({})", line.command)));
+                }
+                None if self.chronicle(|past| past.is_committed(entry))? => {}
+                None => return Ok(Err(format!("the snapshot of {id} has another entry there"))),
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    pub(super) fn violated(&self, property: Option<Property>) -> CheckResult {
+        let violations = self.sandbox()?.events().violations();
+        if violations.iter().any(|it| property.is_none_or(|wanted| wanted == it.property)) {
+            return Ok(Ok(()));
+        }
+        let others: Vec<_> = violations.iter().map(|it| it.property.name()).collect();
+        Ok(Err(match others.is_empty() {
+            true => "every property holds".to_owned(),
+            false => format!("only this is violated: {}", others.join(", ")),
+        }))
+    }
+}

@@ -1,0 +1,56 @@
+//! Notices a read that misses a change of its file which was committed before the read began.
+
+use std::collections::BTreeMap;
+
+use jangada_files::Answer;
+use jangada_raft::Index;
+
+/// The most files whose changes are kept.
+const MAX_FILES: usize = 4096;
+
+#[derive(Default)]
+pub(super) struct StaleReads {
+    /// The latest acknowledged change of each file, by its name.
+    changes: BTreeMap<String, Index>,
+    latest: Index,
+    /// Whether a file may have been deleted or renamed: then it may be right that one is missing.
+    pub(super) may_be_gone: bool,
+    first: Option<String>,
+}
+
+impl StaleReads {
+    /// Returns the latest change that was acknowledged: what a read that begins now has to see.
+    pub(super) fn latest(&self) -> Index {
+        self.latest
+    }
+
+    /// Describes the first stale read.
+    pub(super) fn first(&self) -> Option<&str> {
+        self.first.as_deref()
+    }
+
+    pub(super) fn acknowledge(&mut self, answer: &Answer, index: Index) {
+        self.latest = self.latest.max(index);
+        let name = match answer {
+            Answer::Created { file, .. } => &file.name,
+            Answer::Appended { name, .. } | Answer::Deleted { name, .. } => name,
+            Answer::Batch(parts) => return parts.iter().for_each(|it| self.acknowledge(it, index)),
+            _ => return,
+        };
+        if let Some(change) = self.changes.get_mut(name.as_str()) {
+            *change = index.max(*change);
+        } else if self.changes.len() < MAX_FILES {
+            self.changes.insert(name.to_string(), index);
+        }
+    }
+
+    /// Checks a read that had to see `latest`. It saw the file as of `seen`, or no such file.
+    pub(super) fn check(&mut self, name: &str, latest: Index, seen: Option<Index>) {
+        if let Some(change) = self.changes.get(name).filter(|change| **change <= latest)
+            && seen.map_or(!self.may_be_gone, |seen| seen < *change)
+        {
+            let found = || format!("a read of `{name}` missed the change in entry {change}");
+            self.first.get_or_insert_with(found);
+        }
+    }
+}
