@@ -78,7 +78,7 @@ samples! {
     Term: any::<u64>().prop_map(Term),
     ServerId: (1..100u64).prop_map(ServerId),
     Position: (Term::sample(), Index::sample()).prop_map(|(term, at)| Position::new(term, at)),
-    String: prop_oneof![".{0,20}", select(LOOKALIKES).prop_map(str::to_owned)],
+    String: prop_oneof![r"[^\n\r\x00]{0,20}", select(LOOKALIKES).prop_map(str::to_owned)],
     ChunkId: "[0-9a-f]{8}".prop_map(|digits| ChunkId::parse(&digits).unwrap()),
     RoleKind: one_of(&["follower", "pre-candidate", "candidate", "leader"]),
     HandoverReason: one_of(&["on request", "no voter any more", "its disk has stalled"]),
@@ -154,8 +154,8 @@ fn text_of_users_stays_text() {
         TraceEvent::new(Time::default(), TraceKind::Applied { server, index, command })
     };
     for text in LOOKALIKES {
-        let line = applied(&format!("x\n{text}")).to_string();
-        assert_eq!(line.parse(), Ok(applied(&format!("x\\n{text}"))));
+        let line = applied(&format!("x\0\r\n{text}")).to_string();
+        assert_eq!(line.parse(), Ok(applied(&format!("x\\0\\r\\n{text}"))));
         let quote = TraceKind::parse(&format!("scenario {text}"));
         assert_eq!(quote, TraceKind::Scenario { text: (*text).to_owned() });
         let unknown = format!("S1 hummed {text}");
