@@ -17,6 +17,7 @@ mod shell;
 mod sim;
 mod streams;
 mod token;
+mod web;
 mod why;
 
 use std::ffi::OsStr;
@@ -34,6 +35,7 @@ use jangada::files::escape_control;
 const EXAMPLES: &str = "\
 Examples:
   jangada                             a prompt over five live servers
+  jangada web                         the same in a browser, with lessons
   jangada --virtual                   the same in virtual time: `play`, `step`, `rewind`
   jangada < session.jangada           commands from a file; the first error ends it
   jangada run crash.jangada           runs a scenario
@@ -85,6 +87,8 @@ enum Command {
     Man(shell::Man),
     /// Open the prompt, as without a command; with --connect, on a cluster of processes.
     Console(console::Options),
+    /// Open the laboratory in a browser: on a sandbox, a cluster of processes, or its recordings.
+    Web(web::Arguments),
     /// Run scenarios, each on a cluster of its own.
     Run(run::Arguments),
     /// Step through a scenario or a seed, or replay the recordings of servers.
@@ -148,7 +152,7 @@ fn run(cli: Cli) -> Outcome {
         // They crash and restart servers on purpose: broken connections are no news there.
         Some(Command::Run(_) | Command::Console(_)) | None => Some("warn,jangada::net=error"),
         // Nor are disks that have lost something, in thousands of worlds.
-        Some(Command::Sim(_)) => Some("error"),
+        Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
         #[cfg(feature = "museum")]
         Some(Command::Museum(_)) => Some("error"),
         _ => Some("warn"),
@@ -171,6 +175,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Man(arguments)) => shell::man(&arguments, Cli::command()),
         Some(Command::Run(arguments)) => run::run(&arguments),
         Some(Command::Replay(arguments)) => replay::replay(&arguments),
+        Some(Command::Web(arguments)) => web::web(&arguments),
         Some(Command::Why(arguments)) => why::run(&arguments),
         Some(Command::Diagram(arguments)) => diagram::run(&arguments),
         Some(Command::CheckHistory(arguments)) => check_history::run(&arguments),

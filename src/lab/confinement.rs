@@ -12,6 +12,14 @@ use std::pin::pin;
 use std::task::Waker;
 
 use bytes::Bytes;
+use jangada_files::ByteSize;
+use jangada_script::{Scenario, Statement};
+
+use crate::run::paths_read_by;
+
+/// The most bytes that [`files_of`] reads, and the least that a file counts for.
+const MAX_BYTES: u64 = 16 << 20;
+const MIN_BYTES: u64 = 4 << 10;
 
 /// What the runs of a thread may use.
 pub struct Confinement {
@@ -40,17 +48,52 @@ impl Confinement {
     }
 }
 
+/// Reads the files that a scenario in this folder loads or submits, for a [`Confinement`]. One that
+/// is missing is left out: the scenario may expect that.
+///
+/// # Errors
+/// If they are too large.
+pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, Bytes>, String> {
+    let (mut files, mut left) = (BTreeMap::new(), MAX_BYTES);
+    let mut scenarios = vec![(scenario.clone(), PathBuf::new())];
+    while let Some((scenario, inner)) = scenarios.pop() {
+        for (_, statement) in scenario.statements() {
+            let submits = matches!(statement, Statement::Submit(_));
+            for path in paths_read_by(statement) {
+                let path = plain(&jangada_text::resolve(&inner, Path::new(&path)));
+                let host = folder.join(&path);
+                let size = host.metadata().ok().filter(|it| it.is_file()).map(|it| it.len());
+                let Some(size) = size.filter(|_| !files.contains_key(&path)) else { continue };
+                left = left.checked_sub(size.max(MIN_BYTES)).ok_or_else(|| {
+                    let (host, most) = (host.display(), ByteSize(MAX_BYTES));
+                    format!(
+                        "with {host}, the scenario reads more than the {most} that the page takes"
+                    )
+                })?;
+                let Ok(bytes) = std::fs::read(&host) else { continue };
+                if submits && let Ok(scenario) = Scenario::parse(&bytes) {
+                    scenarios.push((scenario, path.parent().unwrap_or(&inner).to_owned()));
+                }
+                files.insert(path, bytes.into());
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn plain(path: &Path) -> PathBuf {
+    path.components().filter(|it| *it != Component::CurDir).collect()
+}
+
 /// Returns the content of a file or why there is none, if this thread is confined.
 pub(crate) fn read(path: &Path) -> Option<Result<Bytes, String>> {
     CONFINEMENT.with_borrow(|confinement| {
         let files = &confinement.as_ref()?.files;
-        let plain: PathBuf = path.components().filter(|it| *it != Component::CurDir).collect();
-        Some(files.get(&plain).cloned().ok_or_else(|| {
-            let names: Vec<_> = files.keys().map(|name| name.to_string_lossy()).collect();
+        Some(files.get(&plain(path)).cloned().ok_or_else(|| {
             format!(
-                "cannot read {}: the page reads no file of this computer. It has only {}",
-                path.display(),
-                names.join(", ")
+                "cannot read {}: the page reads no file of this computer. `write NAME TEXT` makes \
+                 a file, and `load logbook.txt` loads that of the examples",
+                path.display()
             )
         }))
     })

@@ -98,6 +98,12 @@ impl Node {
         })
     }
 
+    /// The timings that it runs with.
+    #[doc(hidden)]
+    pub fn timing(&self) -> super::Timing {
+        self.options.timing
+    }
+
     /// The server's ID.
     #[doc(hidden)]
     pub fn id(&self) -> ServerId {

@@ -18,3 +18,6 @@ pub use connections::Credentials;
 pub use local::{LocalCluster, LocalClusterOptions};
 pub use remote::{RemoteCluster, RemoteClusterOptions};
 pub use unsupported::unsupported_lines;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use view::server as server_status;

@@ -7,7 +7,8 @@ use jangada_raft::{
 };
 
 /// The status of a server, from what it last reported.
-pub(super) fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> ServerStatus {
+#[doc(hidden)]
+pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> ServerStatus {
     let mut server = ServerStatus::new(id, condition);
     let Some(status) = status else { return server };
     let raft = raft_status(status);

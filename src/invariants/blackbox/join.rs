@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
-use jangada_raft::{Index, Message, Node, ServerId, Term};
+use jangada_raft::{Index, Message, Node, ServerId, Term, Time};
 
 use super::cluster_view::{ClusterView, SKEW};
 use super::file::Header;
@@ -56,6 +56,20 @@ pub fn replay(
     recordings: &[Recording],
     trace: Option<&mut dyn Write>,
 ) -> Result<Report, RecordingError> {
+    replay_watched(recordings, trace, &mut |_, _, _| {})
+}
+
+/// As [`replay`], and calls `watch` after each record with the time of the trace, the core of the
+/// record's server, and the time by that server's clock.
+///
+/// # Errors
+/// As [`replay`].
+#[doc(hidden)]
+pub fn replay_watched(
+    recordings: &[Recording],
+    trace: Option<&mut dyn Write>,
+    watch: &mut dyn FnMut(Time, &Node, Time),
+) -> Result<Report, RecordingError> {
     let servers: BTreeSet<_> = recordings.iter().map(Recording::server).collect();
     if servers.len() < recordings.len() {
         let text = "two of the recordings belong to the same server".to_owned();
@@ -92,6 +106,11 @@ pub fn replay(
     join.look_ahead()?;
     while let Some(place) = join.choose() {
         join.advance(place)?;
+        if let Participant { replayer: Some(replayer), seen_since: Some(_), .. } =
+            &join.participants[place]
+        {
+            watch(join.cluster_view.elapsed(), &replayer.node, replayer.now);
+        }
         join.look_ahead()?;
     }
     Ok(join.report())

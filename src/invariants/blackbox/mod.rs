@@ -53,6 +53,7 @@ pub use recorder::BlackBox;
 pub use report::Report;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use join::replay_watched;
 pub use record::Payloads;
 
 /// The folder of a recording in a data directory.

@@ -34,7 +34,7 @@ pub(super) struct NodeReplayer {
     pub(super) applied: Index,
     /// The index of an installed snapshot that is not in the state machine yet.
     restoring: Option<Index>,
-    now: Time,
+    pub(super) now: Time,
     wall: (u64, Time),
 }
 

@@ -63,6 +63,12 @@ pub(super) struct Difference {
 }
 
 impl Report {
+    /// Returns when an invariant was first violated, and how.
+    #[doc(hidden)]
+    pub fn violation(&self) -> Option<(Time, &str)> {
+        self.violation.as_ref().map(|it| (it.at, it.text.as_str()))
+    }
+
     /// Whether everything that was recorded happened again, without violation or damage.
     pub fn is_equal(&self) -> bool {
         let damaged =

@@ -37,7 +37,7 @@ pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
 pub use interventions::ONLY_IN_A_SANDBOX;
 pub(crate) use record::{readable, waits};
-pub(crate) use references::relocate;
+pub(crate) use references::{paths_read_by, relocate};
 pub use scenario_file::read_scenario;
 pub(crate) use screen::NoScreen;
 pub use screen::{Progress, Screen, Table, show_remarks};

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use jangada_script::{Binding, Content, Expectation, FileCommand, Load, Statement};
+use jangada_script::{Binding, Content, Expectation, FileCall, FileCommand, Load, Statement};
 
 use super::host::resolve;
 
@@ -67,6 +67,21 @@ fn of_expectation(expectation: &mut Expectation, visit: &mut dyn FnMut(Reference
         Expectation::Not(expectation) => of_expectation(expectation, visit),
         _ => {}
     }
+}
+
+/// Returns the paths on the host that a statement reads.
+pub(crate) fn paths_read_by(mut statement: Statement) -> Vec<String> {
+    let mut paths = Vec::new();
+    match statement {
+        Statement::Submit(path) => paths.push(path),
+        Statement::File { call: FileCall { command: FileCommand::Get { .. }, .. }, .. } => {}
+        _ => for_each_reference(&mut statement, &mut |reference| {
+            if let Reference::Path(path) = reference {
+                paths.push(path.clone());
+            }
+        }),
+    }
+    paths
 }
 
 fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {

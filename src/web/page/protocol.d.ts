@@ -28,9 +28,9 @@ export type Request =
    * `& append ...` is never waited for, nor interrupted. `columns` is the width for tables.
    */
   | { op: "run"; line: string; wait?: boolean; columns?: number }
-  /** Goes to a moment, in the past or the future. On the way forward it stops at a new violation. */
+  /** Goes to a moment, in the past or the future. */
   | { op: "goto"; at: Time }
-  /** As `goto`, for playing: the answer has the output and the `happenings` of the time between. */
+  /** As `goto`, for playing: the answer has the output and the `happenings` of the time between. It stops at a new violation. */
   | { op: "play"; to: Time }
   /** Goes to the next or the previous moment at which a message arrives, or at which there is a `notable` happening. */
   | { op: "step"; by: "message" | "event"; back?: boolean }
@@ -158,7 +158,13 @@ export interface Server {
   notes: string[];
   log: Log;
   /** A leader's view of the others. */
-  peers: { id: ServerId; nextIndex: number; matchIndex: number; alive: boolean; snapshot: boolean }[];
+  peers: {
+    id: ServerId;
+    nextIndex: number;
+    matchIndex: number;
+    alive: boolean;
+    snapshot: boolean;
+  }[];
 }
 
 export interface Log {
@@ -216,7 +222,7 @@ export interface Message {
   fields: [string, string][];
   state: "flying" | "held" | "delivered" | "lost";
   sent: Time;
-  /** When it will arrive, arrived or was lost; `null` while it is held. On a cut link it is lost as it is sent. */
+  /** When it will arrive, arrived or was lost; `null` while it is held or queued behind a rate. On a cut link it is lost as it is sent. */
   due: Time | null;
   /** Why it was lost. */
   why: string | null;

@@ -1,0 +1,96 @@
+//! `jangada web`: the laboratory in a browser.
+
+use std::path::PathBuf;
+use std::process::{Command, ExitCode, Stdio};
+
+use clap::Args;
+use jangada::client::{self, Endpoint};
+use jangada_web::{Server, Subject};
+
+use super::{Outcome, failed, invalid, print, print_error};
+
+const DETAILS: &str = "\
+It prints the address of the page, and serves it until it is interrupted. The page is served on the
+loopback interface only, and its address has a secret. From another machine, use a tunnel:
+`ssh -L 8080:127.0.0.1:8080 HOST jangada web --port 8080 --no-open`.";
+
+#[derive(Args)]
+#[command(after_help = DETAILS)]
+pub(crate) struct Arguments {
+    /// A scenario to begin with; or data directories of servers, to step through their recordings
+    #[arg(value_name = "FILE|DIR")]
+    subject: Vec<PathBuf>,
+    /// Show a cluster of processes: the addresses of some servers, as `http://HOST:PORT`
+    #[arg(long, value_name = "URL,...", value_delimiter = ',', conflicts_with = "subject")]
+    connect: Vec<Endpoint>,
+    /// With --connect over `https`: the certificate of the cluster's authority [default:
+    /// JANGADA_CACERT]
+    #[arg(long, value_name = "FILE", requires = "connect")]
+    cacert: Option<PathBuf>,
+    /// With --connect: a file whose first line is the token [default: JANGADA_TOKEN_FILE, or the
+    /// token in JANGADA_TOKEN]
+    #[arg(long, value_name = "FILE", requires = "connect")]
+    token_file: Option<PathBuf>,
+    /// The port to listen on [default: a free one]
+    #[arg(long, value_name = "N")]
+    port: Option<u16>,
+    /// Only print the address, and open no browser
+    #[arg(long)]
+    no_open: bool,
+}
+
+pub(crate) fn web(arguments: &Arguments) -> Outcome {
+    let port = arguments.port.unwrap_or(0);
+    let server = Server::bind(subject(arguments)?, port).map_err(|error| {
+        failed(format!(
+            "cannot listen on port {port}: {error}; without `--port`, a free one is taken"
+        ))
+    })?;
+    print(format_args!("{}\n", server.url()));
+    if !arguments.no_open {
+        open_browser(server.url());
+    }
+    print_error(&"the page is served at this address; Ctrl-C ends it");
+    server.serve().map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
+    let Arguments { subject, connect, cacert, token_file, .. } = arguments;
+    if !connect.is_empty() {
+        // If clap read them, they would count as flags, which require --connect.
+        let given = |flag: &Option<PathBuf>, variable| {
+            let set = std::env::var_os(variable).filter(|it| !it.is_empty());
+            flag.clone().or(set.map(PathBuf::from))
+        };
+        let token = client::read_token(given(token_file, "JANGADA_TOKEN_FILE").as_deref());
+        let (token, authority) = (token.map_err(invalid)?, given(cacert, "JANGADA_CACERT"));
+        let endpoints = connect.clone();
+        let options = client::Options { endpoints, authority, token, ..Default::default() };
+        return Subject::cluster(options).map_err(failed);
+    }
+    match &subject[..] {
+        [] => Ok(Subject::default()),
+        folders if folders.iter().any(|path| path.is_dir()) => {
+            Subject::recordings(folders).map_err(invalid)
+        }
+        [file] => Subject::scenario(file).map_err(invalid),
+        _ => {
+            Err(invalid("only one scenario at a time; several arguments must be data directories"))
+        }
+    }
+}
+
+/// Has the desktop open the page. Some browsers return only when they are closed.
+#[expect(clippy::disallowed_methods, reason = "waits for another program, and decides nothing")]
+fn open_browser(url: String) {
+    let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let opener = std::env::var_os("BROWSER").filter(|it| !it.is_empty()).unwrap_or(opener.into());
+    std::thread::spawn(move || {
+        let mut command = Command::new(opener);
+        command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        if !command.status().is_ok_and(|status| status.success()) {
+            print_error(&"no browser could be started: open the address in one");
+        }
+    });
+}

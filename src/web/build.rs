@@ -1,0 +1,34 @@
+//! Lists the files of the page and the examples, which are embedded as they are.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+fn main() -> io::Result<()> {
+    let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
+    fs::write(out.join("page.rs"), table("page", &["html", "css", "js", "svg"])?)?;
+    fs::write(out.join("examples.rs"), table("../../examples", &["jangada", "txt"])?)
+}
+
+/// Returns an array of the names and the contents of the files with these extensions.
+fn table(folder: &str, extensions: &[&str]) -> io::Result<String> {
+    println!("cargo::rerun-if-changed={folder}");
+    let mut names = Vec::new();
+    let mut folders = vec![PathBuf::from(folder)];
+    while let Some(inner) = folders.pop() {
+        for entry in fs::read_dir(inner)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|it| extensions.iter().any(|known| it == *known))
+            {
+                names.extend(path.strip_prefix(folder).ok().map(Path::to_owned));
+            }
+        }
+    }
+    names.sort();
+    let row = |name: &PathBuf| {
+        let path = format!("/{folder}/{}", name.display());
+        format!("({name:?}, include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))),\n")
+    };
+    Ok(format!("&[{}]", names.iter().map(row).collect::<String>()))
+}

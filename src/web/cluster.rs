@@ -1,0 +1,258 @@
+//! The engine over a cluster of processes. It only looks, and only by HTTP.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix_rt::{System, SystemRunner};
+use jangada_actors::{Clock, ClusterStatus, Condition, Consistency};
+use jangada_client::{Client, Endpoint, Options, ReadOptions, Status};
+use jangada_console::Transcript;
+use jangada_console::fleet::server_status;
+use jangada_lab::run::{Screen, Table};
+use jangada_raft::{Index, ServerId, Time};
+use jangada_script::{Inquiry, Question, Statement, Variables};
+
+use crate::chronicle::Chronicle;
+use crate::frame;
+use crate::protocol::{
+    Answer, Asked, Engine, File, Files, Frame, Hello, Link, Output, Request, Tape, Why,
+    milliseconds,
+};
+
+/// How long a server may take to answer, before it counts as unreachable.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The most files whose beginning is fetched.
+const MAX_PREVIEWS: usize = 20;
+
+const ONLY_LOOKS: &str = "the page only looks at a real cluster, with `status`, `members` and \
+                          `why`; `jangada console --connect` changes it";
+
+pub(crate) struct ClusterEngine {
+    options: Options,
+    system: SystemRunner,
+    clock: Clock,
+    /// Where servers may be: what was given, and what the members have reported since.
+    endpoints: Vec<Endpoint>,
+    /// Kept with its connections until there are other endpoints.
+    client: Option<Client>,
+    /// Every member, where it has answered last, and what.
+    servers: BTreeMap<ServerId, Option<(Endpoint, Status)>>,
+    status: ClusterStatus,
+    chronicle: Chronicle,
+}
+
+impl ClusterEngine {
+    pub(crate) fn new(options: Options) -> Self {
+        let system = System::new();
+        Self {
+            endpoints: options.endpoints.clone(),
+            options: Options { timeout: TIMEOUT, ..options },
+            clock: system.block_on(async { Clock::start() }),
+            system,
+            client: None,
+            servers: BTreeMap::new(),
+            status: ClusterStatus::new(Time::default(), None, Vec::new()),
+            chronicle: Chronicle::default(),
+        }
+    }
+
+    /// Fails unless a server answers.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let patient = Options { timeout: 5 * TIMEOUT, ..self.options.clone() };
+        let status = self.system.block_on(async { Client::new(patient)?.status().await });
+        status.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn client(&self, endpoints: Vec<Endpoint>) -> Result<Client, String> {
+        let options = Options { endpoints, ..self.options.clone() };
+        self.system.block_on(async { Client::new(options) }).map_err(|error| error.to_string())
+    }
+
+    /// Returns a client that asks only this server.
+    fn client_of(&self, server: ServerId) -> Result<Client, String> {
+        match self.servers.get(&server) {
+            Some(Some((endpoint, _))) => self.client(vec![endpoint.clone()]),
+            _ => Err(format!("{server} has not answered")),
+        }
+    }
+
+    /// Asks every server for its status.
+    fn poll(&mut self) -> Result<(), String> {
+        let client = self.client.take().map_or_else(|| self.client(self.endpoints.clone()), Ok)?;
+        let answers = self.system.block_on(client.statuses());
+        let answers = answers.into_iter().filter_map(|(at, status)| Some((at, status.ok()?)));
+        let mut answered = BTreeMap::new();
+        for (endpoint, status) in answers {
+            answered.entry(ServerId(status.id)).or_insert((endpoint, status));
+        }
+        let before = self.endpoints.len();
+        let newest = answered.values().max_by_key(|(_, it)| (it.term, it.configuration_index));
+        if let Some((endpoint, Status { members, .. })) = newest {
+            // A token is never sent in plain text to a cluster that was reached by TLS.
+            let scheme = if endpoint.is_secure() { "https" } else { "http" };
+            self.servers.retain(|id, _| members.iter().any(|member| member.id == id.0));
+            for member in members.iter().take(jangada_raft::MAX_MEMBERS) {
+                self.servers.entry(ServerId(member.id)).or_default();
+                let address =
+                    member.http.as_ref().filter(|_| !answered.contains_key(&ServerId(member.id)));
+                let endpoint = address.and_then(|http| format!("{scheme}://{http}").parse().ok());
+                let has_room = self.endpoints.len() < 4 * jangada_raft::MAX_MEMBERS;
+                self.endpoints
+                    .extend(endpoint.filter(|it| has_room && !self.endpoints.contains(it)));
+            }
+        }
+        if self.endpoints.len() > before {
+            return self.poll();
+        }
+        self.client = Some(client);
+        let up: Vec<_> = answered.keys().copied().collect();
+        self.servers.extend(answered.into_iter().map(|(id, answer)| (id, Some(answer))));
+        let server = |(id, answer): (&ServerId, &Option<(Endpoint, Status)>)| {
+            let condition = if up.contains(id) { Condition::Running } else { Condition::Crashed };
+            server_status(*id, condition, answer.as_ref().map(|(_, status)| status))
+        };
+        let now = self.system.block_on(async { self.clock.now() });
+        let status = ClusterStatus::new(now, None, self.servers.iter().map(server).collect());
+        self.chronicle.add_status(&self.status, &status);
+        self.status = status;
+        Ok(())
+    }
+
+    fn show(&mut self) -> Result<Answer, String> {
+        self.poll()?;
+        let mut frame = frame::frame(&self.status, &self.chronicle, |_| Vec::new());
+        for server in frame.servers.iter_mut().filter(|server| server.role.is_none()) {
+            // Why it does not answer is not known here.
+            server.condition = "unreachable";
+        }
+        let questions = frame::questions(&self.status, &self.chronicle);
+        let frame = Frame { links: self.links(), questions, ..frame };
+        let track = &self.chronicle.track;
+        let (terms, marks) = (track.terms.clone().into(), track.marks.clone().into());
+        Ok(Answer {
+            frame: Some(frame),
+            tape: Some(Tape { title: Some(self.subject()), terms, marks, ..Tape::default() }),
+            happenings: self.chronicle.take_happenings(),
+            ..Answer::default()
+        })
+    }
+
+    fn subject(&self) -> String {
+        self.options.endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the connections between servers that answer, with half of their round trips.
+    fn links(&self) -> Vec<Link> {
+        let is_up = |id: u64| self.status.server(ServerId(id)).is_some_and(|server| server.is_up());
+        let statuses = self.servers.values().flatten().map(|(_, status)| status);
+        let mut links = Vec::new();
+        for status in statuses.filter(|status| is_up(status.id)) {
+            let others = status.members.iter().filter(|it| it.id != status.id && is_up(it.id));
+            links.extend(others.map(|member| Link {
+                from: ServerId(status.id),
+                to: ServerId(member.id),
+                cut: !member.connected,
+                latency: milliseconds(Duration::from_micros(
+                    member.round_trip_micros.unwrap_or(0) / 2,
+                )),
+                jitter: 0.0,
+                loss: 0.0,
+                duplicate: 0.0,
+                reorder: 0.0,
+            }));
+        }
+        links
+    }
+
+    /// Returns the files of one server as it has them now, which may be stale.
+    fn files(&self, server: ServerId) -> Result<Files, String> {
+        let client = self.client_of(server)?;
+        let files = self.system.block_on(async {
+            let page = client.list("", Consistency::Stale).next().await?;
+            let more = page.len() > Files::MAX_FILES;
+            let mut files = Vec::new();
+            for info in page.into_iter().take(Files::MAX_FILES) {
+                let text = match info.size {
+                    0 => Some(String::new()),
+                    _ if files.len() < MAX_PREVIEWS => preview(&client, &info.name).await,
+                    _ => None,
+                };
+                files.push(File {
+                    name: info.name,
+                    size: info.size,
+                    revision: info.revision,
+                    text,
+                });
+            }
+            let applied = self.status.server(server).map_or(Index(0), |it| it.applied_index);
+            Ok(Files { server, applied, files, more })
+        });
+        files.map_err(|error: jangada_client::Error| error.to_string())
+    }
+
+    fn why(&self, inquiry: &Inquiry) -> Result<Why, String> {
+        let client = match inquiry.question {
+            // Only the server itself can answer these.
+            Question::LostLeadership(id) | Question::RefusedVote(id) => self.client_of(id)?,
+            Question::NoLeader | Question::NotCommitted(_) => {
+                self.client(self.endpoints.clone())?
+            }
+        };
+        let text = self.system.block_on(client.why(&inquiry.to_string()));
+        let text = text.map_err(|error| error.to_string())?.trim_end().to_owned();
+        let statement = text.lines().next().unwrap_or_default().to_owned();
+        Ok(Why { text, statement, ..Why::default() })
+    }
+
+    fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
+        let (mut answer, transcript) = (self.show()?, Transcript::new(|| false));
+        transcript.set_columns(columns);
+        match jangada_script::parse(line, &Variables::new()).map_err(|error| error.to_string())? {
+            None => {}
+            Some(Statement::Status) => transcript.table(&Table::Status(self.status.clone())),
+            Some(Statement::Members) => transcript.table(&Table::Members(self.status.clone())),
+            Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
+            Some(Statement::Why(inquiry)) => {
+                transcript.print(&answer.why.insert(self.why(&inquiry)?).text)
+            }
+            Some(_) => return Err(ONLY_LOOKS.to_owned()),
+        }
+        Ok(Answer { output: Output::take(&transcript), ..answer })
+    }
+}
+
+async fn preview(client: &Client, name: &str) -> Option<String> {
+    let (range, consistency) = (Some(0..Files::MAX_TEXT), Consistency::Stale);
+    let options = ReadOptions { range, consistency, ..ReadOptions::default() };
+    let (mut download, mut bytes) = (client.read(name, options).await.ok()?, Vec::new());
+    while let Some(part) = download.next().await.ok()? {
+        bytes.extend_from_slice(&part);
+    }
+    File::text(&bytes)
+}
+
+impl Engine for ClusterEngine {
+    fn answer(&mut self, request: Request) -> Result<Answer, String> {
+        match request {
+            Request::Hello => Ok(Asked::Hello(Hello::new("cluster", Some(self.subject()))).into()),
+            Request::Help { topic } => Answer::help(topic.as_deref()),
+            Request::Open(_) | Request::Frame => self.show(),
+            Request::Files { server } => Ok(Asked::Files(self.files(server)?).into()),
+            Request::Why { question } => {
+                let inquiry = Inquiry::parse(&question).map_err(|error| error.to_string())?;
+                Ok(Answer { why: Some(self.why(&inquiry)?), ..Answer::default() })
+            }
+            Request::Run { line, columns, .. } => self.look(&line, columns),
+            Request::Complete { .. } => {
+                Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
+            }
+            Request::Goto { .. }
+            | Request::Play { .. }
+            | Request::Step { .. }
+            | Request::Script => {
+                Err("a real cluster has only its present; `jangada web DIR...` shows its past"
+                    .into())
+            }
+        }
+    }
+}

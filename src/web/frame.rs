@@ -1,0 +1,214 @@
+//! The part of a frame that all engines make alike: from the status of a cluster, and its past.
+
+use std::time::Duration;
+
+use jangada_actors::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
+use jangada_raft::{Configuration, Index, PeerStatus, RoleKind, ServerId};
+use jangada_script::{Inquiry, NORMAL, Question, SLOW, Time};
+use jangada_storage::DiskSpeed;
+
+use crate::chronicle::{Chronicle, MAX_MESSAGES, Past, Violated};
+use crate::figures::LAMPS;
+use crate::protocol::{
+    self, Dated, Entry, Frame, Lamp, Link, Log, Members, Moment, Peer, Server, Timer, milliseconds,
+};
+
+/// The most entries that a frame offers a question about.
+const MAX_OPEN_ENTRIES: usize = 40;
+
+/// Returns a frame without lamps and questions. `entries` returns the end of a server's log.
+pub(crate) fn frame(
+    status: &ClusterStatus,
+    chronicle: &Chronicle,
+    mut entries: impl FnMut(&ServerStatus) -> Vec<Entry>,
+) -> Frame {
+    let unknown = Past::default();
+    let server = |it: &ServerStatus| {
+        server(it, status, chronicle.servers.get(&it.id).unwrap_or(&unknown), entries(it))
+    };
+    let members = match status.configuration() {
+        Some(known) => Members {
+            voters: known.incoming().to_vec(),
+            old: Some(known.outgoing().to_vec()).filter(|old| !old.is_empty()),
+            learners: known.learners().to_vec(),
+        },
+        None => Members {
+            voters: status.servers.iter().map(|it| it.id).collect(),
+            ..Members::default()
+        },
+    };
+    Frame {
+        now: Moment(status.at),
+        end: Moment(status.at),
+        servers: status.servers.iter().map(server).collect(),
+        leader: status.leader().map(|leader| leader.id),
+        members,
+        links: status.servers.iter().flat_map(links).collect(),
+        messages: chronicle.ended_messages(status.at).take(MAX_MESSAGES).collect(),
+        latest: chronicle.latest.clone(),
+        headline: chronicle.headline.clone(),
+        ..Frame::default()
+    }
+}
+
+pub(crate) fn role_name(role: RoleKind) -> &'static str {
+    match role {
+        RoleKind::Follower => "follower",
+        RoleKind::PreCandidate => "pre-candidate",
+        RoleKind::Candidate => "candidate",
+        RoleKind::Leader => "leader",
+    }
+}
+
+/// Returns the kind of an entry, by its description.
+pub(crate) fn entry_kind(text: &str) -> &'static str {
+    match text {
+        "no-op" => "no-op",
+        _ if text.starts_with("open session") || text.starts_with("close session") => "session",
+        _ if Configuration::parse(text).is_some() => "members",
+        _ => "command",
+    }
+}
+
+pub(crate) fn entry(LogLine { index, term, command }: LogLine) -> Entry {
+    Entry { index, term, kind: entry_kind(&command), text: command }
+}
+
+fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<Entry>) -> Server {
+    let raft = it.raft.as_ref();
+    let timer = it.timer.zip(cluster.timing).map(|(left, timing)| {
+        let (kind, longest) = match it.leads() {
+            true => ("heartbeat", timing.heartbeat),
+            false => ("election", timing.election_timeout_max),
+        };
+        Timer { kind, due: Moment(cluster.at + left), longest: milliseconds(longest.max(left)) }
+    });
+    let peer = |peer: &PeerStatus| Peer {
+        id: peer.id,
+        next_index: peer.next_index,
+        match_index: peer.match_index,
+        alive: peer.alive,
+        snapshot: peer.fetched.is_some(),
+    };
+    let snapshot = raft.map_or(it.sizes.snapshot.index, |raft| raft.snapshot);
+    let first = entries.first().map_or(snapshot, |first| first.index.previous());
+    let campaigns = matches!(it.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
+    Server {
+        id: it.id,
+        condition: match it.condition {
+            Condition::Running => "running",
+            Condition::Paused => "paused",
+            Condition::Crashed => "crashed",
+            Condition::Stopped => "stopped",
+            Condition::Failed => "failed",
+        },
+        role: it.role.map(role_name),
+        stale: it.stale,
+        membership: match cluster.membership(it.id) {
+            Membership::Voter => "voter",
+            Membership::Joining => "joining",
+            Membership::Leaving => "leaving",
+            Membership::Learner => "learner",
+            Membership::NonMember => "none",
+        },
+        term: it.term,
+        voted_for: it.voted_for,
+        follows: it.leader.filter(|leader| *leader != it.id),
+        votes: (campaigns && past.role == it.role).then(|| past.votes.clone()),
+        timer,
+        speed: match it.latency {
+            latency if latency >= SLOW => "slow",
+            latency if latency >= NORMAL => "normal",
+            _ => "fast",
+        },
+        latency: milliseconds(it.latency),
+        notes: notes(it),
+        log: Log {
+            base: raft.map_or(first.min(snapshot), |raft| raft.log_base),
+            snapshot,
+            durable: raft.map_or(it.last_log.index, |raft| raft.durable_index),
+            commit: it.commit_index,
+            applied: it.applied_index,
+            last: it.last_log.index,
+            last_term: it.last_log.term,
+            entries,
+            overwritten: past.overwritten.iter().copied().collect(),
+        },
+        peers: raft.map_or_else(Vec::new, |raft| raft.peers.iter().map(peer).collect()),
+    }
+}
+
+fn notes(server: &ServerStatus) -> Vec<String> {
+    let recovering = server.raft.as_ref().is_some_and(|raft| raft.recovering);
+    let notes = [
+        server.failure.as_ref().map(ToString::to_string),
+        recovering.then(|| "it recovers from the loss of its disk".to_owned()),
+        server.disk_full.then(|| "its disk is full".to_owned()),
+        (server.disk != DiskSpeed::default()).then(|| "its disk is slow".to_owned()),
+        match server.apply {
+            Some(Duration::ZERO) => None,
+            Some(time) => Some(format!("it takes {} to apply entries", Time(time))),
+            None => Some("its state machine is stalled".to_owned()),
+        },
+        server.clock.as_ref().map(|_| "its clock is wrong".to_owned()),
+    ];
+    notes.into_iter().flatten().collect()
+}
+
+fn links(server: &ServerStatus) -> impl Iterator<Item = Link> {
+    server.links.iter().map(|(to, rule)| Link {
+        from: server.id,
+        to: *to,
+        cut: rule.cut,
+        latency: milliseconds(rule.latency),
+        jitter: milliseconds(rule.jitter),
+        loss: rule.loss,
+        duplicate: rule.duplicate,
+        reorder: rule.reorder,
+    })
+}
+
+pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
+    let lamp_of = |it: &Violated| {
+        LAMPS.iter().map(|(id, ..)| *id).find(|id| *id == it.property).unwrap_or("other")
+    };
+    let lamp = |(id, name, text): (&'static str, _, _)| {
+        let violation = violations.iter().find(|it| lamp_of(it) == id).map(|it| match id {
+            "other" => Dated { at: it.at, text: format!("{}: {}", it.property, it.text) },
+            _ => Dated { at: it.at, text: it.text.clone() },
+        });
+        Lamp { id, name, text, violation }
+    };
+    LAMPS.map(lamp).into()
+}
+
+/// Returns the questions that have an answer now.
+pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<protocol::Question> {
+    let ask = |question, about, server: Option<ServerId>, index| {
+        let line = Inquiry { question, at: None }.to_string();
+        protocol::Question { line, about, server, index }
+    };
+    let mut questions = Vec::new();
+    let followers = |leader: &ServerStatus| {
+        let follows =
+            |id| status.server(id).is_some_and(|it| it.is_up() && it.leader == Some(leader.id));
+        status.configuration().is_none_or(|members| members.reached_by_quorum(follows))
+    };
+    if !status.leader().is_some_and(followers) {
+        questions.push(ask(Question::NoLeader, "cluster", None, None));
+    }
+    for (&id, past) in &chronicle.servers {
+        if past.lost_leadership {
+            questions.push(ask(Question::LostLeadership(id), "server", Some(id), None));
+        }
+        if past.refused_vote {
+            questions.push(ask(Question::RefusedVote(id), "vote", Some(id), None));
+        }
+    }
+    let most =
+        |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
+    let open = most(|it| it.commit_index).0 + 1..=most(|it| it.last_log.index).0;
+    let entry = |index| ask(Question::NotCommitted(index), "entry", None, Some(index));
+    questions.extend(open.rev().take(MAX_OPEN_ENTRIES).map(Index).map(entry));
+    questions
+}

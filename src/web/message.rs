@@ -1,0 +1,105 @@
+//! A message between servers, as the page shows it.
+
+use jangada_raft::{AppendOutcome, Message, Position, ServerId, Time};
+
+use crate::protocol::{self, Moment};
+
+/// A message that was sent.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent {
+    pub(crate) number: u64,
+    pub(crate) from: ServerId,
+    pub(crate) to: ServerId,
+    pub(crate) message: Message,
+    pub(crate) at: Time,
+}
+
+impl Sent {
+    pub(crate) fn view(&self, state: &'static str, due: Option<Time>) -> protocol::Message {
+        let Self { number, from, to, message, at } = *self;
+        let (kind, reply, ok) = kind(&message);
+        let entries = match message {
+            Message::AppendEntries(it) => it.last - it.prev_log.index,
+            _ => 0,
+        };
+        protocol::Message {
+            number,
+            from,
+            to,
+            kind,
+            reply,
+            ok,
+            term: message.term(),
+            entries,
+            text: message.to_string(),
+            fields: fields(from, &message),
+            state,
+            sent: Moment(at),
+            due: due.map(Moment),
+            why: None,
+        }
+    }
+}
+
+/// Returns the name of its request, whether it is a reply, and whether that says yes.
+pub(crate) fn kind(message: &Message) -> (&'static str, bool, Option<bool>) {
+    let vote = |pre_vote| if pre_vote { "RequestPreVote" } else { "RequestVote" };
+    match message {
+        Message::RequestVote(it) => (vote(it.pre_vote), false, None),
+        Message::RequestVoteReply(it) => (vote(it.pre_vote), true, Some(it.vote.is_ok())),
+        Message::AppendEntries(_) => ("AppendEntries", false, None),
+        Message::AppendEntriesReply(it) => {
+            ("AppendEntries", true, Some(matches!(it.outcome, AppendOutcome::Matched(_))))
+        }
+        Message::ReadIndex(_) => ("ReadIndex", false, None),
+        Message::ReadIndexReply(it) => ("ReadIndex", true, Some(it.index.is_some())),
+        Message::InstallSnapshot(_) => ("InstallSnapshot", false, None),
+        Message::InstallSnapshotReply(_) => ("InstallSnapshot", true, Some(true)),
+        Message::TimeoutNow(_) => ("TimeoutNow", false, None),
+        Message::Rejoin(_) => ("Rejoin", false, None),
+        Message::RejoinReply(_) => ("Rejoin", true, Some(true)),
+    }
+}
+
+/// Returns its arguments or results, by their names in the paper.
+fn fields(from: ServerId, message: &Message) -> Vec<(&'static str, String)> {
+    let position =
+        |index, term, it: Position| [(index, it.index.to_string()), (term, it.term.to_string())];
+    let mut fields = vec![("term", message.term().to_string())];
+    match *message {
+        Message::RequestVote(it) => {
+            fields.push(("candidateId", from.to_string()));
+            fields.extend(position("lastLogIndex", "lastLogTerm", it.last_log));
+        }
+        Message::RequestVoteReply(it) => {
+            fields.push(("voteGranted", it.vote.is_ok().to_string()));
+            fields.extend(it.vote.err().map(|why| ("because", why.to_string())));
+        }
+        Message::AppendEntries(it) => {
+            let entries = match it.last - it.prev_log.index {
+                0 => "none".to_owned(),
+                1 => it.last.to_string(),
+                _ => format!("{}..{}", it.prev_log.index.next(), it.last),
+            };
+            fields.push(("leaderId", from.to_string()));
+            fields.extend(position("prevLogIndex", "prevLogTerm", it.prev_log));
+            fields.extend([("entries", entries), ("leaderCommit", it.leader_commit.to_string())]);
+        }
+        Message::AppendEntriesReply(it) => fields.extend(match it.outcome {
+            AppendOutcome::Matched(index) => {
+                [("success", true.to_string()), ("matchIndex", index.to_string())]
+            }
+            AppendOutcome::Rejected { hint, .. } => {
+                [("success", false.to_string()), ("hint", hint.to_string())]
+            }
+        }),
+        Message::InstallSnapshot(it) => {
+            fields.extend(position("lastIncludedIndex", "lastIncludedTerm", it.last_included));
+        }
+        Message::ReadIndexReply(it) => {
+            fields.extend(it.index.map(|index| ("readIndex", index.to_string())));
+        }
+        _ => {}
+    }
+    fields
+}

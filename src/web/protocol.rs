@@ -1,0 +1,514 @@
+//! Requests and answers. `page/protocol.d.ts` says what each field means.
+
+use std::time::Duration;
+
+use jangada_console::{LineKind, Transcript};
+use jangada_raft::{Index, ServerId, Term, Time};
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::figures::{RULES, Rule};
+
+/// What answers the page.
+pub(crate) trait Engine {
+    /// Answers a request. An error is for the person at the page.
+    fn answer(&mut self, request: Request) -> Result<Answer, String>;
+
+    /// Answers a request in JSON.
+    fn answer_json(&mut self, request: &[u8]) -> String {
+        let request = serde_json::from_slice(request);
+        let request = request.map_err(|error| format!("this is not a request: {error}"));
+        request.and_then(|request| self.answer(request)).unwrap_or_else(Answer::error).json()
+    }
+}
+
+/// A moment, in milliseconds for the page.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Deserialize)]
+#[serde(from = "f64")]
+pub(crate) struct Moment(pub(crate) Time);
+
+impl From<f64> for Moment {
+    /// Keeps microseconds, as traces do. What is out of range becomes the nearest moment.
+    fn from(milliseconds: f64) -> Self {
+        Self(Time::from_nanos(((milliseconds * 1e3).round() as u64).saturating_mul(1000)))
+    }
+}
+
+impl Serialize for Moment {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_f64(milliseconds(self.0.since(Time::default())))
+    }
+}
+
+pub(crate) fn milliseconds(time: Duration) -> f64 {
+    time.as_micros() as f64 / 1e3
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+pub(crate) enum Request {
+    Hello,
+    Open(Open),
+    Run {
+        line: String,
+        wait: Option<bool>,
+        columns: Option<usize>,
+    },
+    Goto {
+        at: Moment,
+    },
+    Play {
+        to: Moment,
+    },
+    Step {
+        by: Stride,
+        #[serde(default)]
+        back: bool,
+    },
+    Frame,
+    Why {
+        question: String,
+    },
+    Script,
+    Files {
+        server: ServerId,
+    },
+    Complete {
+        line: String,
+    },
+    Help {
+        topic: Option<String>,
+    },
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Open {
+    pub(crate) text: Option<String>,
+    pub(crate) example: Option<String>,
+    pub(crate) lesson: Option<String>,
+    pub(crate) seed: Option<u64>,
+    pub(crate) at: Option<Moment>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stride {
+    Message,
+    Event,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Answer {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
+    pub(crate) output: Vec<Output>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) frame: Option<Frame>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tape: Option<Tape>,
+    pub(crate) happenings: Vec<Happening>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) why: Option<Why>,
+    #[serde(flatten)]
+    pub(crate) asked: Option<Asked>,
+}
+
+/// The answers that come alone.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Asked {
+    Hello(Hello),
+    Script(Script),
+    Files(Files),
+    Completion { start: usize, candidates: Vec<String> },
+    Help(String),
+}
+
+impl Answer {
+    pub(crate) fn error(error: String) -> Self {
+        Self { error: Some(error), ..Self::default() }
+    }
+
+    pub(crate) fn help(topic: Option<&str>) -> Result<Self, String> {
+        Ok(Asked::Help(Self::help_text(topic)?).into())
+    }
+
+    pub(crate) fn help_text(topic: Option<&str>) -> Result<String, String> {
+        topic.map_or_else(|| Ok(jangada_script::help()), jangada_script::help_for)
+    }
+
+    pub(crate) fn json(&self) -> String {
+        serde_json::to_string(self).expect("invariant: an answer has only strings as keys")
+    }
+}
+
+impl From<Asked> for Answer {
+    fn from(asked: Asked) -> Self {
+        Self { asked: Some(asked), ..Self::default() }
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Output {
+    kind: &'static str,
+    text: String,
+}
+
+impl Output {
+    pub(crate) fn take(transcript: &Transcript) -> Vec<Self> {
+        let kind = |kind| match kind {
+            LineKind::Result => "result",
+            LineKind::Notice => "notice",
+            LineKind::Step => "step",
+            LineKind::Error => "error",
+        };
+        transcript.take().into_iter().map(|(it, text)| Self { kind: kind(it), text }).collect()
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Hello {
+    pub(crate) engine: &'static str,
+    pub(crate) version: &'static str,
+    pub(crate) museum: bool,
+    pub(crate) subject: Option<String>,
+    pub(crate) examples: Vec<Example>,
+    pub(crate) lessons: Vec<serde_json::Value>,
+    pub(crate) rules: &'static [Rule],
+    pub(crate) limits: Limits,
+}
+
+impl Hello {
+    pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
+        let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
+        let (examples, lessons) = (Vec::new(), Vec::new());
+        Self { engine, version, museum: false, subject, examples, lessons, rules: RULES, limits }
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Example {
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+}
+
+/// What a run on the page may use.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Limits {
+    pub(crate) script_bytes: usize,
+    /// Virtual time, in milliseconds.
+    pub(crate) time: u64,
+    /// Lines of the trace, which stand for the memory of a run and the time that going back takes.
+    #[serde(skip)]
+    pub(crate) lines: u64,
+    /// The real time of one request.
+    #[serde(skip)]
+    pub(crate) patience: Duration,
+}
+
+impl Limits {
+    pub(crate) const DEFAULT: Self = Self {
+        script_bytes: 256 << 10,
+        time: 10 * 60 * 1000,
+        lines: 500_000,
+        patience: Duration::from_secs(30),
+    };
+
+    pub(crate) fn end(&self) -> Time {
+        Time::default() + Duration::from_millis(self.time)
+    }
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Frame {
+    pub(crate) now: Moment,
+    pub(crate) end: Moment,
+    pub(crate) fingerprint: Option<String>,
+    pub(crate) begun: usize,
+    pub(crate) busy: bool,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) leader: Option<ServerId>,
+    pub(crate) members: Members,
+    pub(crate) links: Vec<Link>,
+    pub(crate) messages: Vec<Message>,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) latest: Option<Happening>,
+    pub(crate) headline: Option<Happening>,
+    pub(crate) lamps: Vec<Lamp>,
+    pub(crate) questions: Vec<Question>,
+    pub(crate) lesson: Option<Attempt>,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Members {
+    pub(crate) voters: Vec<ServerId>,
+    pub(crate) old: Option<Vec<ServerId>>,
+    pub(crate) learners: Vec<ServerId>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Server {
+    pub(crate) id: ServerId,
+    pub(crate) condition: &'static str,
+    pub(crate) role: Option<&'static str>,
+    pub(crate) stale: bool,
+    pub(crate) membership: &'static str,
+    pub(crate) term: Term,
+    pub(crate) voted_for: Option<ServerId>,
+    pub(crate) follows: Option<ServerId>,
+    pub(crate) votes: Option<Votes>,
+    pub(crate) timer: Option<Timer>,
+    pub(crate) speed: &'static str,
+    pub(crate) latency: f64,
+    pub(crate) notes: Vec<String>,
+    pub(crate) log: Log,
+    pub(crate) peers: Vec<Peer>,
+}
+
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct Votes {
+    pub(crate) granted: Vec<ServerId>,
+    pub(crate) refused: Vec<ServerId>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Timer {
+    pub(crate) kind: &'static str,
+    pub(crate) due: Moment,
+    pub(crate) longest: f64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Peer {
+    pub(crate) id: ServerId,
+    pub(crate) next_index: Index,
+    pub(crate) match_index: Index,
+    pub(crate) alive: bool,
+    pub(crate) snapshot: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Log {
+    pub(crate) base: Index,
+    pub(crate) snapshot: Index,
+    pub(crate) durable: Index,
+    pub(crate) commit: Index,
+    pub(crate) applied: Index,
+    pub(crate) last: Index,
+    pub(crate) last_term: Term,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) overwritten: Vec<Overwritten>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Entry {
+    pub(crate) index: Index,
+    pub(crate) term: Term,
+    pub(crate) kind: &'static str,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Overwritten {
+    pub(crate) index: Index,
+    pub(crate) term: Term,
+    pub(crate) at: Moment,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Link {
+    pub(crate) from: ServerId,
+    pub(crate) to: ServerId,
+    pub(crate) cut: bool,
+    pub(crate) latency: f64,
+    pub(crate) jitter: f64,
+    pub(crate) loss: f64,
+    pub(crate) duplicate: f64,
+    pub(crate) reorder: f64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Message {
+    pub(crate) number: u64,
+    pub(crate) from: ServerId,
+    pub(crate) to: ServerId,
+    pub(crate) kind: &'static str,
+    pub(crate) reply: bool,
+    pub(crate) ok: Option<bool>,
+    pub(crate) term: Term,
+    pub(crate) entries: u64,
+    pub(crate) text: String,
+    pub(crate) fields: Vec<(&'static str, String)>,
+    pub(crate) state: &'static str,
+    pub(crate) sent: Moment,
+    pub(crate) due: Option<Moment>,
+    pub(crate) why: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Call {
+    pub(crate) id: u64,
+    pub(crate) line: String,
+    pub(crate) server: Option<ServerId>,
+    pub(crate) began: Moment,
+    pub(crate) ended: Option<Moment>,
+    pub(crate) outcome: &'static str,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Serialize)]
+pub(crate) struct Happening {
+    pub(crate) at: Moment,
+    pub(crate) server: Option<ServerId>,
+    pub(crate) text: String,
+    pub(crate) notable: bool,
+    pub(crate) rule: Option<&'static str>,
+    pub(crate) transition: Option<Transition>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Transition {
+    pub(crate) from: &'static str,
+    pub(crate) to: &'static str,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Lamp {
+    pub(crate) id: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) text: &'static str,
+    pub(crate) violation: Option<Dated>,
+}
+
+#[derive(Clone, PartialEq, Serialize)]
+pub(crate) struct Dated {
+    pub(crate) at: Moment,
+    pub(crate) text: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Question {
+    pub(crate) line: String,
+    pub(crate) about: &'static str,
+    pub(crate) server: Option<ServerId>,
+    pub(crate) index: Option<Index>,
+}
+
+#[derive(Clone, PartialEq, Default, Serialize)]
+pub(crate) struct Tape {
+    pub(crate) title: Option<String>,
+    pub(crate) terms: Vec<TermSpan>,
+    pub(crate) orders: Vec<Order>,
+    pub(crate) marks: Vec<Mark>,
+    pub(crate) captions: Vec<Caption>,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+pub(crate) struct TermSpan {
+    pub(crate) term: Term,
+    pub(crate) from: Moment,
+    pub(crate) leader: Option<ServerId>,
+    pub(crate) elected: Option<Moment>,
+}
+
+#[derive(Clone, PartialEq, Serialize)]
+pub(crate) struct Order {
+    pub(crate) at: Option<Moment>,
+    pub(crate) line: String,
+    pub(crate) acts: bool,
+    pub(crate) typed: bool,
+}
+
+#[derive(Clone, PartialEq, Serialize)]
+pub(crate) struct Mark {
+    pub(crate) at: Moment,
+    pub(crate) kind: &'static str,
+    pub(crate) server: Option<ServerId>,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, PartialEq, Serialize)]
+pub(crate) struct Caption {
+    pub(crate) text: String,
+    pub(crate) from: Moment,
+    pub(crate) to: Moment,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Why {
+    pub(crate) text: String,
+    pub(crate) statement: String,
+    pub(crate) causes: Vec<Cause>,
+    pub(crate) chain: Vec<Dated>,
+    pub(crate) without: Option<Script>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Cause {
+    pub(crate) order: usize,
+    pub(crate) at: Moment,
+    pub(crate) line: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Script {
+    pub(crate) text: String,
+    pub(crate) at: Moment,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Files {
+    pub(crate) server: ServerId,
+    pub(crate) applied: Index,
+    pub(crate) files: Vec<File>,
+    pub(crate) more: bool,
+}
+
+impl Files {
+    pub(crate) const MAX_FILES: usize = 100;
+    pub(crate) const MAX_TEXT: u64 = 4 << 10;
+}
+
+#[derive(Serialize)]
+pub(crate) struct File {
+    pub(crate) name: String,
+    pub(crate) size: u64,
+    pub(crate) revision: u64,
+    pub(crate) text: Option<String>,
+}
+
+impl File {
+    /// Returns the beginning of a file as text, if it is text. It may end within a character.
+    pub(crate) fn text(bytes: &[u8]) -> Option<String> {
+        let text = match str::from_utf8(bytes) {
+            Err(error) if error.error_len().is_none() => {
+                str::from_utf8(&bytes[..error.valid_up_to()])
+            }
+            text => text,
+        };
+        text.ok().filter(|text| !text.contains('\0')).map(str::to_owned)
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Attempt {
+    pub(crate) name: String,
+    pub(crate) hints_shown: usize,
+    pub(crate) verdict: Option<Verdict>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Verdict {
+    pub(crate) passed: bool,
+    pub(crate) goals: Vec<Goal>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Goal {
+    pub(crate) line: String,
+    pub(crate) unmet: Option<String>,
+}

@@ -1,0 +1,402 @@
+//! The engine over the black boxes of a cluster's servers.
+//!
+//! A recording can be far larger than memory, and its cores only run forwards. So one replay makes
+//! the tape, and a window of steps around the present moment is kept, which another replay moves.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_actors::{ClusterStatus, Condition, ServerStatus, TraceEvent, TraceKind};
+use jangada_console::{LineKind, Transcript};
+use jangada_invariants::blackbox::{Recording, Report, replay_watched};
+use jangada_lab::run::{Screen, Table};
+use jangada_raft::{Index, Node, Seconds, ServerId, Status, Term, Time, Timing};
+use jangada_script::{Statement, TimeTravel, Variables};
+
+use crate::chronicle::{Chronicle, MAX_ENTRIES, Track, Violated};
+use crate::frame;
+use crate::protocol::{
+    Answer, Asked, Engine, Entry, Frame, Hello, Mark, Moment, Output, Request, Stride, Tape,
+};
+
+/// How many items are in memory.
+const WINDOW: usize = 100_000;
+/// The number of items between two whose time is remembered.
+const DISTANCE: usize = 100;
+
+const ONLY_LOOKS: &str = "a recording has no files and takes no orders: `status`, `members` and \
+                          `goto` work here, and `jangada why` answers questions about it";
+
+/// What is known of the whole of some recordings.
+pub(crate) struct Incident {
+    folders: Vec<PathBuf>,
+    track: Track,
+    /// The time of every [`DISTANCE`]th item.
+    times: Vec<Time>,
+    end: Time,
+    violation: Option<Violated>,
+    /// What `jangada replay` says about them.
+    report: String,
+}
+
+/// A step of a replay.
+enum Item<'a> {
+    Line(&'a str),
+    /// A core after one of its records, and the time by its clock.
+    Core(&'a Node, Time),
+}
+
+/// A step in the window.
+enum Kept {
+    Line(TraceEvent),
+    State(Time, Box<State>),
+}
+
+/// What is shown of a core.
+#[derive(Clone)]
+struct State {
+    raft: Status,
+    condition: Condition,
+    applied: Index,
+    timing: Timing,
+    /// When its timer fires, in the time of the trace.
+    due: Time,
+    /// The terms of the last entries of its log.
+    terms: Vec<Term>,
+}
+
+/// The latest state of each server.
+#[derive(Clone, Default)]
+struct States(BTreeMap<ServerId, State>);
+
+#[derive(Default)]
+struct Window {
+    /// The moments that it can show.
+    covers: Range<Time>,
+    /// The state of each server before its first item.
+    before: States,
+    items: Vec<Kept>,
+}
+
+pub(crate) struct RecordingEngine {
+    incident: Arc<Incident>,
+    window: Window,
+    now: Time,
+    /// How many items of the window are in `chronicle` and `states`.
+    played: usize,
+    chronicle: Chronicle,
+    states: States,
+}
+
+impl Incident {
+    pub(crate) fn open(folders: &[PathBuf]) -> Result<Self, String> {
+        let (mut chronicle, mut times, mut end) =
+            (Chronicle::default(), Vec::new(), Time::default());
+        let report = replay(folders, |number, at, item| {
+            end = at;
+            if number % DISTANCE == 0 {
+                times.push(at);
+            }
+            if let Item::Line(line) = item
+                && !is_routine(line)
+                && let Ok(line) = line.parse()
+            {
+                chronicle.add_line(&line);
+            }
+        })?;
+        let violation = report.violation().map(|(at, text)| {
+            let (property, text) = text.split_once(" is violated: ").unwrap_or(("other", text));
+            Violated { at: Moment(at), property: property.to_owned(), text: text.to_owned() }
+        });
+        let (folders, track, report) = (folders.to_vec(), chronicle.track, report.to_string());
+        Ok(Self { folders, track, times, end, violation, report })
+    }
+
+    fn name(&self) -> String {
+        self.folders.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Replays the recordings, and keeps the items around this moment.
+    fn window_at(&self, time: Time) -> Result<Window, String> {
+        let middle = self.times.partition_point(|at| *at <= time) * DISTANCE;
+        let first = middle.saturating_sub(WINDOW / 2);
+        let mut window =
+            Window { covers: Time::default()..Time::from_nanos(u64::MAX), ..Window::default() };
+        replay(&self.folders, |number, at, item| {
+            if number >= first + WINDOW {
+                window.covers.end = window.covers.end.min(at);
+                return;
+            }
+            let kept = match item {
+                Item::Core(node, local) => Some(Kept::State(at, State::of(node, local, at).into())),
+                Item::Line(line) if number < first && is_routine(line) => None,
+                Item::Line(line) => line.parse().ok().map(Kept::Line),
+            };
+            if number < first {
+                window.covers.start = at;
+                kept.iter().for_each(|kept| window.before.apply(kept));
+            } else {
+                window.items.extend(kept);
+            }
+        })?;
+        Ok(window)
+    }
+}
+
+/// Whether a line is about a message or a commit, as nearly all are. Parsing them takes most of the
+/// time, and the tape has none of them.
+fn is_routine(line: &str) -> bool {
+    [" -> ", " <- ", " commit_index "].iter().any(|part| line.contains(part))
+}
+
+/// Replays recordings, and calls `visit` with the number and the time of each item.
+fn replay(
+    folders: &[PathBuf],
+    mut visit: impl FnMut(usize, Time, Item<'_>),
+) -> Result<Report, String> {
+    let recordings: Result<Vec<_>, _> = folders.iter().map(|it| Recording::open(it)).collect();
+    let recordings = recordings.map_err(|error| error.to_string())?;
+    let (mut trace, mut number) = (SharedText::default(), 0);
+    let written = trace.clone();
+    let mut next = |at, item: Item<'_>| {
+        visit(number, at, item);
+        number += 1;
+    };
+    let lines = |next: &mut dyn FnMut(Time, Item<'_>)| {
+        let text = written.0.take();
+        // A message from before the sender's recording has no line that could be drawn.
+        for line in
+            String::from_utf8_lossy(&text).lines().filter(|it| !it.contains("from the dark"))
+        {
+            let at = line.split(' ').next().and_then(Seconds::parse);
+            next(at.unwrap_or_default(), Item::Line(line));
+        }
+    };
+    let report = replay_watched(&recordings, Some(&mut trace), &mut |at, node, local| {
+        lines(&mut next);
+        // As exact as the lines are, which keeps the items in order.
+        next(Time::from_nanos(at.as_nanos() / 1000 * 1000), Item::Core(node, local));
+    });
+    lines(&mut next);
+    report.map_err(|error| error.to_string())
+}
+
+/// The lines of a trace that were not read yet.
+#[derive(Clone, Default)]
+struct SharedText(Rc<RefCell<Vec<u8>>>);
+
+impl Write for SharedText {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.borrow_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Kept {
+    fn at(&self) -> Time {
+        match self {
+            Self::Line(line) => line.at,
+            Self::State(at, _) => *at,
+        }
+    }
+}
+
+impl State {
+    fn of(node: &Node, local: Time, at: Time) -> Self {
+        let raft = node.status(local);
+        let last = raft.last_log.index.0;
+        let shown = raft.log_base.0.max(last.saturating_sub(MAX_ENTRIES as u64)) + 1..=last;
+        Self {
+            condition: Condition::Running,
+            applied: node.applied(),
+            timing: node.timing(),
+            due: at + raft.deadline.since(local),
+            terms: shown.filter_map(|index| node.term_at(Index(index))).collect(),
+            raft,
+        }
+    }
+
+    fn status(&self, now: Time) -> ServerStatus {
+        let mut status = ServerStatus::new(self.raft.id, self.condition);
+        if status.is_down() {
+            let Status { term, voted_for, last_log, snapshot, .. } = self.raft;
+            (status.term, status.voted_for, status.last_log) = (term, voted_for, last_log);
+            status.sizes.snapshot.index = snapshot;
+        } else {
+            status.update(self.raft.clone(), self.applied, Some(self.due.since(now)));
+        }
+        status
+    }
+
+    fn entries(&self) -> Vec<Entry> {
+        let first = self.raft.last_log.index.0 + 1 - self.terms.len() as u64;
+        let entry = |(index, &term)| Entry {
+            index: Index(index),
+            term,
+            kind: "command",
+            text: String::new(),
+        };
+        (first..).zip(&self.terms).map(entry).collect()
+    }
+}
+
+impl States {
+    fn apply(&mut self, kept: &Kept) {
+        let (server, condition) = match kept {
+            Kept::State(_, state) => {
+                return drop(self.0.insert(state.raft.id, State::clone(state)));
+            }
+            Kept::Line(line) => match line.kind {
+                TraceKind::Crashed { server, .. } => (server, Condition::Crashed),
+                TraceKind::Stopped { server, .. } => (server, Condition::Stopped),
+                _ => return,
+            },
+        };
+        self.0.entry(server).and_modify(|state| state.condition = condition);
+    }
+}
+
+impl RecordingEngine {
+    pub(crate) fn new(incident: Arc<Incident>) -> Self {
+        let (window, chronicle, states) = Default::default();
+        Self { incident, window, now: Time::default(), played: 0, chronicle, states }
+    }
+
+    fn goto(&mut self, time: Time) -> Result<(), String> {
+        let time = time.min(self.incident.end);
+        let moves_window = !self.window.covers.contains(&time);
+        if moves_window {
+            self.window = self.incident.window_at(time)?;
+        }
+        if moves_window || time < self.now {
+            (self.played, self.states) = (0, self.window.before.clone());
+            self.chronicle = Chronicle::default();
+            for (id, State { raft, condition, .. }) in &self.states.0 {
+                let past = self.chronicle.servers.entry(*id).or_default();
+                past.role = (*condition == Condition::Running).then_some(raft.role);
+                (past.term, past.has_run) = (raft.term, true);
+            }
+        }
+        for kept in self.window.items[self.played..].iter().take_while(|it| it.at() <= time) {
+            self.played += 1;
+            self.states.apply(kept);
+            if let Kept::Line(line) = kept {
+                self.chronicle.add_line(line);
+            }
+        }
+        self.now = time;
+        Ok(())
+    }
+
+    /// Returns where a step leads: without a further stop, to that end of what is at hand.
+    fn stop(&self, stride: Stride, back: bool) -> Time {
+        let Window { covers, items, .. } = &self.window;
+        let arrival = |kept: &Kept| match kept {
+            Kept::Line(TraceEvent { at, kind: TraceKind::Delivered { .. }, .. }) => Some(*at),
+            _ => None,
+        };
+        let (stops, first, last): (Vec<_>, _, _) = match stride {
+            Stride::Message => {
+                let before = Time::from_nanos(covers.start.as_nanos().saturating_sub(1000));
+                (items.iter().filter_map(arrival).collect(), before, covers.end)
+            }
+            Stride::Event => {
+                let stops = self.incident.track.stops(stride).iter().copied().collect();
+                (stops, Time::default(), self.incident.end)
+            }
+        };
+        match back {
+            true => stops.into_iter().rfind(|at| *at < self.now).unwrap_or(first),
+            false => stops.into_iter().find(|at| *at > self.now).unwrap_or(last),
+        }
+    }
+
+    fn status(&self) -> ClusterStatus {
+        let servers = self.states.0.values().map(|state| state.status(self.now)).collect();
+        ClusterStatus::new(self.now, self.states.0.values().next().map(|it| it.timing), servers)
+    }
+
+    fn show(&mut self, time: Time) -> Result<Answer, String> {
+        self.goto(time)?;
+        let entries =
+            |it: &ServerStatus| self.states.0.get(&it.id).map_or_else(Vec::new, State::entries);
+        let frame = frame::frame(&self.status(), &self.chronicle, entries);
+        let violation = self.incident.violation.clone().filter(|it| it.at.0 <= self.now);
+        let (end, lamps) = (Moment(self.incident.end), frame::lamps(violation.as_slice()));
+        let happenings = self.chronicle.take_happenings();
+        Ok(Answer { frame: Some(Frame { end, lamps, ..frame }), happenings, ..Answer::default() })
+    }
+
+    fn jump(&mut self, time: Time) -> Result<Answer, String> {
+        Ok(Answer { happenings: Vec::new(), ..self.show(time)? })
+    }
+
+    fn with_tape(&self, answer: Answer) -> Answer {
+        let Incident { track, violation, .. } = &*self.incident;
+        let violation = violation.iter().map(|it| Mark {
+            at: it.at,
+            kind: "violation",
+            server: None,
+            text: it.text.clone(),
+        });
+        let tape = Tape {
+            title: Some(self.incident.name()),
+            terms: track.terms.clone().into(),
+            marks: track.marks.iter().cloned().chain(violation).collect(),
+            ..Tape::default()
+        };
+        Answer { tape: Some(tape), ..answer }
+    }
+
+    fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
+        let transcript = Transcript::new(|| false);
+        transcript.set_columns(columns);
+        let mut time = self.now;
+        match jangada_script::parse(line, &Variables::new()).map_err(|error| error.to_string())? {
+            None => {}
+            Some(Statement::Status) => transcript.table(&Table::Status(self.status())),
+            Some(Statement::Members) => transcript.table(&Table::Members(self.status())),
+            Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
+            Some(Statement::TimeTravel(TimeTravel::Goto(to))) => time = Time::default() + to,
+            Some(_) => return Err(ONLY_LOOKS.to_owned()),
+        }
+        Ok(Answer { output: Output::take(&transcript), ..self.jump(time)? })
+    }
+}
+
+impl Engine for RecordingEngine {
+    fn answer(&mut self, request: Request) -> Result<Answer, String> {
+        match request {
+            Request::Hello => {
+                Ok(Asked::Hello(Hello::new("recording", Some(self.incident.name()))).into())
+            }
+            Request::Help { topic } => Answer::help(topic.as_deref()),
+            Request::Open(open) => {
+                let transcript = Transcript::new(|| false);
+                transcript.add(LineKind::Result, &self.incident.report);
+                let answer = self.jump(open.at.unwrap_or_default().0)?;
+                Ok(Answer { output: Output::take(&transcript), ..self.with_tape(answer) })
+            }
+            Request::Frame => self.jump(self.now).map(|answer| self.with_tape(answer)),
+            Request::Goto { at } => self.jump(at.0),
+            Request::Play { to } => self.show(to.0),
+            Request::Step { by, back: true } => self.jump(self.stop(by, true)),
+            Request::Step { by, back: false } => self.show(self.stop(by, false)),
+            Request::Run { line, columns, .. } => self.look(&line, columns),
+            Request::Complete { .. } => {
+                Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
+            }
+            Request::Why { .. } | Request::Script | Request::Files { .. } => {
+                Err(ONLY_LOOKS.to_owned())
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Looks at a run, without changing it.
+
+use std::rc::Rc;
+
+use jangada_actors::{InFlight, ServerStatus};
+use jangada_files::{Answer, FileInfo, Query};
+use jangada_lab::replay::{Debugger, Watcher};
+use jangada_lab::run::{Screen, ShownCall};
+use jangada_raft::{Index, ServerId};
+use jangada_script::{CompletionContext, FileCall, Inquiry, OneServer};
+use jangada_storage::DiskKind;
+
+use super::run::{Run, text};
+use super::{rescue, tick_before};
+use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES};
+use crate::frame;
+use crate::message::Sent;
+use crate::protocol::{
+    Asked, Call, Cause, Dated, File, Files, Frame, Message, Moment, Script, Why,
+};
+
+/// The most characters of a call's line that a frame has.
+const MAX_CALL: usize = 200;
+
+impl Run {
+    pub(super) fn frame(&self) -> Result<Frame, String> {
+        let (debugger, present) = (self.debugger(), self.debugger().present());
+        let status = present.status().ok_or("the cluster has ended")?;
+        let entries = |server: &ServerStatus| {
+            let last = server.last_log.index;
+            let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
+            let after = Index(last.0.saturating_sub(MAX_ENTRIES as u64)).max(base);
+            let lines = present.inspect(present.sandbox().log(server.id, after, last));
+            lines.unwrap_or_default().into_iter().map(frame::entry).collect::<Vec<_>>()
+        };
+        // The chronicle must not be borrowed while the sandbox runs.
+        let mut logs = status.servers.iter().map(entries).collect::<Vec<_>>().into_iter();
+        let chronicle = &*self.chronicle.borrow();
+        let frame = frame::frame(&status, chronicle, |_| logs.next().unwrap_or_default());
+        let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
+        let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
+        let mut violations = chronicle.violations.clone();
+        violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
+        let (fingerprint, (begun, busy)) = (present.fingerprint(), debugger.progress());
+        Ok(Frame {
+            end: Moment(debugger.timeline().end().max(status.at)),
+            fingerprint: Some(format!("{}:{:016x}", fingerprint.lines, fingerprint.hash)),
+            begun,
+            busy,
+            messages,
+            calls: present.latest_calls().into_iter().map(call).collect(),
+            lamps: frame::lamps(&violations),
+            questions: frame::questions(&status, chronicle),
+            ..frame
+        })
+    }
+
+    pub(super) fn files(&self, server: ServerId) -> Result<Files, String> {
+        let present = self.debugger().present();
+        let status = present.status().ok_or("the cluster has ended")?;
+        let status = status.server(server).ok_or_else(|| format!("there is no {server}"))?;
+        let ask = |query: Query| {
+            let (applied, answer) =
+                present.inspect(present.sandbox().peek(server, query.encode()))?;
+            Some((applied, Answer::decode(&answer).ok()?))
+        };
+        let list = Query::List { after: None, limit: Files::MAX_FILES as u64 };
+        let Some((applied, Answer::List { files, more })) = ask(list) else {
+            return Ok(Files { server, applied: Index(0), files: Vec::new(), more: false });
+        };
+        // Contents in a snapshot are read from the disk, and the server would learn of its faults.
+        let harmless = present.sandbox().disks() == DiskKind::Memory
+            || status.sizes.snapshot.index == Index(0);
+        let file = |info: FileInfo| {
+            let fetch =
+                Query::Fetch { file: info.uuid.to_string(), offset: 0, limit: Files::MAX_TEXT };
+            let text = match harmless.then(|| ask(fetch)).flatten() {
+                Some((_, Answer::Fetched { bytes, .. })) => File::text(&bytes),
+                _ => None,
+            };
+            File { name: info.name.to_string(), size: info.size, revision: info.revision, text }
+        };
+        Ok(Files { server, applied, files: files.into_iter().map(file).collect(), more })
+    }
+
+    pub(super) fn complete(&self, line: &str) -> Asked {
+        let debugger = self.debugger();
+        let status = debugger.present().status();
+        let context = CompletionContext {
+            servers: status.iter().flat_map(|it| &it.servers).map(|server| server.id).collect(),
+            files: debugger.known_files(),
+            variables: debugger.variables().keys().cloned().collect(),
+        };
+        let completion = jangada_script::complete(line, line.len(), &context);
+        // JavaScript counts in UTF-16.
+        let start = line[..completion.start].encode_utf16().count();
+        Asked::Completion { start, candidates: completion.candidates }
+    }
+
+    pub(super) fn why(&self, inquiry: &Inquiry) -> Result<Why, String> {
+        rescue::note(|it| it.moves = false);
+        let answer = jangada_lab::why::explain(self.debugger().timeline(), inquiry, self.now());
+        let answer = answer.map_err(text)?;
+        let cause = |it: &jangada_why::Cause| Cause {
+            order: it.step,
+            at: Moment(it.at),
+            line: it.text.clone(),
+        };
+        let link = |it: &jangada_why::ChainLink| Dated { at: Moment(it.at), text: it.text.clone() };
+        let causes: Vec<_> = answer.verdict.causes().iter().map(cause).collect();
+        Ok(Why {
+            text: answer.to_string().trim_end().to_owned(),
+            chain: answer.chain.iter().map(link).collect(),
+            statement: answer.statement,
+            without: self.without(&causes)?,
+            causes,
+        })
+    }
+
+    /// Returns the run up to now without these orders, at the moment of the first.
+    fn without(&self, causes: &[Cause]) -> Result<Option<Script>, String> {
+        struct Unseen;
+        impl Screen for Unseen {}
+        let Some(at) = causes.iter().map(|cause| cause.at).min() else { return Ok(None) };
+        let steps = causes.iter().map(|cause| cause.order).collect();
+        let timeline = self.debugger().timeline().without(&steps);
+        let watcher = || -> Watcher { Box::new(|_, _| {}) };
+        let mut other = Debugger::new(timeline, Rc::new(Unseen), watcher).map_err(text)?;
+        // Lines may fail now, such as the recovery of a server that has not crashed.
+        other.goto(self.now()).map_err(text)?;
+        Ok(Some(Script { text: other.script().map_err(text)?, at }))
+    }
+}
+
+fn message(InFlight { number, from, to, message, sent, due, held, .. }: InFlight) -> Message {
+    Sent { number, from, to, message, at: sent }.view(if held { "held" } else { "flying" }, due)
+}
+
+fn call(ShownCall { number, command, server, began, ended, done, text }: ShownCall) -> Call {
+    let line = FileCall { at: server.map(OneServer::Number), command }.to_string();
+    let outcome = match (ended, done) {
+        (None, _) => "pending",
+        (_, Some(true)) => "done",
+        (_, Some(false)) => "refused",
+        (_, None) => "unknown",
+    };
+    let (line, began, ended) =
+        (line.chars().take(MAX_CALL).collect(), Moment(began), ended.map(Moment));
+    Call { id: number, line, server, began, ended, outcome, text }
+}

@@ -1,0 +1,159 @@
+//! The engine over a sandbox in virtual time, with time travel.
+//!
+//! What it runs comes from strangers. So its thread is confined, a run has [`Limits`], and a request
+//! that breaks the engine leaves the run as it was before (`rescue`).
+
+mod inspect;
+mod rescue;
+mod run;
+mod tape;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_invariants::panic_message;
+use jangada_lab::confinement::Confinement;
+use jangada_raft::Time;
+use jangada_script::Statement;
+
+use self::rescue::Budget;
+pub(crate) use self::rescue::Rescue;
+use self::run::Run;
+use crate::examples;
+use crate::protocol::{Answer, Asked, Engine, Hello, Limits, Moment, Open, Request, Script};
+
+/// A scenario that the user of `jangada web` has named, and the files that it reads.
+#[derive(Clone)]
+pub(crate) struct Given {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) files: BTreeMap<PathBuf, Bytes>,
+}
+
+pub(crate) struct SandboxEngine {
+    given: Option<Given>,
+    budget: Rc<Budget>,
+    run: Option<Run>,
+}
+
+impl SandboxEngine {
+    /// Creates an engine, and confines this thread for good.
+    pub(crate) fn new(given: Option<Given>, limits: Limits) -> Self {
+        let budget = Rc::new(Budget::new(limits));
+        let mut files = examples::files();
+        files.extend(given.iter().flat_map(|given| given.files.clone()));
+        let watched = budget.clone();
+        Confinement { files, gives_up: Box::new(move |lines| watched.is_spent(lines)) }.enter();
+        Self { given, budget, run: None }
+    }
+
+    fn carry_out(&mut self, request: Request) -> Result<Answer, String> {
+        match request {
+            Request::Hello => Ok(Asked::Hello(self.hello()).into()),
+            Request::Help { topic } => Answer::help(topic.as_deref()),
+            Request::Open(open) => self.open(open),
+            Request::Frame => self.run()?.show_all(),
+            Request::Run { line, wait, columns } => {
+                let run = self.run()?;
+                run.transcript.set_columns(columns);
+                match jangada_script::parse(&line, run.session.debugger.variables()) {
+                    Ok(Some(Statement::Why(inquiry))) => {
+                        let why = run.why(&inquiry)?;
+                        jangada_lab::run::Screen::print(&*run.transcript, &why.text);
+                        Ok(Answer { why: Some(why), ..run.show(Ok(()))? })
+                    }
+                    _ => run.carry_out(&line, wait.unwrap_or(true)),
+                }
+            }
+            Request::Goto { at } => self.run()?.goto(at.0),
+            Request::Play { to } => self.run()?.play(to.0),
+            Request::Step { by, back } => self.run()?.step(by, back),
+            Request::Why { question } => {
+                let inquiry = jangada_script::Inquiry::parse(&question);
+                let why = self.run()?.why(&inquiry.map_err(|error| error.to_string())?)?;
+                Ok(Answer { why: Some(why), ..Answer::default() })
+            }
+            Request::Script => Ok(Asked::Script(self.run()?.script()?).into()),
+            Request::Files { server } => Ok(Asked::Files(self.run()?.files(server)?).into()),
+            Request::Complete { line } => Ok(self.run()?.complete(&line).into()),
+        }
+    }
+
+    fn run(&mut self) -> Result<&mut Run, String> {
+        self.run.as_mut().ok_or_else(|| "no run is open: reload the page".to_owned())
+    }
+
+    fn hello(&self) -> Hello {
+        Hello {
+            museum: cfg!(feature = "museum"),
+            examples: examples::list(),
+            limits: self.budget.limits,
+            ..Hello::new("sandbox", self.given.as_ref().map(|given| given.name.clone()))
+        }
+    }
+
+    fn open(&mut self, Open { text, example, lesson, seed, at }: Open) -> Result<Answer, String> {
+        let (title, text) = match (text, example, lesson, &self.given) {
+            (Some(text), ..) => (None, text),
+            (_, Some(name), ..) => (Some(name.clone()), examples::named(&name)?.to_owned()),
+            (_, _, Some(name), _) => return Err(format!("there is no lesson `{name}`")),
+            (.., Some(given)) if seed.is_none() => (Some(given.name.clone()), given.text.clone()),
+            _ => (None, playground(seed.unwrap_or(jangada_script::Scenario::SEED))),
+        };
+        let script = Script { text, at: at.unwrap_or_default() };
+        rescue::note(|it| it.opening = Some((title.clone(), script.clone())));
+        let run = Run::open(title, &script, None, self.budget.clone())?;
+        self.run.insert(run).show_all()
+    }
+
+    /// Opens the run again that a request has broken, and says what was wrong with the request.
+    pub(crate) fn rescue(&mut self, rescue: Rescue) -> Answer {
+        let Rescue { title, script, line, wall, error } = rescue;
+        self.run = None;
+        self.budget.renew();
+        let reopen = |script: Script| {
+            let run = Run::open(title, &script, wall.clone(), self.budget.clone())?;
+            let run = self.run.insert(run);
+            if let Some(wall) = wall {
+                if let Some(line) = line.filter(|_| wall.at > script.at) {
+                    run.carry_out(&line, false)?;
+                }
+                run.meet(wall)?;
+            }
+            run.show_all()
+        };
+        let answer = script.map(reopen).and_then(Result::ok).unwrap_or_default();
+        Answer { error: Some(error), ..answer }
+    }
+}
+
+impl Engine for SandboxEngine {
+    fn answer(&mut self, request: Request) -> Result<Answer, String> {
+        self.budget.renew();
+        rescue::note(|it| (it.opening, it.line, it.moves) = (None, None, false));
+        catch_unwind(AssertUnwindSafe(|| self.carry_out(request))).unwrap_or_else(|payload| {
+            let rescue = Rescue::before(panic_message(&*payload).unwrap_or_default());
+            Ok(self.rescue(rescue))
+        })
+    }
+}
+
+/// Returns the scenario with which the page begins: the Raft of the paper, with messages that take
+/// long enough to be seen.
+fn playground(seed: u64) -> String {
+    format!("servers 5\nseed {seed}\nraft paper\nlatency 15ms\n")
+}
+
+/// Returns the last tick of the virtual clock that is not after this time.
+fn tick(time: Time) -> Time {
+    const TICK: u64 = 1_000_000;
+    Time::from_nanos(time.as_nanos() / TICK * TICK)
+}
+
+/// Returns the last tick before this moment.
+fn tick_before(Moment(time): Moment) -> Time {
+    tick(Time::from_nanos(time.as_nanos().saturating_sub(1)))
+}

@@ -1,0 +1,326 @@
+//! One run, and how the page moves in it.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jangada_console::{LineKind, Session, Transcript};
+use jangada_lab::replay::{Debugger, StopReason, Timeline, Until};
+use jangada_lab::run::Failure;
+use jangada_raft::Time;
+use jangada_script::Scenario;
+
+use super::rescue::{self, Budget};
+use super::{tick, tick_before};
+use crate::chronicle::{Chronicle, Track, Violated};
+use crate::protocol::{Answer, Moment, Output, Script, Stride, Tape};
+
+/// How much virtual time passes between two looks at the limits.
+const SLICE: Duration = Duration::from_millis(250);
+/// How far ahead a step looks.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Run {
+    pub(super) session: Session,
+    pub(super) transcript: Rc<Transcript>,
+    /// Of the present replay.
+    pub(super) chronicle: Rc<RefCell<Chronicle>>,
+    /// The track of an earlier replay, which has come further.
+    pub(super) ahead: Rc<RefCell<Track>>,
+    pub(super) budget: Rc<Budget>,
+    pub(super) title: Option<String>,
+    /// The scenario that was opened.
+    pub(super) source: String,
+    /// When its last line ends.
+    pub(super) source_end: Time,
+    /// Whether the timeline is no longer that of `source`.
+    pub(super) changed: bool,
+    /// The whole timeline as a scenario, as of the last time that nothing lay ahead.
+    text: String,
+    pub(super) wall: Option<Violated>,
+    sent_tape: Option<Tape>,
+}
+
+impl Run {
+    /// Runs a scenario to its end, so that its tape is known, and goes to the moment of the script.
+    pub(super) fn open(
+        title: Option<String>,
+        script: &Script,
+        wall: Option<Violated>,
+        budget: Rc<Budget>,
+    ) -> Result<Self, String> {
+        let (size, most) = (script.text.len(), budget.limits.script_bytes);
+        if size > most {
+            return Err(format!(
+                "the scenario has {size} bytes, and the page takes at most {most}; `jangada run` \
+                 takes more"
+            ));
+        }
+        let name = title.as_deref().unwrap_or("scenario");
+        let scenario = Scenario::parse(script.text.as_bytes());
+        let scenario = scenario.map_err(|error| error.report(name).trim_end().to_owned())?;
+        let chronicle = Rc::<RefCell<Chronicle>>::default();
+        let (seen, limits) = (chronicle.clone(), budget.limits);
+        let transcript = Rc::new(Transcript::new(move || {
+            let track = &seen.borrow().track;
+            track.lines > limits.lines || track.end >= limits.end()
+        }));
+        let timeline = Timeline::new(&scenario, Path::new(name));
+        let session = Session::transcribed(timeline, transcript.clone()).map_err(text)?;
+        let mut run = Self {
+            session,
+            transcript,
+            chronicle,
+            ahead: Rc::default(),
+            budget,
+            title,
+            source: script.text.clone(),
+            source_end: Time::default(),
+            changed: false,
+            text: script.text.clone(),
+            wall,
+            sent_tape: None,
+        };
+        run.observe()?;
+        rescue::note(|it| it.moves = true);
+        let last = run.last_moment();
+        while run.debugger().has_steps() && run.now() < last {
+            run.check_lines()?;
+            let time = last.min(run.now() + SLICE);
+            run.session.debugger.go(Until { time, finished: true, seen: None });
+        }
+        if run.debugger().has_steps() && run.wall.is_none() {
+            return Err(run.budget.at_limit());
+        }
+        run.transcript.take();
+        run.source_end = run.now();
+        run.jump(script.at.0)?;
+        Ok(run)
+    }
+
+    /// Has every replay write the chronicle.
+    fn observe(&mut self) -> Result<(), String> {
+        let (chronicle, ahead) = (self.chronicle.clone(), self.ahead.clone());
+        let observed = self.session.debugger.observe(move |sandbox| {
+            let (Chronicle { track, .. }, ahead) = (chronicle.take(), &mut *ahead.borrow_mut());
+            if track.lines > ahead.lines {
+                *ahead = track;
+            }
+            rescue::note_sandbox(sandbox.clock(), &chronicle);
+            let (lines, facts) = (chronicle.clone(), chronicle.clone());
+            sandbox.events().watch_trace(move |line| lines.borrow_mut().add_line(line));
+            sandbox.events().watch_facts(move |at, fact| facts.borrow_mut().add_fact(at, fact));
+        });
+        observed.map_err(text)
+    }
+
+    pub(super) fn debugger(&self) -> &Debugger {
+        &self.session.debugger
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.debugger().now()
+    }
+
+    fn last_moment(&self) -> Time {
+        self.wall.as_ref().map_or(self.budget.limits.end(), |wall| tick_before(wall.at))
+    }
+
+    fn check_lines(&self) -> Result<(), String> {
+        match self.chronicle.borrow().track.lines > self.budget.limits.lines {
+            true => Err(self.budget.at_limit()),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if time cannot pass.
+    fn check_room(&self) -> Result<(), String> {
+        match &self.wall {
+            _ if self.now() < self.last_moment() => self.check_lines(),
+            Some(wall) => Err(rescue::at_wall(wall)),
+            None => Err(self.budget.at_limit()),
+        }
+    }
+
+    /// Goes to a moment, or as near as the limits allow, and shows nothing of the way.
+    fn jump(&mut self, time: Time) -> Result<(), String> {
+        let time = tick(time).min(self.last_moment());
+        loop {
+            let next = time.min(self.now() + SLICE);
+            // The failures of its lines are shown when they are played.
+            self.session.debugger.goto(next).map_err(text)?;
+            if next == time || self.check_lines().is_err() {
+                break;
+            }
+        }
+        self.complete_moment();
+        self.chronicle.borrow_mut().take_happenings();
+        Ok(())
+    }
+
+    /// Lets everything happen that belongs to the present moment, which a frame shows as a whole.
+    /// At time zero the debugger waits before the first line, where looking would change the run.
+    fn complete_moment(&mut self) {
+        let until = Until::time(self.now());
+        while let StopReason::Failed { step, failure } = self.session.debugger.go(until) {
+            self.report(step, failure);
+        }
+    }
+
+    fn report(&self, step: usize, failure: Failure) {
+        self.transcript.add(LineKind::Error, &self.debugger().placed(step, failure).to_string());
+    }
+
+    pub(super) fn goto(&mut self, time: Time) -> Result<Answer, String> {
+        self.keep_text();
+        rescue::note(|it| it.moves = true);
+        self.jump(time)?;
+        self.show(if self.now() < tick(time) { self.check_room() } else { Ok(()) })
+    }
+
+    /// Goes to the last moment before a wall.
+    pub(super) fn meet(&mut self, wall: Violated) -> Result<(), String> {
+        self.wall = Some(wall);
+        self.jump(self.last_moment())
+    }
+
+    pub(super) fn play(&mut self, time: Time) -> Result<Answer, String> {
+        if tick(time) < self.now() {
+            return self.goto(time);
+        }
+        let played = self.play_until(tick(time), |_| false);
+        self.show(played.map(drop))
+    }
+
+    /// Lets time pass until this moment, a new violation, or until `is_there` says so. Returns
+    /// whether it has stopped early.
+    fn play_until(
+        &mut self,
+        time: Time,
+        is_there: impl Fn(&Track) -> bool,
+    ) -> Result<bool, String> {
+        rescue::note(|it| it.moves = true);
+        self.session.debugger.skip_output();
+        let chronicle = self.chronicle.clone();
+        let known = chronicle.borrow().violations.len();
+        let seen = || {
+            let chronicle = chronicle.borrow();
+            chronicle.violations.len() > known || is_there(&chronicle.track)
+        };
+        while self.now() < time && !seen() {
+            self.check_room()?;
+            let next = time.min(self.now() + SLICE).min(self.last_moment());
+            let until = Until { time: next, finished: false, seen: Some(&seen) };
+            match self.session.debugger.go(until) {
+                StopReason::Failed { step, failure } => self.report(step, failure),
+                StopReason::Seen => {}
+                StopReason::Reached | StopReason::Finished => continue,
+            }
+            self.complete_moment();
+        }
+        Ok(seen())
+    }
+
+    pub(super) fn step(&mut self, stride: Stride, back: bool) -> Result<Answer, String> {
+        let now = self.now();
+        if back {
+            let before = self.chronicle.borrow().track.stop_before(stride, now);
+            return self.goto(before.unwrap_or_default());
+        }
+        let is_there = |track: &Track| track.stops(stride).back().is_some_and(|at| *at > now);
+        let stepped = self.play_until(now + STEP_TIMEOUT, is_there).and_then(|found| {
+            let what = match stride {
+                Stride::Message => "no message has arrived",
+                Stride::Event => "nothing has happened",
+            };
+            found.then_some(()).ok_or_else(|| format!("{what} for {} s", STEP_TIMEOUT.as_secs()))
+        });
+        self.show(stepped)
+    }
+
+    /// Carries out a line of the prompt.
+    pub(super) fn carry_out(&mut self, line: &str, waits: bool) -> Result<Answer, String> {
+        self.keep_text();
+        if self.text.len() + line.len() > self.budget.limits.script_bytes {
+            return Err(format!(
+                "with this line the run would be longer than a scenario on the page can be, {} \
+                 bytes; `rewind` and `fork` make room",
+                self.budget.limits.script_bytes
+            ));
+        }
+        rescue::note(|it| (it.line, it.moves) = (Some(line.to_owned()), true));
+        let steps = self.debugger().timeline().steps().to_vec();
+        self.session.waits = waits;
+        let done = self.session.carry_out(line).map_err(text)?;
+        let lines = |steps: &[jangada_lab::replay::Step]| {
+            steps.iter().map(|step| (step.line, step.text.clone())).collect::<Vec<_>>()
+        };
+        if lines(&steps) != lines(self.debugger().timeline().steps()) {
+            (self.changed, self.wall) = (true, None);
+        }
+        if !self.debugger().has_future() {
+            self.ahead.take();
+        }
+        self.complete_moment();
+        self.keep_text();
+        let stopped =
+            self.check_lines().and_then(|()| match self.now() < self.budget.limits.end() {
+                true => Ok(()),
+                false => Err(self.budget.at_limit()),
+            });
+        self.show(done.map(drop).map_err(text).and(stopped))
+    }
+
+    /// Writes the timeline down while nothing lies ahead: a debugger knows only what it has played.
+    fn keep_text(&mut self) {
+        if self.changed
+            && !self.debugger().has_future()
+            && let Ok(text) = self.write_text()
+        {
+            self.text = text;
+        }
+    }
+
+    fn write_text(&self) -> Result<String, Failure> {
+        self.debugger().script()
+    }
+
+    pub(super) fn script(&mut self) -> Result<Script, String> {
+        if self.changed && !self.debugger().has_future() {
+            self.text = self.write_text().map_err(text)?;
+        }
+        Ok(Script { text: self.text.clone(), at: Moment(self.now()) })
+    }
+
+    /// Answers with the present frame, and with the tape even if it has not changed.
+    pub(super) fn show_all(&mut self) -> Result<Answer, String> {
+        self.sent_tape = None;
+        self.show(Ok(()))
+    }
+
+    /// Answers with the present frame, and with the error if what led to it has failed.
+    pub(super) fn show(&mut self, done: Result<(), String>) -> Result<Answer, String> {
+        let (frame, tape) = (self.frame()?, Some(self.tape()));
+        let is_new = tape != self.sent_tape;
+        self.sent_tape = tape;
+        rescue::note(|it| {
+            it.title.clone_from(&self.title);
+            let script = it.script.get_or_insert_default();
+            script.text.clone_from(&self.text);
+            script.at = frame.now;
+        });
+        Ok(Answer {
+            error: done.err(),
+            output: Output::take(&self.transcript),
+            frame: Some(frame),
+            tape: self.sent_tape.as_ref().filter(|_| is_new).cloned(),
+            happenings: self.chronicle.borrow_mut().take_happenings(),
+            ..Answer::default()
+        })
+    }
+}
+
+pub(super) fn text(error: impl ToString) -> String {
+    error.to_string()
+}

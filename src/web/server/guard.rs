@@ -1,0 +1,30 @@
+//! Keeps other sites in the browser, and other users of the machine, away from the engine.
+
+use actix_web::HttpRequest;
+use actix_web::http::header::{HOST, ORIGIN};
+
+/// Returns the path after the secret, or why the request is refused.
+pub(super) fn check<'a>(request: &'a HttpRequest, secret: &str) -> Result<&'a str, &'static str> {
+    // A site can point its own name at this machine, but the browser still sends that name.
+    let mut hosts = request.headers().get_all(HOST).map(|host| host.to_str().unwrap_or_default());
+    let host = hosts.next().filter(|host| is_loopback(host) && hosts.next().is_none());
+    let host = host.ok_or("this page is served only as 127.0.0.1 or localhost")?;
+    let own = format!("http://{host}");
+    if request.headers().get_all(ORIGIN).any(|origin| *origin != *own) {
+        return Err("this page answers no other site");
+    }
+    let path = request.path().strip_prefix('/').unwrap_or_default();
+    let (given, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+    // Hashes are compared in constant time.
+    match blake3::hash(given.as_bytes()) == blake3::hash(secret.as_bytes()) {
+        true => Ok(rest),
+        false => Err("open the whole address that `jangada web` has printed: it has a secret"),
+    }
+}
+
+/// Whether a host is this machine. The port may be any, because a tunnel has one of its own.
+fn is_loopback(host: &str) -> bool {
+    let is_port = |(_, port): &(&str, &str)| port.parse::<u16>().is_ok();
+    let name = host.rsplit_once(':').filter(is_port).map_or(host, |(name, _)| name);
+    ["127.0.0.1", "localhost", "[::1]"].iter().any(|known| name.eq_ignore_ascii_case(known))
+}

@@ -1,0 +1,144 @@
+//! `jangada web`: serves the page and an engine to a browser on this machine.
+
+mod guard;
+mod subject;
+mod tabs;
+
+use std::borrow::Cow;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+
+use actix_web::http::{Method, StatusCode, header};
+use actix_web::middleware::DefaultHeaders;
+use actix_web::web::{self, Data, Payload};
+use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
+use uuid::Uuid;
+
+pub use self::subject::Subject;
+use self::tabs::Tabs;
+use crate::protocol::Limits;
+
+const PAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
+
+/// The page loads only its own files, talks only to its engine, and is shown in no other page.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+                      img-src 'self' data: blob:; connect-src 'self'; base-uri 'none'; \
+                      form-action 'none'; frame-ancestors 'none'";
+/// The longest request: JSON needs up to six bytes for one of a scenario.
+const MAX_REQUEST: usize = 8 * Limits::DEFAULT.script_bytes;
+const MAX_CONNECTIONS: usize = 256;
+
+/// A port on the loopback interface, at which the page will be served.
+pub struct Server {
+    listener: TcpListener,
+    address: SocketAddr,
+    site: Site,
+}
+
+struct Site {
+    /// The first segment of every path. Other users of the machine can reach the port, too.
+    secret: String,
+    tabs: Tabs,
+}
+
+jangada_actors::impl_debug!(Server, Subject);
+
+impl Server {
+    /// Listens on this port, or on a free one if it is 0.
+    ///
+    /// # Errors
+    /// If the port cannot be had.
+    pub fn bind(subject: Subject, port: u16) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        let site = Site { secret: Uuid::new_v4().simple().to_string(), tabs: Tabs::new(subject) };
+        Ok(Self { address: listener.local_addr()?, listener, site })
+    }
+
+    /// Returns the address of the page, which contains the secret.
+    pub fn url(&self) -> String {
+        format!("http://{}/{}/", self.address, self.site.secret)
+    }
+
+    /// Serves until the process ends.
+    ///
+    /// # Errors
+    /// If the system refuses a thread or a runtime.
+    pub fn serve(self) -> io::Result<()> {
+        let site = Data::new(self.site);
+        let app = move || {
+            let headers = DefaultHeaders::new()
+                .add((header::CONTENT_SECURITY_POLICY, POLICY))
+                .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+                // The address has the secret.
+                .add((header::REFERRER_POLICY, "same-origin"))
+                .add((header::CACHE_CONTROL, "no-store"))
+                .add(("cross-origin-resource-policy", "same-origin"));
+            App::new().app_data(site.clone()).wrap(headers).default_service(web::to(respond))
+        };
+        actix_rt::System::new().block_on(async {
+            let server = HttpServer::new(app).workers(1).max_connections(MAX_CONNECTIONS);
+            // A frame is small, and the page waits for each.
+            server.tcp_nodelay(true).disable_signals().listen(self.listener)?.run().await
+        })
+    }
+}
+
+async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpResponse {
+    let path = match guard::check(&request, &site.secret) {
+        Ok(path) => path,
+        Err(why) => return refuse(StatusCode::FORBIDDEN, why),
+    };
+    match (request.method(), path.strip_prefix("/engine/")) {
+        (&Method::POST, Some(tab)) => {
+            let Ok(Ok(body)) = body.to_bytes_limited(MAX_REQUEST).await else {
+                let most = Limits::DEFAULT.script_bytes;
+                let why = format!("this is too long: the page takes at most {most} bytes");
+                return refuse(StatusCode::PAYLOAD_TOO_LARGE, &why);
+            };
+            match site.tabs.ask(tab, body).await {
+                Ok(answer) => HttpResponse::Ok().content_type("application/json").body(answer),
+                Err(why) => refuse(StatusCode::SERVICE_UNAVAILABLE, &why),
+            }
+        }
+        // The page's own addresses are relative.
+        (&Method::GET | &Method::HEAD, None) if path.is_empty() => HttpResponse::Found()
+            .insert_header((header::LOCATION, format!("/{}/", site.secret)))
+            .finish(),
+        (&Method::GET | &Method::HEAD, None) => {
+            let name = if path == "/" { "index.html" } else { &path[1..] };
+            match file(name) {
+                Some(text) => {
+                    HttpResponse::Ok().content_type(media_type(name)).body(text.into_owned())
+                }
+                None => refuse(StatusCode::NOT_FOUND, "the page has no such file"),
+            }
+        }
+        _ => refuse(StatusCode::METHOD_NOT_ALLOWED, "GET a file, or POST to the engine"),
+    }
+}
+
+fn refuse(status: StatusCode, why: &str) -> HttpResponse {
+    HttpResponse::build(status).content_type("text/plain; charset=utf-8").body(format!("{why}\n"))
+}
+
+/// Returns a file of the page. For work on the page, a build for debugging takes it from the folder
+/// `JANGADA_PAGE`, if that is set.
+fn file(name: &str) -> Option<Cow<'static, str>> {
+    match std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions)) {
+        Some(_) if name.split('/').any(|part| part.is_empty() || part.starts_with('.')) => None,
+        Some(folder) => {
+            std::fs::read_to_string(std::path::Path::new(&folder).join(name)).ok().map(Cow::from)
+        }
+        None => PAGE.iter().find(|(known, _)| *known == name).map(|(_, text)| Cow::from(*text)),
+    }
+}
+
+fn media_type(name: &str) -> &'static str {
+    match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    }
+}

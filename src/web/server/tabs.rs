@@ -1,0 +1,73 @@
+//! An engine for each tab of the browser, on a thread of its own.
+
+use std::io;
+use std::sync::Mutex;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::Subject;
+
+/// The most engines. A further tab ends the one that was used least recently.
+const MAX_TABS: usize = 8;
+/// The most requests that wait for an engine. The page sends one at a time.
+const MAX_WAITING: usize = 4;
+const MAX_NAME: usize = 64;
+/// As the main thread has: scenarios nest their futures deeply.
+const STACK_BYTES: usize = 8 << 20;
+
+type Requests = SyncSender<(Bytes, oneshot::Sender<String>)>;
+
+pub(super) struct Tabs {
+    subject: Subject,
+    /// By the names that the tabs have chosen, the latest last.
+    engines: Mutex<Vec<(String, Requests)>>,
+}
+
+impl Tabs {
+    pub(super) fn new(subject: Subject) -> Self {
+        Self { subject, engines: Mutex::default() }
+    }
+
+    /// Returns the answer of a tab's engine, or why there is none.
+    pub(super) async fn ask(&self, tab: &str, request: Bytes) -> Result<String, String> {
+        if tab.len() > MAX_NAME {
+            return Err(format!("the name of a tab has at most {MAX_NAME} bytes"));
+        }
+        let engine =
+            self.engine(tab).map_err(|error| format!("cannot start an engine: {error}"))?;
+        let (reply, answer) = oneshot::channel();
+        let gone = "the engine of this tab is busy, or has ended: reload the page";
+        engine.try_send((request, reply)).map_err(|_| gone)?;
+        Ok(answer.await.map_err(|_| gone)?)
+    }
+
+    fn engine(&self, tab: &str) -> io::Result<Requests> {
+        let mut engines = self.engines.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let engine = match engines.iter().position(|(name, _)| name == tab) {
+            Some(place) => engines.remove(place).1,
+            None => self.start()?,
+        };
+        if engines.len() == MAX_TABS {
+            engines.remove(0);
+        }
+        engines.push((tab.to_owned(), engine.clone()));
+        Ok(engine)
+    }
+
+    /// Starts an engine, which ends when its sender is dropped.
+    fn start(&self) -> io::Result<Requests> {
+        let (sender, requests): (Requests, _) = sync_channel(MAX_WAITING);
+        let subject = self.subject.clone();
+        let thread = std::thread::Builder::new().name("engine".to_owned()).stack_size(STACK_BYTES);
+        thread.spawn(move || {
+            let mut engine = subject.engine();
+            for (request, reply) in requests {
+                // The tab may have been closed.
+                let _ = reply.send(engine.answer_json(&request));
+            }
+        })?;
+        Ok(sender)
+    }
+}

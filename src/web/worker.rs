@@ -1,0 +1,48 @@
+//! The entry of the engine in WebAssembly. `page/engines/wasm.js` is its host.
+//!
+//! A request comes on standard input and its answer goes to standard output, so that neither side
+//! touches the memory of the other.
+
+use std::cell::RefCell;
+use std::io::{self, Read, Write};
+
+use jangada_invariants::panic_message;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::protocol::{Engine, Limits};
+use crate::sandbox::{Rescue, SandboxEngine};
+
+/// The last words of an engine, and the first request to the next.
+#[derive(Deserialize)]
+struct LastWords {
+    rescue: Rescue,
+}
+
+thread_local! {
+    static ENGINE: RefCell<SandboxEngine> = {
+        std::panic::set_hook(Box::new(|info| {
+            let rescue = Rescue::up_to(panic_message(info.payload()).unwrap_or_default());
+            write(&json!({ "rescue": rescue }).to_string());
+        }));
+        RefCell::new(SandboxEngine::new(None, Limits::DEFAULT))
+    };
+}
+
+/// Answers one request.
+#[expect(unsafe_code, reason = "the host calls it by this name, which nothing else has")]
+#[unsafe(no_mangle)]
+extern "C" fn jangada_answer() {
+    let mut request = Vec::new();
+    io::stdin().read_to_end(&mut request).expect("invariant: the host has the request in memory");
+    write(&ENGINE.with_borrow_mut(|engine| match serde_json::from_slice(&request) {
+        Ok(LastWords { rescue }) => engine.rescue(rescue).json(),
+        Err(_) => engine.answer_json(&request),
+    }));
+}
+
+fn write(text: &str) {
+    let mut out = io::stdout().lock();
+    // The host takes everything.
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
