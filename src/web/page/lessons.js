@@ -1,6 +1,6 @@
 // What a student does in a lesson. The engine judges it; the browser remembers what was solved.
 
-import { pause, play, seek } from "./player.js";
+import { goTo, pause, play } from "./player.js";
 import { recall, remember } from "./preferences.js";
 import { run } from "./session.js";
 import { changed, notify, onChange, state } from "./state.js";
@@ -50,6 +50,6 @@ export async function carryOut(solution) {
 export async function replay() {
   const from = state.tape.orders.find(({ typed }) => typed)?.at ?? 0;
   const end = state.frame?.end ?? 0;
-  await seek(from);
+  await goTo(from);
   play(end, Math.max(state.pace, (end - from) / LONGEST_REPLAY));
 }

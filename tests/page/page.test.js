@@ -1,0 +1,12 @@
+// All tests of the page, in one process: they share one browser and one `jangada web`.
+
+import { after } from "node:test";
+import { stop } from "./support.js";
+import "./newcomer.js";
+import "./controls.js";
+import "./lessons.js";
+import "./talks.js";
+import "./sharing.js";
+import "./access.js";
+
+after(stop);
