@@ -8,5 +8,6 @@ import "./lessons.js";
 import "./talks.js";
 import "./sharing.js";
 import "./access.js";
+import "./watching.js";
 
 after(stop);

@@ -23,7 +23,7 @@ export function linkOf(frame, from, to) {
  * @param {Frame} frame
  */
 export function usualLatency({ links, servers }) {
-  const latencies = links.map((link) => link.latency).sort((a, b) => b - a);
+  const latencies = links.map((link) => Math.round(link.latency)).sort((a, b) => b - a);
   return latencies[Math.floor((servers.length * (servers.length - 1)) / 2)] ?? 0;
 }
 
@@ -35,7 +35,7 @@ export function usualLatency({ links, servers }) {
 export function oddities({ latency, loss, duplicate, reorder }, usual) {
   const rates = Object.entries({ lost: loss, twice: duplicate, reordered: reorder });
   return [
-    ...(latency === usual ? [] : [`${latency} ms`]),
+    ...(Math.abs(latency - usual) < 1 ? [] : [`${Math.round(latency * 10) / 10} ms`]),
     ...rates
       .filter(([, rate]) => rate > 0)
       .map(([what, rate]) => `${Math.round(rate * 100)}% ${what}`),
