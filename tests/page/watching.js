@@ -21,7 +21,7 @@ async function freeAddresses(count) {
 
 async function startCluster() {
   const addresses = await freeAddresses(2 * IDS.length);
-  const peers = IDS.flatMap((id) => ["--peer", `${id}=${addresses[id - 1]}`]);
+  const peers = ["--peers", IDS.map((id) => `${id}=${addresses[id - 1]}`).join()];
   return IDS.map((id) => {
     const [data, http] = [join(folder(), `d${id}`), addresses[IDS.length + id - 1]];
     const own = ["--id", `${id}`, "--data", data, "--cluster", CLUSTER, "--log", "off"];
@@ -34,7 +34,7 @@ async function startCluster() {
 test("a real cluster is shown live, and afterwards from its black boxes", { skip: !ENGINES.includes("native") }, async (t) => {
   const servers = await startCluster();
   const urls = servers.map(({ url }) => url).join();
-  execFileSync(PROGRAM, ["put", "-", "poem.txt", "--connect", urls], { input: "sea and sail" });
+  execFileSync(PROGRAM, ["put", "-", "poem.txt", "--endpoints", urls], { input: "sea and sail" });
 
   const live = await visit(t, await serve("--connect", urls));
   await live.sees("\\d", "leader");
