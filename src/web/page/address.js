@@ -13,15 +13,13 @@ export function followAddress() {
   let timer = 0;
   addEventListener("hashchange", () => void openLink(location.hash));
   onChange(() => {
-    const { tape, frame, playing } = state;
-    const mark = [
-      tape.title,
-      tape.orders.length,
-      playing || frame?.fingerprint,
-      playing || frame?.now,
-    ];
-    if (mark.join() === written) return;
-    written = mark.join();
+    const { tape, frame, playing, stop, tour } = state;
+    // Until a newcomer has done something, reloading begins anew.
+    if (tour === "crash" && !tape.orders.some(({ typed }) => typed)) return;
+    const moment = playing || [frame?.now, frame?.fingerprint];
+    const mark = [tape.title, tape.orders.length, stop, moment].join();
+    if (mark === written) return;
+    written = mark;
     clearTimeout(timer);
     timer = setTimeout(write, SETTLE_MS);
   });
@@ -29,7 +27,14 @@ export function followAddress() {
 
 async function write() {
   const before = location.hash;
-  const { script } = await ask({ op: "script" });
-  const fragment = script && (await encode(script));
+  const fragment = await present();
   if (fragment && location.hash === before) history.replaceState(null, "", fragment);
+}
+
+async function present() {
+  const { stop, tape, hello } = state;
+  const example = hello?.examples.find(({ name }) => name === tape.title);
+  if (stop !== null && example && !tape.orders.some(({ typed }) => typed)) return `#talk=${example.name}`;
+  const { script } = await ask({ op: "script" });
+  return script && encode(script);
 }

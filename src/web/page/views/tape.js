@@ -35,7 +35,7 @@ export function tape(frame) {
   const violations = tape.marks.filter(({ kind }) => kind === "violation");
   const orders = thinned([...marks, ...acts, ...causes]).sort((a, b) => a.at - b.at);
   /** @param {{ target: HTMLInputElement }} event */
-  const chosen = ({ target }) => Math.min(target.valueAsNumber, frame.end);
+  const chosen = ({ target }) => (target.valueAsNumber = Math.min(target.valueAsNumber, frame.end));
   return [
     h(
       "div.lanes",
