@@ -8,7 +8,13 @@ const closing = [];
 try {
   const demo = readFileSync(join(ROOT, "examples/demo.jangada"), "utf8");
   const looks = { viewport: { width: 1280, height: 760 }, reducedMotion: "no-preference" };
-  const user = await visitRun({ after: (close) => closing.push(close) }, ENGINES.at(-1), demo.split("\nheal\n")[0], 0, looks);
+  const user = await visitRun(
+    { after: (close) => closing.push(close) },
+    ENGINES.at(-1),
+    demo.split("\nheal\n")[0],
+    0,
+    looks,
+  );
   await user.page.getByRole("slider").press("End");
   await user.idle();
   await user.type("rewind 92ms");

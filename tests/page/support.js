@@ -2,7 +2,7 @@
 //
 // JANGADA is the program, by default the optimized one of scripts/check, which has the museum.
 // JANGADA_ENGINES=native or =file tests one engine alone. CHROMIUM is the browser, if it is not on
-// the PATH.
+// the PATH. JANGADA_SCREENSHOTS is a folder for the last picture of every page.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -18,6 +18,8 @@ import { encode } from "../../src/web/page/fragment.js";
 export const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 export const PROGRAM = process.env.JANGADA ?? join(ROOT, "target/optimized/debug/jangada");
 export const ENGINES = (process.env.JANGADA_ENGINES ?? "native,file").split(",");
+
+const SCREENSHOTS = process.env.JANGADA_SCREENSHOTS;
 
 /** Only a test that fails waits this long. */
 const PATIENCE_MS = 90_000;
@@ -36,6 +38,7 @@ wait 100ms
 const cleanups = [];
 let browser;
 let native;
+let taken = 0;
 
 /** Ends all that was started. */
 export async function stop() {
@@ -50,7 +53,9 @@ export function folder() {
 
 /** Starts the program, to run until `stop`. */
 export function start(...args) {
-  const child = spawn(PROGRAM, args, { cwd: folder(), stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(PROGRAM, args, { cwd: folder(), stdio: ["ignore", "pipe", "pipe"] });
+  child.said = "";
+  child.stderr.on("data", (text) => (child.said += text));
   const ended = once(child, "exit");
   cleanups.push(() => (child.kill("SIGKILL"), ended));
   return child;
@@ -58,9 +63,9 @@ export function start(...args) {
 
 /** Starts `jangada web`, and returns its address. */
 export async function serve(...args) {
-  const { stdout } = start("web", "--no-open", "--port", "0", ...args);
-  for await (const line of createInterface({ input: stdout })) return line;
-  throw new Error(`jangada web ${args.join(" ")} has ended without an address`);
+  const child = start("web", "--no-open", "--port", "0", ...args);
+  for await (const line of createInterface({ input: child.stdout })) return line;
+  throw new Error(`jangada web ${args.join(" ")} has ended without an address: ${child.said}`);
 }
 
 export async function address(engine) {
@@ -99,6 +104,10 @@ export async function visit(t, url, options = {}) {
     if (!own.some((start) => request.url().startsWith(start))) faults.push(request.url());
   });
   t.after(async () => {
+    if (SCREENSHOTS)
+      await page.screenshot({
+        path: join(SCREENSHOTS, `${t.name.replace(/\W+/g, "-")}-${++taken}.png`),
+      });
     await context.close();
     assert.deepEqual(faults, [], "the page reports no error, and asks no other host");
   });

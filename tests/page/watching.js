@@ -31,37 +31,40 @@ async function startCluster() {
   });
 }
 
-test("a real cluster is shown live, and afterwards from its black boxes", { skip: !ENGINES.includes("native") }, async (t) => {
-  const servers = await startCluster();
-  const urls = servers.map(({ url }) => url).join();
-  execFileSync(PROGRAM, ["put", "-", "poem.txt", "--endpoints", urls], { input: "sea and sail" });
+test(
+  "a real cluster is shown live, and afterwards from its black boxes",
+  { skip: !ENGINES.includes("native") },
+  async (t) => {
+    const servers = await startCluster();
+    const urls = servers.map(({ url }) => url).join();
+    execFileSync(PROGRAM, ["put", "-", "poem.txt", "--endpoints", urls], { input: "sea and sail" });
 
-  const live = await visit(t, await serve("--connect", urls));
-  await live.sees("\\d", "leader");
-  assert.equal(await live.count(".lags tr"), 1 + IDS.length);
-  await live.tab("Files");
-  await live.reads(".file", /poem\.txt.*sea and sail/);
-  await live.press(/^S3,/);
-  assert.equal(await live.button(/Crash|Pause|Share|Play/).count(), 0);
-  await live.key("Escape");
-  servers[2].process.kill("SIGTERM");
-  await live.sees(3, "unreachable");
-  await live.sees("[12]", "leader");
-  await live.page.close();
+    const live = await visit(t, await serve("--connect", urls));
+    await live.sees("\\d", "leader");
+    assert.equal(await live.count(".lags tr"), 1 + IDS.length);
+    await live.tab("Files");
+    await live.reads(".file", /poem\.txt.*sea and sail/);
+    await live.press(/^S3,/);
+    assert.equal(await live.button(/Crash|Pause|Share|Play/).count(), 0);
+    await live.key("Escape");
+    servers[2].process.kill("SIGTERM");
+    await live.sees(3, "unreachable");
+    await live.sees("[12]", "leader");
 
-  for (const { process } of servers.slice(0, 2)) {
-    process.kill("SIGTERM");
-    await once(process, "exit");
-  }
-  const past = await visit(t, await serve(...servers.map(({ data }) => data)));
-  await past.reads(".subject", "Black box");
-  while ((await past.count("#ring .leader")) === 0) {
-    const { now } = await past.moment();
-    await past.press("On to the next event");
-    assert((await past.moment()).now > now, "the recording has an election");
-  }
-  await past.page.getByRole("slider").press("End");
-  await past.sees(3, "stopped");
-  assert((await past.count(".logs td .entry:not(.missing)")) >= 2 * IDS.length);
-  assert.equal(await past.button(/Crash|Recover|Share/).count(), 0);
-});
+    for (const { process } of servers.slice(0, 2)) {
+      process.kill("SIGTERM");
+      await once(process, "exit");
+    }
+    const past = await visit(t, await serve(...servers.map(({ data }) => data)));
+    await past.reads(".subject", "Black box");
+    while ((await past.count("#ring .leader")) === 0) {
+      const { now } = await past.moment();
+      await past.press("On to the next event");
+      assert((await past.moment()).now > now, "the recording has an election");
+    }
+    await past.page.getByRole("slider").press("End");
+    await past.sees(3, "stopped");
+    assert((await past.count(".logs td .entry:not(.missing)")) >= 2 * IDS.length);
+    assert.equal(await past.button(/Crash|Recover|Share/).count(), 0);
+  },
+);

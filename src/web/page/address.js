@@ -34,7 +34,8 @@ async function write() {
 async function present() {
   const { stop, tape, hello } = state;
   const example = hello?.examples.find(({ name }) => name === tape.title);
-  if (stop !== null && example && !tape.orders.some(({ typed }) => typed)) return `#talk=${example.name}`;
+  if (stop !== null && example && !tape.orders.some(({ typed }) => typed))
+    return `#talk=${example.name}`;
   const { script } = await ask({ op: "script" });
   return script && encode(script);
 }

@@ -33,7 +33,7 @@ export function onMotion(listener) {
  */
 export function play(until = Infinity, pace) {
   if (!state.frame || isLive()) return;
-  const last = state.hello?.engine === "recording" ? state.frame.end : Infinity;
+  const last = state.hello?.engine === "recording" ? Math.floor(state.frame.end) : Infinity;
   plan = { until: Math.min(until, last), pace };
   cancelAnimationFrame(animation);
   changed({ playing: true });

@@ -90,10 +90,15 @@ function keep({ hello, tape, frame, output, happenings = [] }) {
   if (tape) state.tape = tape;
   if (output?.length) say(...output);
   if (!frame) return;
+  if (state.doubts && state.doubts.at > frame.end) state.doubts = null;
   const story = state.story.filter((happening) => happening.at <= frame.now);
   story.push(...happenings.filter((happening) => happening.notable));
   state.story = story.slice(-STORY_LINES);
-  if (frame.questions.length > 0) state.doubts = { at: frame.now, questions: frame.questions };
+  // Before the first order nothing has a cause, and the questions of later are the better ones.
+  const untouched = !state.tape.orders.some(({ at, acts }) => acts && at && at <= frame.now);
+  if (frame.questions.length > 0 && !(untouched && state.doubts && state.doubts.at > frame.now)) {
+    state.doubts = { at: frame.now, questions: frame.questions };
+  }
   if (!state.playing || !follows(frame)) state.clock = frame.now;
   state.frame = frame;
 }

@@ -9,7 +9,7 @@ import { button, icon, iconButton, orderButton } from "./controls.js";
 
 const TOUR = {
   crash: "Once a server leads, crash it, and watch the others.",
-  back: "Now drag the handle of the tape back in time.",
+  back: "Watch the election. Then drag the tape’s handle back in time.",
   why: "Ask “Why?”, and see which order caused it.",
   lesson: "Click any server, link or message. Or take a lesson.",
 };

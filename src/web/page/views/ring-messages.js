@@ -12,6 +12,8 @@ import { lane, segment, translate } from "./geometry.js";
 /** How long a message is seen to travel that takes no time, and how long a lost one stays, in ms. */
 const GLIMPSE = 8;
 const WRECK = 22;
+/** A message sets out a little way along its link, so that it shows where it goes. */
+const START = 0.1;
 
 /**
  * @param {Frame} frame
@@ -69,7 +71,7 @@ function progress({ sent, due, state: fate }) {
   if (age >= duration || (lost && still)) {
     return lost && age < duration + WRECK ? { part: goal, dead: true } : null;
   }
-  return { part: still ? 0.35 : Math.min(goal, 0.04 + (goal * age) / duration), dead: false };
+  return { part: still ? 0.35 : START + ((goal - START) * age) / duration, dead: false };
 }
 
 /** @param {Pick<Message, "kind" | "reply" | "ok" | "entries">} message */

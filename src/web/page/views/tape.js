@@ -13,7 +13,7 @@ const GRAIN = 1 / 400;
 export function tape(frame) {
   const { tape, why } = state;
   const end = Math.max(frame.end, state.clock);
-  const span = spanOf(frame.end);
+  const span = isSandbox() ? spanOf(frame.end) : Math.max(100, Math.ceil(frame.end));
   const now = Math.min(destination(), end);
   /** @type {(from: Time, to?: Time) => Record<string, string>} */
   const place = (from, to = from) => ({
@@ -35,7 +35,8 @@ export function tape(frame) {
   const violations = tape.marks.filter(({ kind }) => kind === "violation");
   const orders = thinned([...marks, ...acts, ...causes]).sort((a, b) => a.at - b.at);
   /** @param {{ target: HTMLInputElement }} event */
-  const chosen = ({ target }) => (target.valueAsNumber = Math.min(target.valueAsNumber, frame.end));
+  const chosen = ({ target }) =>
+    (target.valueAsNumber = Math.min(target.valueAsNumber, Math.ceil(frame.end)));
   return [
     h(
       "div.lanes",
@@ -51,7 +52,8 @@ export function tape(frame) {
           h(
             `span.reign.${termClass(term)}`,
             place(elected, to),
-            h("b", {}, `term ${term} · S${leader}`),
+            h("b", {}, `S${leader}`),
+            h("span", {}, `leads term ${term}`),
           ),
       ]),
       orders.map(({ at, line, cause }, i) =>
