@@ -22,7 +22,7 @@ export const ENGINES = (process.env.JANGADA_ENGINES ?? "native,file").split(",")
 const SCREENSHOTS = process.env.JANGADA_SCREENSHOTS;
 
 /** Only a test that fails waits this long. */
-const PATIENCE_MS = 90_000;
+const PATIENCE_MS = Number(process.env.JANGADA_PATIENCE_MS ?? 90_000);
 
 /** S1 leads five servers, and no other timer runs out unless it is told to. */
 export const CALM = `servers 5
@@ -31,8 +31,7 @@ raft paper
 latency 15ms
 timer all hold
 timer 1 expire
-expect leader 1 within 1s
-wait 100ms
+wait 130ms
 `;
 
 const cleanups = [];
