@@ -37,7 +37,10 @@ test(
   async (t) => {
     const servers = await startCluster();
     const urls = servers.map(({ url }) => url).join();
-    execFileSync(PROGRAM, ["put", "-", "poem.txt", "--endpoints", urls], { input: "sea and sail", stdio: "pipe" });
+    execFileSync(PROGRAM, ["put", "-", "poem.txt", "--endpoints", urls], {
+      input: "sea and sail",
+      stdio: "pipe",
+    });
 
     const live = await visit(t, await serve("--connect", urls));
     await live.sees("\\d", "leader");

@@ -18,11 +18,11 @@ const RING = 200;
  */
 export function layOut(servers) {
   const count = servers.length;
-  // With an even number, one would sit at the very bottom, and leave no room for its label.
-  const turned = count % 2 === 0 ? -0.5 : 0;
+  // With an even number, one sits at the very bottom, and needs room for its label.
+  const height = count % 2 === 0 ? 0.92 * RING : RING;
   const seats = servers.map((server, seat) => {
-    const angle = (2 * Math.PI * (seat + turned)) / count;
-    const [across, up] = count === 1 ? [0, 0] : [1.12 * RING, RING];
+    const angle = (2 * Math.PI * seat) / count;
+    const [across, up] = count === 1 ? [0, 0] : [1.12 * RING, height];
     const point = { x: CENTRE.x + across * Math.sin(angle), y: CENTRE.y - up * Math.cos(angle) };
     return /** @type {const} */ ([server.id, point]);
   });

@@ -108,7 +108,12 @@ function name(server) {
     { scope: "row", title: standing(server) },
     h(
       `svg.server.${role}.${termClass(server.term)}`,
-      { viewBox: "-52 -52 104 104", role: "img", "aria-label": standing(server) },
+      {
+        class: server.stale && "stale",
+        viewBox: "-52 -52 104 104",
+        role: "img",
+        "aria-label": standing(server),
+      },
       h("path.shape", { d: SHAPES[role] }),
     ),
     `S${server.id}`,

@@ -66,7 +66,7 @@ function progress({ sent, due, state: fate }) {
   const instant = due === sent;
   const duration = instant ? GLIMPSE : due - sent;
   const lost = fate === "lost";
-  const goal = lost && instant ? 0.42 : lost ? 0.9 : 1;
+  const goal = lost && instant ? 0.3 : lost ? 0.9 : 1;
   const still = reducedMotion.matches || (instant && !state.playing);
   if (age >= duration || (lost && still)) {
     return lost && age < duration + WRECK ? { part: goal, dead: true } : null;

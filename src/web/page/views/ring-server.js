@@ -30,7 +30,7 @@ export function server(server, frame, { seats, scale }) {
   const seat = seats.get(id) ?? CENTRE;
   const role = server.role ?? "down";
   const [word, detail] = [standing(server), details(server, frame)];
-  const top = seat.y < CENTRE.y - 1 ? -RADIUS - 27 : RADIUS + 23;
+  const top = seat.y < CENTRE.y - 1 ? -RADIUS - (detail ? 28 : 11) : RADIUS + 23;
   const { selection } = state;
   const looks = classes({
     stale: server.stale,

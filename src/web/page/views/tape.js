@@ -20,10 +20,12 @@ export function tape(frame) {
     "--from": (from / span).toFixed(4),
     "--to": (to / span).toFixed(4),
   });
-  /** @type {<T extends { at: Time }>(things: T[]) => T[]} */
-  const thinned = (things) => [
-    ...new Map(things.map((thing) => [Math.round(thing.at / span / GRAIN), thing])).values(),
+  /** @type {<T extends { at: Time }>(things: T[]) => T[][]} */
+  const clustered = (things) => [
+    ...Map.groupBy(things, ({ at }) => Math.round(at / span / GRAIN)).values(),
   ];
+  /** @type {<T extends { at: Time }>(things: T[]) => T[]} */
+  const thinned = (things) => clustered(things).flatMap((cluster) => cluster.slice(-1));
   const acts = tape.orders.flatMap(({ at, line, acts }) =>
     acts && at !== null && !SETTING.test(line) ? [{ at, line, cause: false }] : [],
   );
@@ -33,7 +35,11 @@ export function tape(frame) {
     .filter(({ kind }) => kind !== "violation")
     .map(({ at, kind, server }) => ({ at, line: `S${server} ${kind}`, cause: false }));
   const violations = tape.marks.filter(({ kind }) => kind === "violation");
-  const orders = thinned([...marks, ...acts, ...causes]).sort((a, b) => a.at - b.at);
+  const orders = thinned([
+    ...marks,
+    ...clustered(acts).map(joined),
+    ...clustered(causes).map(joined),
+  ]).sort((a, b) => a.at - b.at);
   /** @param {{ target: HTMLInputElement }} event */
   const chosen = ({ target }) =>
     (target.valueAsNumber = Math.min(target.valueAsNumber, Math.ceil(frame.end)));
@@ -85,6 +91,18 @@ export function tape(frame) {
       frame.now < frame.end &&
       h("p.past", {}, "An order given now replaces what follows."),
   ];
+}
+
+/**
+ * Orders of one moment share a label.
+ * @param {{ at: Time, line: string, cause: boolean }[]} orders
+ */
+function joined(orders) {
+  const line = orders
+    .slice(0, 4)
+    .map(({ line }) => line)
+    .join("; ");
+  return { at: orders[0]?.at ?? 0, line, cause: orders.some(({ cause }) => cause) };
 }
 
 /** Lines that say what kind of cluster it is are no moves in it. */
