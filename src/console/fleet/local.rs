@@ -63,14 +63,10 @@ impl LocalCluster {
     /// Creates the servers and starts them. Call it inside [`run`](jangada_actors::run).
     ///
     /// # Errors
-    /// If the directory is not empty, or a server does not start.
+    /// If the directory exists already, or a server does not start.
     pub async fn bootstrap(options: LocalClusterOptions) -> Result<Self, OrderError> {
         let LocalClusterOptions { folder, program, servers, seed, snapshots } = options;
-        // A volume that is mounted there is empty, but for what its file system needs.
-        let is_unused = |mut entries: std::fs::ReadDir| {
-            entries.all(|entry| entry.is_ok_and(|it| it.file_name() == "lost+found"))
-        };
-        if folder.exists() && !folder.read_dir().is_ok_and(is_unused) {
+        if folder.exists() {
             let folder = folder.display();
             return Err(OrderError::Process(format!(
                 "{folder} already exists: name another folder, or remove it"
