@@ -207,7 +207,7 @@ fn files_are_read_as_editors_save_them_and_have_limits() {
     let (code, _, error) =
         run(&["token", "b", "read", "--file", &format!("{}/tokens", path.display())]);
     assert_eq!((code, error.contains("save the file as UTF-8")), (1, true), "{error}");
-    fs::write(path.join("large"), "#\n".repeat(3 << 20)).unwrap();
+    fs::File::create(path.join("large")).unwrap().set_len(9 << 20).unwrap();
     for flag in ["config", "tokens", "tls-ca", "tls-cert", "tls-key"] {
         for (file, said) in [("/dev/zero", "zero byte"), ("@/large", "which is the limit")] {
             let (code, error) = check(path, &format!("--tls @ --{flag} {file}"));
