@@ -148,7 +148,7 @@ for (const engine of ENGINES) {
     assert.equal(await entry("3@1, committed"), 5);
     assert.equal(await entry("4@1, on disk"), 1);
     assert.equal(await user.count(".logs .match"), 4);
-    await user.press("Entry 4");
+    await user.press(/^Entry 4 /);
     await user.press("why 4 is not committed", "#card");
     await user.reads("#tape .cause", "partition 1");
     await user.type("timer 2 expire", "play 100ms", "heal", "play 200ms");

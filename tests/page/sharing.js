@@ -59,7 +59,7 @@ for (const engine of ENGINES) {
     await user.tab("Files");
     assert.equal(await user.text(".file b"), name);
     assert.equal(await user.text(".file pre"), MARKUP);
-    await user.press("Entry 3");
+    await user.press(/^Entry 3 /);
     await user.reads("#card", name);
     await user.type(MARKUP);
     await user.reads(".transcript", MARKUP);

@@ -34,6 +34,10 @@ export async function tell(line) {
   if (line.startsWith("predict")) changed({ predicted: line });
   if (line === "again") changed({ predicted: null, mended: false, why: null });
   if (line === "mend" && !error) changed({ mended: true });
+  queueMicrotask(() => {
+    const news = document.querySelectorAll(line === "hint" ? ".hint" : ".verdict");
+    [...news].at(-1)?.scrollIntoView({ block: "nearest" });
+  });
 }
 
 /**

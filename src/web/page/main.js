@@ -18,7 +18,7 @@ import { header, notice } from "./views/header.js";
 import { headline } from "./views/headline.js";
 import { lamps } from "./views/lamps.js";
 import { lessonPanel } from "./views/lesson.js";
-import { logs } from "./views/logs.js";
+import { logs, revealFrontier } from "./views/logs.js";
 import { moves } from "./views/moves.js";
 import { prompt } from "./views/prompt.js";
 import { ring } from "./views/ring.js";
@@ -57,8 +57,9 @@ function draw() {
   };
   for (const [id, view] of Object.entries(parts)) render(byId(id), view(frame));
   drawMotion(frame);
-  for (const element of scrolled) element.scrollTo(element.scrollWidth, element.scrollHeight);
+  for (const element of scrolled) element.scrollTop = element.scrollHeight;
 
+  revealFrontier();
   if (state.selection) placeCard();
   render(dialog, sheet(frame));
   if (state.sheet && !dialog.open) dialog.showModal();
@@ -76,8 +77,7 @@ function drawMotion(frame) {
  * @param {Element} box
  */
 function isAtEnd(box) {
-  const right = box.scrollWidth - box.scrollLeft - box.clientWidth;
-  return right < 8 && box.scrollHeight - box.scrollTop - box.clientHeight < 8;
+  return box.scrollHeight - box.scrollTop - box.clientHeight < 8;
 }
 
 function listen() {

@@ -8,8 +8,10 @@ import { changed, notify, reducedMotion, state } from "./state.js";
 const LONGEST_STOP = 12_000;
 
 export async function beginTalk() {
-  if (state.tape.captions.length > 0) return goToStop(0);
-  notify("This run has no comments to show as captions. Choose one under Talks.");
+  if (state.tape.captions.length === 0)
+    return notify("This run has no comments to show as captions.");
+  await goToStop(0);
+  document.getElementById("next-stop")?.focus();
 }
 
 export function endTalk() {

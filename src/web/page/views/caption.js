@@ -23,6 +23,7 @@ export function caption() {
       h("span.count", {}, `${stop + 1} of ${count}`),
       iconButton("on", "Next stop", () => turn(1), {
         disabled: stop + 1 === count,
+        id: "next-stop",
         class: "round primary",
       }),
       iconButton("close", "End the talk", endTalk),

@@ -109,7 +109,8 @@ function serverCard(id, frame) {
       ["last entry", `${log.last}@${log.lastTerm}`],
       ["commitIndex", log.commit],
       ["lastApplied", log.applied],
-      timer && !isLive() && [`${timer.kind} in`, `${Math.max(0, timer.due - frame.now)} ms`],
+      timer &&
+        !isLive() && [`${timer.kind} in`, `${Math.max(0, Math.ceil(timer.due - frame.now))} ms`],
       ...server.peers.map(
         (peer) =>
           /** @type {[string, string]} */ ([

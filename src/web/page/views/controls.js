@@ -135,7 +135,7 @@ export function fileButton(label, take) {
 
 /**
  * Makes a part of a picture a button.
- * @param {string} label
+ * @param {string} [label] if its text is not enough
  */
 export function pressable(label) {
   return {

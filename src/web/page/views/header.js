@@ -13,7 +13,7 @@ export function header() {
   return [
     h(
       "h1",
-      {},
+      { "aria-label": "jangada" },
       h(
         "svg",
         { viewBox: "0 0 24 24", "aria-hidden": true },

@@ -34,20 +34,20 @@ export function lessonPanel({ lesson: attempt }) {
       .slice(0, attempt.hintsShown)
       .map((hint, i) => h("p.hint", {}, h("b", {}, `Hint ${i + 1}. `), inline(hint))),
     h(
-      "div.row",
+      "details",
+      {},
+      h("summary", {}, "Solution"),
+      h("pre", {}, solution.join("\n")),
+      button("Carry it out", () => carryOut(solution)),
+    ),
+    h(
+      "div.row.actions",
       { key: "buttons" },
       kind !== "predict" &&
         button("Check", () => tell("check"), { class: !attempt.verdict?.passed && "primary" }),
       button("Hint", () => tell("hint"), { disabled: attempt.hintsShown >= hints.length }),
       button("Start again", () => tell("again")),
       button("Hand in", save, { title: "Saves your attempt as a file" }),
-    ),
-    h(
-      "details",
-      {},
-      h("summary", {}, "Solution"),
-      h("pre", {}, solution.join("\n")),
-      button("Carry it out", () => carryOut(solution)),
     ),
   );
 }

@@ -16,12 +16,23 @@ export function logs(frame) {
   return [
     h("div.heading", {}, h("h2", {}, "Logs"), members(frame.members)),
     h(
-      "div.scrolls.follows",
+      "div.scrolls",
       { tabindex: 0, role: "group", "aria-label": "The entries of each server" },
       live ? lags(frame) : table(frame),
     ),
     !live && legend(),
   ];
+}
+
+let revealed = "";
+
+/** Scrolls to the end of the logs when that has moved, and leaves the reader alone otherwise. */
+export function revealFrontier() {
+  const column = document.querySelector(".frontier");
+  const box = column?.closest(".scrolls");
+  if (!(column instanceof HTMLElement) || !box || column.textContent === revealed) return;
+  revealed = column.textContent;
+  box.scrollLeft = column.offsetLeft + column.offsetWidth - box.clientWidth;
 }
 
 /** @param {Frame["members"]} members */
@@ -61,6 +72,7 @@ function columns(servers) {
 /** @param {Frame} frame */
 function table({ servers, leader }) {
   const indexes = columns(servers);
+  const frontier = Math.max(0, ...servers.map(({ log }) => log.last)) + 1;
   const leading = servers.find(({ id }) => id === leader);
   /** The leader's come last, and win. */
   const entries = new Map(
@@ -71,11 +83,15 @@ function table({ servers, leader }) {
   const head = indexes.map((index, i) => {
     const entry = entries.get(index);
     const label = [h("b", {}, index), h("small", {}, entry && subject(entry))];
-    const opens = { "aria-label": `Entry ${index}`, ...selects({ kind: "entry", index }) };
+    const opens = selects({ kind: "entry", index });
     return h(
       "th",
-      { key: index, scope: "col", class: classes({ gap: index > (indexes[i - 1] ?? 0) + 1 }) },
-      entry ? h("button", opens, label) : h("span", {}, label),
+      {
+        key: index,
+        scope: "col",
+        class: classes({ gap: index > (indexes[i - 1] ?? 0) + 1, frontier: index === frontier }),
+      },
+      entry ? h("button", opens, h("i.sr", {}, "Entry "), label) : h("span", {}, label),
     );
   });
   return h(

@@ -39,7 +39,7 @@ export function client({ calls, leader }, { seats, scale }) {
       "g.client",
       {
         class: call?.outcome,
-        ...pressable(`Client: ${line}${call ? `, ${call.outcome}` : ""}`),
+        ...pressable(),
         ...selects({ kind: "client" }),
       },
       h("rect", { x: 4, y: 20, width: 184, height: 64, rx: 12 }),

@@ -3,7 +3,7 @@
 /** @import { Child } from "../dom.js" */
 /** @import { Frame } from "../protocol.js" */
 /** @import { Tab } from "../state.js" */
-import { h } from "../dom.js";
+import { byId, h } from "../dom.js";
 import { changed, state } from "../state.js";
 import { button } from "./controls.js";
 import { events } from "./tab-events.js";
@@ -33,7 +33,7 @@ export function tabs(frame) {
     const next = direction && shown.at((current + direction) % shown.length);
     if (!next) return;
     event.preventDefault();
-    changed({ tab: next.id });
+    choose(next.id);
     document.getElementById(`tab-${next.id}`)?.focus();
   };
   return [
@@ -41,7 +41,7 @@ export function tabs(frame) {
       "div",
       { role: "tablist", onkeydown },
       shown.map(({ id, label }) =>
-        button(label, () => changed({ tab: id }), {
+        button(label, () => choose(id), {
           id: `tab-${id}`,
           role: "tab",
           "aria-selected": id === state.tab,
@@ -55,4 +55,10 @@ export function tabs(frame) {
       shown[current]?.view(frame),
     ),
   ];
+}
+
+/** @param {Tab} tab */
+function choose(tab) {
+  changed({ tab });
+  queueMicrotask(() => byId("tabs").scrollIntoView({ block: "nearest" }));
 }

@@ -114,7 +114,7 @@ const SETTING = /^(raft|latency|bug|entries-per-message|election-timeout|heartbe
  */
 function spanOf(end) {
   let span = 1000;
-  while (span < end) span = Math.ceil((span * 1.5) / 500) * 500;
+  while (span < end) span = Math.ceil((span * 1.25) / 500) * 500;
   return span;
 }
 
