@@ -119,8 +119,13 @@ impl Replayer {
     ) -> io::Result<Self> {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
-        // Runs with a listener are only compared with each other, and need no monitor.
-        options.monitor = listener.is_none();
+        // Runs with a listener are only compared with each other, and need no monitor, unless a line
+        // may wait for what it sees. A needless one changes nothing.
+        let asks_monitor = |step: &Step| {
+            let text = step.text.to_ascii_lowercase();
+            ["entry", "split", "violated", "submit"].iter().any(|word| text.contains(word))
+        };
+        options.monitor = listener.is_none() || timeline.steps.iter().any(asks_monitor);
         let trace_sink = TraceSink::new(checkpoints, listener);
         let replay_screen = Rc::new(ReplayScreen::new(screen, trace_sink.clone()));
         let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;

@@ -37,6 +37,11 @@ impl ChainBuilder<'_> {
                     "{server} learnt that the process of its leader had ended, and asked for pre-votes"
                 )
             }
+            (RoleKind::Candidate, _) => format!(
+                "{}{server} had heard no leader for an election timeout, and started an election \
+                 in term {term}",
+                self.by_its_clock(server)
+            ),
             _ => format!(
                 "{}{server} had heard no leader for an election timeout, and asked for pre-votes",
                 self.by_its_clock(server)

@@ -100,6 +100,25 @@ fn snapshots_hold_entries_and_overwrite_them() {
     done.unwrap_or_else(|failure| panic!("{failure}\n{shown}"));
 }
 
+/// `why` replays the lines that wait for the past, too, and must come to the same run.
+#[test]
+fn why_explains_a_staged_run() {
+    let text = format!(
+        "{STAGE}timer 1 expire\nexpect entry 1@1 committed within 1s\nwait 100ms\ntimer 2 expire\n\
+         wait 100ms\n"
+    );
+    let scenario = jangada_script::Scenario::parse(text.as_bytes()).unwrap();
+    let timeline = crate::replay::Timeline::new(&scenario, Path::new("staged"));
+    let question = jangada_script::Question::LostLeadership(jangada_raft::ServerId(1));
+    let inquiry = jangada_script::Inquiry { question, at: None };
+    let answer = crate::why::explain(&timeline, &inquiry, timeline.finish().unwrap()).unwrap();
+    let answer = answer.to_string();
+    // The entry is committed after 40 ms, and that is seen within 5 ms.
+    let ordered = answer.lines().find(|line| line.ends_with("`timer 2 expire` was ordered"));
+    assert!(ordered.is_some_and(|line| line.contains("0.14")), "{answer}");
+    assert!(!answer.contains("pre-votes"), "{answer}");
+}
+
 #[test]
 fn negation_is_about_each_server() {
     let failure = refusal(&format!("{STAGE}{LED}expect not role all leader"));
