@@ -1,7 +1,7 @@
 //! `jangada sim`: runs clusters with random faults, each determined by a seed.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,9 +12,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use jangada::sim::{
     Batch, FailedWorld, Fault, Profile, Report, Shrunk, World, WorldOptions, shrink,
 };
+use jangada_text::{expand_home, is_standard};
 use serde_json::json;
 
-use super::{Outcome, failed, invalid, print, print_error, stopwatch};
+use super::{Outcome, failed, invalid, print, print_error, stopwatch, streams};
 
 /// The most runs for shrinking a scenario.
 const RUNS: u64 = 600;
@@ -43,13 +44,13 @@ pub(crate) struct Arguments {
     /// How many seeds to run at a time [default: one per processor]
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// Write a report to this file
+    /// Write a report to this file; `-` for standard output
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     /// Continue after a violation
     #[arg(long)]
     keep_going: bool,
-    /// Write a shortened scenario of the first failed seed to this file
+    /// Write a shortened scenario of the first failed seed to this file; `-` for standard output
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
     /// Print the scenarios of the seeds, and run nothing
@@ -71,25 +72,30 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     check_files(arguments).map_err(invalid)?;
+    // A file on standard output has it to itself.
+    let say = |text: String| match arguments.piped_files() {
+        0 => print(text),
+        _ => print_error(&text.trim_end()),
+    };
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.jobs.map_or(processors, usize::from);
     let batch = Batch { seeds: seeds.clone(), options, jobs, keep_going: arguments.keep_going };
     if seeds.end - seeds.start == 1 {
-        print(format!("{}\n", World::expand(seeds.start, options)));
+        say(format!("{}\n", World::expand(seeds.start, options)));
     }
     let (report, wall) = run_seeds(&batch)
         .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
     for world in &report.failed {
-        print(describe(world));
+        say(describe(world));
     }
     let shrunk = shortest(&report);
     if let Some(shrunk) = &shrunk {
-        show(shrunk, arguments.scenario.as_deref());
+        show(shrunk, arguments.scenario.as_deref(), say);
     }
-    print(summary(&report, wall, jobs));
+    say(summary(&report, wall, jobs));
     if let Some(path) = &arguments.json {
         let text = format!("{:#}\n", as_json(&report, shrunk.as_ref(), wall));
-        fs::write(path, text).map_err(|error| failed(cannot_write("report", path, &error)))?;
+        write(path, &text).map_err(|error| failed(cannot_write("report", path, &error)))?;
     }
     let missing = report.missing(&options);
     for (first, fault) in &missing {
@@ -111,26 +117,40 @@ fn shortest(report: &Report) -> Option<Shrunk> {
     }
 }
 
-/// Writes a scenario to a file, or to standard output.
-fn show(shrunk: &Shrunk, file: Option<&Path>) {
+/// Writes a scenario to a file, or else says it.
+fn show(shrunk: &Shrunk, file: Option<&Path>, say: impl Fn(String)) {
     let text = as_file(shrunk);
-    match file.map(|path| (path, fs::write(path, &text))) {
-        None => print(format!("{text}\n")),
-        Some((path, Ok(()))) => {
-            print(format!("again, shorter: jangada run {}\n\n", path.display()));
-        }
+    match file.map(|path| (path, write(path, &text))) {
+        None => say(format!("{text}\n")),
+        Some((path, Ok(()))) => say(format!("again, shorter: jangada run {}\n\n", path.display())),
         Some((path, Err(error))) => {
-            print(format!("{text}\n"));
+            say(format!("{text}\n"));
             print_error(&cannot_write("scenario", path, &error));
         }
     }
 }
 
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = streams::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.flush()
+}
+
+impl Arguments {
+    /// Returns how many files go to standard output.
+    fn piped_files(&self) -> usize {
+        self.json.iter().chain(&self.scenario).filter(|path| is_standard(path)).count()
+    }
+}
+
 /// Checks that the output files can be written, before running seeds for hours.
 fn check_files(arguments: &Arguments) -> Result<(), String> {
+    if arguments.piped_files() > 1 {
+        return Err("only one of `--json` and `--scenario` can be `-`".to_owned());
+    }
     for (what, path) in [("report", &arguments.json), ("scenario", &arguments.scenario)] {
-        if let Some(path) = path {
-            try_to_write(path).map_err(|error| cannot_write(what, path, &error))?;
+        if let Some(path) = path.as_deref().filter(|path| !is_standard(path)) {
+            try_to_write(&expand_home(path)).map_err(|error| cannot_write(what, path, &error))?;
         }
     }
     Ok(())

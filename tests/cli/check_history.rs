@@ -60,11 +60,21 @@ fn a_run_writes_the_history_that_is_checked() {
 }
 
 #[test]
+fn reads_standard_input() {
+    let line = r#"{"client":1,"operation":{"read":{"name":"a"}},"invoked":5,"answer":null}"#;
+    let output =
+        crate::console(".".as_ref(), &["check-history", "-"], &format!("\u{feff}{line}\r\n"));
+    let said = text(&output.stdout);
+    assert!(said.starts_with("ok   standard input") && said.contains(": 1 calls"), "{output:?}");
+}
+
+#[test]
 fn reports_unreadable_histories() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("bad.jsonl"), "\n{\"client\":1}\n").unwrap();
     for (file, expected) in [
         ("bad.jsonl", "bad.jsonl: line 2: this is not a call: missing field `operation`"),
+        ("/dev/zero", "/dev/zero: line 1 has a zero byte"),
         ("none.jsonl", "none.jsonl: No such file"),
     ] {
         let output = jangada_in(directory.path(), &["check-history", file]);

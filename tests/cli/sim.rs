@@ -30,6 +30,15 @@ fn reports_simulated_seeds() {
     assert!(said.contains(&format!("digest {digest}")), "{said}");
 }
 
+#[test]
+fn a_report_on_standard_output_has_it_to_itself() {
+    let output = jangada(&["sim", "--seeds", "5", "--minutes", "0.01", "--json", "-"]);
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["seeds"], 1);
+    assert!(text(&output.stderr).ends_with("no violation\n"), "{output:?}");
+    assert_eq!(jangada(&["sim", "--json", "-", "--scenario", "-"]).status.code(), Some(2));
+}
+
 /// A world is a scenario, which runs like any other.
 #[test]
 fn a_printed_seed_runs_as_a_scenario() {
