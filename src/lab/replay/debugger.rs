@@ -224,7 +224,8 @@ impl Debugger {
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
         trace_sink.replace_queue(Some(queue));
-        let seen = || trace_sink.waiting(kind) >= count;
+        let queued = trace_sink.counter(kind);
+        let seen = || queued() >= count;
         if seen() {
             return Ok(StopReason::Seen);
         }

@@ -275,6 +275,18 @@ fn steps_count_messages() {
     assert_eq!((debugger.now(), debugger.replayer.fingerprint()), (now, print), "as before");
 }
 
+#[test]
+fn a_long_step_looks_at_each_message_once() {
+    thread_local!(static LOOKS: Cell<usize> = const { Cell::new(0) });
+    let arrived = |output: &ReplayOutput| {
+        LOOKS.set(LOOKS.get() + 1);
+        matches!(output, ReplayOutput::Delivered(_))
+    };
+    let mut debugger = travel(Timeline::interactive(3, 5, DiskKind::default()));
+    assert!(matches!(debugger.step(arrived, 500, MINUTE), Ok(StopReason::Seen)));
+    assert!((500..600).contains(&LOOKS.get()), "{} looks", LOOKS.get());
+}
+
 /// A step may end between two lines of the same moment, and the next one continues there.
 #[test]
 fn stepping_does_not_change_the_run() {

@@ -1,7 +1,7 @@
 //! Processes the trace of a run while it goes on: for its fingerprint, and for stepping through
 //! it message by message.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::rc::Rc;
@@ -113,6 +113,19 @@ impl TraceSink {
     pub(super) fn waiting(&self, kind: fn(&ReplayOutput) -> bool) -> usize {
         let state = self.0.borrow();
         state.queue.iter().flatten().filter(|item| kind(item)).count()
+    }
+
+    /// Returns a function that counts the items of this kind in a queue that only grows. It looks
+    /// at each of them once.
+    pub(super) fn counter(&self, kind: fn(&ReplayOutput) -> bool) -> impl Fn() -> usize {
+        let (looked_at, found) = (Cell::new(0), Cell::new(0));
+        move || {
+            if let Some(queue) = &self.0.borrow().queue {
+                let new = queue.range(looked_at.replace(queue.len()).min(queue.len())..);
+                found.set(found.get() + new.filter(|item| kind(item)).count());
+            }
+            found.get()
+        }
     }
 }
 
