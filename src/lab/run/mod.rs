@@ -272,7 +272,11 @@ impl<C: Cluster> Runner<C> {
         show_remarks(&*self.screen, &self.current_line, text, &self.variables);
         match parse(text, &self.variables) {
             Ok(None) => Ok(Flow::Next),
-            Ok(Some(statement)) => self.execute(&statement).await,
+            Ok(Some(statement)) => {
+                let (flow, now) = (self.execute(&statement).await?, self.cluster.clock().now());
+                self.recording.borrow_mut().note_typed(text, &statement, &self.variables, now);
+                Ok(flow)
+            }
             Err(error) => Err(Failure::Parse(LineError { number: 1, text: text.into(), error })),
         }
     }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use jangada_actors::{ClientError, Order};
 use jangada_raft::{ServerId, Time};
-use jangada_script::MAX_BYTES;
-use jangada_script::MAX_DURATION;
-use jangada_script::{ClusterState, Expectation, Scenario, Setting, Statement, Wait};
+use jangada_script::{
+    Binding, ClusterState, Expectation, MAX_BYTES, MAX_DURATION, Scenario, Setting, Statement,
+    Variables, Wait, parse,
+};
 
 use super::failure::Failure;
 use super::references::relocate;
@@ -36,6 +37,10 @@ pub(super) struct Recording {
     ended: Time,
     /// The leader that the scenario ensures at this point.
     leader: Option<ServerId>,
+    /// The `let`s of servers that were typed, each with the number of entries before it and its
+    /// time, and the values that they gave.
+    bindings: Vec<(usize, Time, String)>,
+    bound: Variables,
     bytes: usize,
 }
 
@@ -47,6 +52,8 @@ struct Entry {
     /// The server that must lead before it.
     leader: Option<ServerId>,
     statement: Statement,
+    /// How it was typed, if that was with variables of servers.
+    typed: Option<String>,
     outcome: Rc<Cell<CommandOutcome>>,
 }
 
@@ -91,8 +98,33 @@ impl Recording {
         self.leader = leader.or(self.leader);
         self.bytes += statement.to_string().len() + 1;
         let pause = began.since(self.ended);
-        self.entries.push(Entry { began, pause, leader, statement, outcome });
+        self.entries.push(Entry { began, pause, leader, statement, typed: None, outcome });
         self.ended = ended;
+    }
+
+    /// Notes how the latest statement was typed, so that in a replay a variable means whoever leads
+    /// or follows there.
+    pub(super) fn note_typed(
+        &mut self,
+        text: &str,
+        statement: &Statement,
+        variables: &Variables,
+        now: Time,
+    ) {
+        if self.is_full() {
+            return;
+        }
+        if let Statement::Let { name, binding: Binding::Leader | Binding::Follower } = statement {
+            self.bound.extend(variables.get(name).map(|value| (name.clone(), *value)));
+            self.bindings.push((self.entries.len(), now, statement.to_string()));
+            self.bytes += text.len();
+        } else if let Some(entry) = self.entries.last_mut().filter(|it| it.statement == *statement)
+            && text.contains('$')
+            && parse(text, &self.bound).is_ok_and(|parsed| parsed.as_ref() == Some(statement))
+        {
+            entry.typed = Some(text.trim_start().to_owned());
+            self.bytes += text.len();
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -101,8 +133,15 @@ impl Recording {
 
     /// Returns the statements and when they started, or `None` if the recording is incomplete.
     pub(super) fn lines(&self) -> Option<Vec<(Time, String)>> {
-        let line = |entry: &Entry| (entry.began, entry.statement.to_string());
-        (!self.is_full()).then(|| self.entries.iter().map(line).collect())
+        let (mut lines, mut bindings) = (Vec::new(), self.bindings.iter().peekable());
+        for (place, entry) in self.entries.iter().enumerate() {
+            while let Some((_, at, text)) = bindings.next_if(|(before, ..)| *before == place) {
+                lines.push((*at, text.clone()));
+            }
+            let text = entry.typed.clone().unwrap_or_else(|| entry.statement.to_string());
+            lines.push((entry.began, text));
+        }
+        (!self.is_full()).then_some(lines)
     }
 
     /// Returns the text of a scenario in `folder` that lasts until `now`. It does not wait for jobs

@@ -216,11 +216,13 @@ mod tests {
     /// Without the first order, the last one would crash another server, with the same effect.
     #[test]
     fn an_earlier_election_is_no_cause() {
-        let lines = ["wait 1s", "crash leader", "wait 1s", "recover all", "wait 500ms"];
-        let lines = [&lines[..], &["crash leader", "wait 50ms"]].concat();
-        let answer = ask(live(7, &lines), Question::NoLeader);
-        let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
-        assert_eq!((cause.at.as_nanos(), cause.alone), (2_500_000_000, false), "{answer}");
+        for crash in [&["crash leader"][..], &["let it = leader", "crash $it"]] {
+            let between = ["wait 1s", "recover all", "wait 500ms"];
+            let lines = [&["wait 1s"], crash, &between, crash, &["wait 50ms"]].concat();
+            let answer = ask(live(7, &lines), Question::NoLeader);
+            let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
+            assert_eq!((cause.at.as_nanos(), cause.alone), (2_500_000_000, false), "{answer}");
+        }
     }
 
     #[test]
