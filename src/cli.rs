@@ -5,6 +5,7 @@ mod cert;
 mod check_history;
 mod diagram;
 mod explore;
+mod lesson;
 mod log;
 mod memory;
 #[cfg(feature = "museum")]
@@ -93,6 +94,10 @@ enum Command {
     Run(run::Arguments),
     /// Step through a scenario or a seed, or replay the recordings of servers.
     Replay(replay::Arguments),
+    /// Work on a lesson about Raft at the prompt; `list` shows the course.
+    Lesson(lesson::Arguments),
+    /// Check what students have handed in for a lesson, and print CSV.
+    Grade(lesson::Grade),
     /// Find the commands that caused an outage, or another event, in a scenario.
     Why(why::Arguments),
     /// Draw a trace as a sequence diagram.
@@ -176,6 +181,8 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Run(arguments)) => run::run(&arguments),
         Some(Command::Replay(arguments)) => replay::replay(&arguments),
         Some(Command::Web(arguments)) => web::web(&arguments),
+        Some(Command::Lesson(arguments)) => lesson::run(&arguments),
+        Some(Command::Grade(arguments)) => lesson::grade(&arguments),
         Some(Command::Why(arguments)) => why::run(&arguments),
         Some(Command::Diagram(arguments)) => diagram::run(&arguments),
         Some(Command::CheckHistory(arguments)) => check_history::run(&arguments),

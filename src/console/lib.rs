@@ -56,4 +56,6 @@ pub use virtual_prompt::replay;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use transcript::{LineKind, Transcript};
+#[cfg(unix)]
+pub use virtual_prompt::lesson;
 pub use virtual_session::Session;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::ClockKind;
+use jangada_lab::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{Debugger, Timeline};
 use jangada_lab::run::{Failure, Flow};
 use jangada_raft::{ServerId, Time};
@@ -79,14 +80,41 @@ pub(super) fn run_piped(mut lines: Lines, options: &Options) -> io::Result<u8> {
     Ok(status.max(after))
 }
 
+/// Opens the console in virtual time, on a lesson. The exit code is that of [`main`](super::main).
+#[doc(hidden)]
+pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
+    let (timeline, task) =
+        (Timeline::new(&Scenario::default(), Path::new("")), lesson.introduction());
+    exit_code(lesson.try_setup().map_err(io::Error::other).and_then(|now| {
+        run_with(timeline, (&task, now), options, |session| {
+            let attempt = Attempt::begin(lesson, &mut session.debugger);
+            session.attempt = Some(attempt.map_err(|error| io::Error::other(error.to_string()))?);
+            // A pipe gets no greeting.
+            if is_interactive() { Ok(()) } else { session.carry_out("lesson").map(drop) }
+        })
+    }))
+}
+
 fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u8> {
+    let greeting = greeting(&timeline, path);
+    run_with(timeline, (&greeting, Time::default()), options, |_| Ok(()))
+}
+
+/// Runs a session, whose first prompt comes at `now`, when `set_up` is done.
+fn run_with(
+    timeline: Timeline,
+    (greeting, now): (&str, Time),
+    options: SessionOptions,
+    set_up: impl FnOnce(&mut Session) -> io::Result<()>,
+) -> io::Result<u8> {
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
-    prompt.set(prompt_at(Time::default()));
-    let greeting = greeting(&timeline, path);
-    let (lines, screen) = open_terminal(ClockKind::Virtual, options, &context, &prompt, &greeting)?;
+    prompt.set(prompt_at(now));
+    let (lines, screen) = open_terminal(ClockKind::Virtual, options, &context, &prompt, greeting)?;
     let wall_clock = Rc::new(WallClock::new(screen.terminal)?);
-    let session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
+    let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
+    set_up(&mut session)?;
+    screen.end_line()?;
     run_lines(session, lines, &screen, &wall_clock, options, |debugger| {
         prompt.set(prompt_at(debugger.now()));
         context.update(|context| {

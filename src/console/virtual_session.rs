@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_files::escape_control;
+use jangada_lab::lesson::Attempt;
 use jangada_lab::replay::{
     Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
 };
@@ -56,6 +57,8 @@ pub(crate) trait RealTime {
 #[doc(hidden)]
 pub struct Session {
     pub debugger: Debugger,
+    /// The lesson whose rules hold, if there is one.
+    pub attempt: Option<Attempt>,
     /// Whether time passes until a line is done. Otherwise only its first moment does.
     pub waits: bool,
     screen: Rc<dyn SessionScreen>,
@@ -90,11 +93,15 @@ impl Session {
         };
         let debugger = Debugger::new(timeline, screen.clone(), watcher)?;
         let pace = screen.is_terminal().then_some(1.0);
-        Ok(Self { debugger, waits: true, screen, wall_clock, pace })
+        Ok(Self { debugger, attempt: None, waits: true, screen, wall_clock, pace })
     }
 
     /// Executes a line. The outer error ends the session.
     pub fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
+        if let Some(answer) = self.attempt.as_mut().and_then(|it| it.take(text, &mut self.debugger))
+        {
+            return Ok(answer.map(|answer| self.screen.print(&answer)).map(|()| Flow::Next));
+        }
         let statement = match jangada_script::parse(text, self.debugger.variables()) {
             Ok(None) => return Ok(Ok(Flow::Next)),
             Ok(Some(Statement::Quit)) => return Ok(Ok(Flow::Quit)),

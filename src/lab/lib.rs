@@ -9,6 +9,8 @@
 pub mod confinement;
 pub mod diagram;
 pub mod explore;
+#[doc(hidden)]
+pub mod lesson;
 pub mod replay;
 pub mod run;
 pub mod sim;

@@ -6,6 +6,7 @@ mod check_history;
 mod console;
 mod diagram;
 mod input;
+mod lesson;
 mod manual;
 mod run;
 mod save;

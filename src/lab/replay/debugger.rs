@@ -74,6 +74,35 @@ impl Debugger {
         Ok(())
     }
 
+    /// Replaces the run by another, at its beginning.
+    pub(crate) fn restart(&mut self, timeline: Timeline) -> io::Result<()> {
+        self.timeline = timeline;
+        self.begin_anew()?;
+        self.replayer.show(true);
+        Ok(())
+    }
+
+    /// Executes the first steps without showing them, and forgets the others. Returns the first
+    /// failure.
+    pub(crate) fn finish_unseen(&mut self, steps: usize) -> Option<Failure> {
+        self.timeline.truncate(steps);
+        self.replayer.show(false);
+        let mut failed = None;
+        while self.has_steps()
+            && let StopReason::Failed { step, failure } = self.go(Until::end())
+            && step < steps
+        {
+            failed.get_or_insert(failure);
+        }
+        self.replayer.show(true);
+        failed
+    }
+
+    /// Writes a text as `save` does.
+    pub(crate) fn save(&self, path: &str, text: String) -> Result<(), Failure> {
+        self.replayer.observer.save_with(path, |_| Ok(text))
+    }
+
     /// Calls `observer` with the sandbox of every replay from now on, before anything happens in
     /// it. The run so far is replayed for it.
     ///

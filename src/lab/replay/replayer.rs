@@ -21,7 +21,7 @@ use super::replay_screen::ReplayScreen;
 use super::timeline::{LONGEST, Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
 use crate::confinement;
-use crate::run::{Failure, Flow, Runner, Screen, ShownCall, expects_violation};
+use crate::run::{Failure, Flow, Runner, Screen, ShownCall};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
@@ -99,7 +99,7 @@ impl Until<'_> {
     }
 
     /// Goes to the end of the last step.
-    pub(super) fn end() -> Self {
+    pub(crate) fn end() -> Self {
         Self { time: Time::default() + LONGEST, finished: true, seen: None }
     }
 }
@@ -138,7 +138,7 @@ impl Replayer {
         let watched = replay_screen.clone();
         sandbox.events().watch(move |event| watch(event, watched.shows_events()));
         let mut runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
-        runner.expects_violation = timeline.steps.iter().any(|step| expects_violation(&step.text));
+        runner.expects_violation = timeline.expects_violation;
         runner.set_host_writes(false);
         Ok(Self {
             observer: runner.new_observer(),

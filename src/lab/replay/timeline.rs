@@ -16,7 +16,7 @@ use super::fingerprint::TraceCheckpoints;
 use super::played::{Ending, Played};
 use super::replayer::{Replayer, StopReason, Until};
 use super::trace_sink::TraceListener;
-use crate::run::NoScreen;
+use crate::run::{NoScreen, expects_violation};
 
 /// The settings of a run, and the lines that are executed in it: at most
 /// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
@@ -29,6 +29,8 @@ pub struct Timeline {
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
     /// How far it has run.
     pub(super) end: Time,
+    /// Whether a violation is what the run is for, and so fails no step.
+    pub(crate) expects_violation: bool,
     bytes: usize,
 }
 
@@ -88,7 +90,15 @@ impl Timeline {
         }
         let bytes = steps.iter().map(|step| step.text.len()).sum();
         let settings = Scenario { steps: Vec::new(), ..scenario.clone() };
-        Self { settings, steps, checkpoints: Rc::default(), end: Time::default(), bytes }
+        let expects_violation = steps.iter().any(|step| expects_violation(&step.text));
+        Self {
+            settings,
+            steps,
+            checkpoints: Rc::default(),
+            end: Time::default(),
+            expects_violation,
+            bytes,
+        }
     }
 
     /// Creates a run in which nothing has been done yet.

@@ -1,0 +1,111 @@
+//! `jangada lesson` and `jangada grade`: lessons for students, and their results for a teacher.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use jangada::console::SessionOptions;
+use jangada::files::escape_control;
+use jangada_lab::lesson::{Lesson, Verdict};
+
+use super::{Outcome, failed, invalid, invalid_file, print, print_result};
+
+const GRADES: &str = "\
+Prints CSV with a row for each file: file, lesson, result (pass, fail, or invalid if the file cannot
+be read or breaks the rules), goals_met, goals, orders, reason.
+
+Exit codes: 0 all have passed; 1 some have not; 2 the lesson cannot be used.";
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// The name of a lesson, or a file with one; `list` shows the course
+    #[arg(value_name = "NAME|FILE|list", default_value = "list")]
+    lesson: String,
+    #[command(flatten)]
+    session: SessionOptions,
+}
+
+#[derive(Args)]
+#[command(after_help = GRADES)]
+pub(crate) struct Grade {
+    /// The name of a lesson, or a file with one
+    lesson: String,
+    /// What students have handed in; `-` is standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    if !arguments.lesson.eq_ignore_ascii_case("list") {
+        return Ok(jangada_console::lesson(find(&arguments.lesson)?, arguments.session));
+    }
+    for Lesson { name, kind, section, title, .. } in Lesson::all() {
+        print(format_args!("{name:<18} {:<15} {section:<6} {title}\n", kind.name()));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) fn grade(arguments: &Grade) -> Outcome {
+    let lesson = find(&arguments.lesson)?;
+    let mut all_passed = true;
+    print_row(["file", "lesson", "result", "goals_met", "goals", "orders", "reason"])?;
+    for file in &arguments.files {
+        let text = jangada_text::read(file, jangada_script::MAX_BYTES as u64);
+        let graded = text.map_err(|error| error.to_string()).and_then(|text| lesson.grade(&text));
+        all_passed &= graded.as_ref().is_ok_and(|verdict| verdict.passed);
+        let [result, met, goals, orders, reason] = match graded {
+            Ok(verdict) => columns(&verdict),
+            Err(why) => ["invalid", "", "", "", &why].map(str::to_owned),
+        };
+        let file = file.to_string_lossy();
+        print_row([&file, &lesson.name, &result, &met, &goals, &orders, &reason])?;
+    }
+    Ok(if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Finds a lesson of the course, or else reads one, and tries whether this build can run it.
+fn find(name: &str) -> Result<Lesson, super::Failure> {
+    let path = Path::new(name);
+    let lesson = match Lesson::named(name) {
+        Err(_) if path.exists() || path.extension().is_some() => {
+            let text = jangada_text::read(path, Lesson::MAX_BYTES as u64);
+            let text = text.map_err(|error| invalid_file(path, error))?;
+            let name = path.file_stem().unwrap_or_default().to_string_lossy();
+            Lesson::parse(&name, &text).map_err(|error| invalid_file(path, error))?
+        }
+        named => named.map_err(invalid)?,
+    };
+    lesson.try_setup().map_err(invalid)?;
+    Ok(lesson)
+}
+
+fn columns(Verdict { passed, goals, orders, .. }: &Verdict) -> [String; 5] {
+    let unmet =
+        goals.iter().filter_map(|(line, found)| Some(format!("{line}: {}", found.as_ref()?)));
+    let unmet: Vec<String> = unmet.collect();
+    [
+        if *passed { "pass" } else { "fail" }.to_owned(),
+        (goals.len() - unmet.len()).to_string(),
+        goals.len().to_string(),
+        orders.to_string(),
+        unmet.join("; "),
+    ]
+}
+
+fn print_row(cells: [&str; 7]) -> Result<(), super::Failure> {
+    let mut row = csv::Writer::from_writer(Vec::new());
+    row.write_record(cells.map(as_text)).map_err(failed)?;
+    print_result(&row.into_inner().map_err(failed)?).map_err(failed)
+}
+
+/// Students choose the names of their files and what is in them, and a spreadsheet takes a cell
+/// that begins with one of these signs for a formula. In much of the world it also begins a new
+/// cell after a semicolon.
+fn as_text(cell: &str) -> String {
+    let one_line = cell.split_whitespace().collect::<Vec<_>>().join(" ");
+    let parts = one_line.split(';').map(|part| {
+        let formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
+        format!("{}{}", if formula { "'" } else { "" }, escape_control(part))
+    });
+    parts.collect::<Vec<_>>().join(";")
+}

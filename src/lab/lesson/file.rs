@@ -1,0 +1,106 @@
+//! The file of a lesson: parts, each under a line `== NAME`. docs/teaching.md lists them.
+
+use std::path::Path;
+
+use jangada_script::Scenario;
+
+use super::{Kind, Lesson};
+use crate::replay::Timeline;
+
+const PARTS: &str =
+    "title, section, text, setup, allowed, goal, then, choice, hint, solution and moral";
+
+impl Lesson {
+    /// The longest file of a lesson, in bytes.
+    pub const MAX_BYTES: usize = 64 << 10;
+
+    /// Reads a lesson.
+    ///
+    /// # Errors
+    /// What is wrong with the text, and where.
+    pub fn parse(name: &str, text: &str) -> Result<Self, String> {
+        let mut lesson = Self { name: name.to_owned(), ..Self::default() };
+        let mut lines = (1..).zip(text.lines()).skip_while(|(_, it)| is_remark(it)).peekable();
+        while let Some((number, heading)) = lines.next() {
+            let mut body = Vec::new();
+            while let Some((_, line)) = lines.next_if(|(_, line)| !line.starts_with("==")) {
+                body.push(line.trim_end());
+            }
+            lesson.add(heading, &body).map_err(|why| format!("line {number}: {why}"))?;
+        }
+        let bug = lesson.setup.iter().find_map(|line| line.strip_prefix("bug "));
+        lesson.bug = bug.map(str::to_owned);
+        lesson.kind = match (&lesson.choices[..], &lesson.bug) {
+            ([], None) => Kind::Make,
+            ([], Some(_)) => Kind::Break,
+            _ => Kind::Predict,
+        };
+        lesson.check()?;
+        Ok(lesson)
+    }
+
+    fn add(&mut self, heading: &str, body: &[&str]) -> Result<(), String> {
+        let Some(heading) = heading.strip_prefix("==").map(str::trim) else {
+            return Err("a lesson begins with a line like `== title Split a vote`".to_owned());
+        };
+        let (part, rest) = heading.split_once(char::is_whitespace).unwrap_or((heading, ""));
+        let prose = format!("{rest}\n{}", body.join("\n")).trim().to_owned();
+        let commands = |text: &[&str]| -> Vec<String> {
+            text.iter().filter(|it| !is_remark(it)).map(|it| it.trim().to_owned()).collect()
+        };
+        let lines = commands(&[&[rest], body].concat());
+        match part.to_ascii_lowercase().as_str() {
+            "title" => self.title = prose,
+            "section" => self.section = prose,
+            "text" => self.text = prose,
+            "setup" => self.setup = lines,
+            "allowed" => self.allowed = jangada_text::list(&prose).map(str::to_lowercase).collect(),
+            "goal" => self.goal = lines,
+            "then" => self.then = lines,
+            "choice" if self.choices.len() == 26 => return Err("at most 26 choices".to_owned()),
+            "choice" => {
+                self.choices.push(rest.trim().to_owned());
+                self.outcomes.push(commands(body));
+            }
+            "hint" => self.hints.push(prose),
+            "solution" => self.solution = lines,
+            "moral" => self.moral = prose,
+            _ => return Err(format!("a lesson has no part `{part}`; there are {PARTS}")),
+        }
+        Ok(())
+    }
+
+    /// Finds the mistakes of the author before a student does.
+    fn check(&self) -> Result<(), String> {
+        let goals = match self.kind {
+            Kind::Predict => &self.outcomes[..],
+            Kind::Make | Kind::Break => std::slice::from_ref(&self.goal),
+        };
+        if self.title.is_empty() || goals.iter().any(Vec::is_empty) {
+            return Err(
+                "a lesson needs a title, and `expect` lines under `== goal` or under each \
+                        `== choice`"
+                    .to_owned(),
+            );
+        }
+        goals.iter().try_for_each(|goal| scenario(&[&self.setup, &self.then, goal]).map(drop))
+    }
+}
+
+/// Parses these runs of lines as one scenario.
+pub(super) fn scenario(parts: &[&[String]]) -> Result<Scenario, String> {
+    Scenario::parse(parts.concat().join("\n").as_bytes()).map_err(|error| {
+        let mistakes = error.errors.iter().map(|it| format!("`{}`: {}", it.text, it.error));
+        mistakes.collect::<Vec<_>>().join("\n")
+    })
+}
+
+pub(super) fn timeline(scenario: &Scenario) -> Timeline {
+    let mut timeline = Timeline::new(scenario, Path::new("lesson"));
+    timeline.expects_violation |= scenario.steps.iter().any(|step| step.text.starts_with("bug "));
+    timeline
+}
+
+fn is_remark(line: &str) -> bool {
+    line.trim().is_empty() || line.trim().starts_with('#')
+}

@@ -1,0 +1,115 @@
+//! Lessons: a situation, a task, and a check that the servers themselves decide.
+//!
+//! A [`Lesson`] is read from a text file. A student works on it in an [`Attempt`], and hands in a
+//! plain scenario, which [`Lesson::grade`] runs again. The `check` at the prompt grades that same
+//! text, so student and teacher get the same verdict.
+//!
+//! For the other crates of the workspace: hidden, and not promised to programs.
+
+mod attempt;
+mod course;
+mod file;
+mod grade;
+mod moves;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+
+pub use attempt::Attempt;
+pub use grade::Verdict;
+
+/// A task for a student, with all that it takes to set it up, help with it and check it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Lesson {
+    /// The name on the command line.
+    pub name: String,
+    /// A few words for lists.
+    pub title: String,
+    /// What the student does.
+    pub kind: Kind,
+    /// The section of the Raft paper.
+    pub section: String,
+    /// The situation and the task: paragraphs, with commands in backticks.
+    pub text: String,
+    /// The keywords of the commands that the student may give, besides those that look and wait.
+    pub allowed: Vec<String>,
+    /// The `expect` lines that must hold after the student's moves.
+    pub goal: Vec<String>,
+    /// What can be predicted; the first is `a`.
+    pub choices: Vec<String>,
+    /// Hints, from the slightest on.
+    pub hints: Vec<String>,
+    /// Lines that solve it.
+    pub solution: Vec<String>,
+    /// What it shows; for after the solution.
+    pub moral: String,
+    /// The bug of the museum that the set-up switches on.
+    pub bug: Option<String>,
+    /// The scenario that leads to the situation.
+    #[serde(skip)]
+    setup: Vec<String>,
+    /// The lines that run once a prediction is made.
+    #[serde(skip)]
+    then: Vec<String>,
+    /// For each choice, the `expect` lines that hold if it is right.
+    #[serde(skip)]
+    outcomes: Vec<Vec<String>>,
+}
+
+/// What a student does in a lesson.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Kind {
+    /// Says what will happen.
+    Predict,
+    /// Makes something happen.
+    #[default]
+    Make,
+    /// Makes servers that have a bug violate a property.
+    Break,
+}
+
+impl Lesson {
+    /// Returns the task, and how to go about it.
+    pub fn introduction(&self) -> String {
+        let Lesson { title, section, text, goal, choices, allowed, .. } = self;
+        let mut lines = vec![format!("{title} (section {section} of the paper)\n\n{text}\n")];
+        if self.kind == Kind::Predict {
+            lines.extend(
+                choices.iter().enumerate().map(|(at, it)| format!("  {}  {it}", letter(at))),
+            );
+            lines.push(
+                "\n`status` and `log all` show the cluster. Answer as in `predict a`.".into(),
+            );
+        } else {
+            lines.push("The goal:".into());
+            lines.extend(goal.iter().map(|line| format!("  {line}")));
+            lines.push(format!("Your commands: {}", allowed.join(", ")));
+            lines.push(
+                "\n`play 1s` lets time pass, `status` and `log all` show the cluster.".into(),
+            );
+            lines.push("`check` says whether you are there, `again` starts over.".into());
+        }
+        lines.push("`hint` and `solution` help. `save FILE` writes what you hand in.".into());
+        lines.join("\n")
+    }
+}
+
+impl Kind {
+    /// The name in lists.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Predict => "predict",
+            Self::Make => "make it happen",
+            Self::Break => "break the bug",
+        }
+    }
+}
+
+/// The letter of the choice at this place.
+fn letter(place: usize) -> char {
+    ('a'..='z').nth(place).expect("invariant: a lesson has no more choices than there are letters")
+}

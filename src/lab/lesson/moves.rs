@@ -1,0 +1,105 @@
+//! What a line does, as far as a lesson cares.
+
+use jangada_script::{Binding, Content, Expectation, FileCall, FileCommand, Statement};
+
+use super::Lesson;
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Move {
+    /// It looks, or moves in time.
+    Look,
+    /// It lets time pass, or names something.
+    Wait,
+    /// It acts on the cluster, with this keyword.
+    Order(String),
+    /// It reads or writes a file of the host, which no student's line may do on a teacher's machine.
+    Host,
+}
+
+impl Move {
+    pub(super) fn of(statement: &Statement) -> Self {
+        match statement {
+            Statement::Status
+            | Statement::Members
+            | Statement::Log(_)
+            | Statement::Events(_)
+            | Statement::Messages(_)
+            | Statement::Watch
+            | Statement::Help(_)
+            | Statement::Why(_)
+            | Statement::TimeTravel(_)
+            | Statement::Quit => Self::Look,
+            Statement::Submit(_)
+            | Statement::Save(_)
+            | Statement::History(_)
+            | Statement::Let { binding: Binding::Load(_), .. } => Self::Host,
+            Statement::TryFor { line, .. } => Self::of(line),
+            Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {
+                Self::of_file(&call.command)
+            }
+            Statement::Expect(expectation) => Self::of_expectation(expectation),
+            Statement::Wait(_) | Statement::Let { .. } | Statement::AsTyped => Self::Wait,
+            Statement::Try(order) => Self::keyword(order),
+            Statement::TryIntervene(order) => Self::keyword(order),
+            // So whatever the language gains is refused until a lesson allows it.
+            other => Self::keyword(other),
+        }
+    }
+
+    fn of_expectation(expectation: &Expectation) -> Self {
+        match expectation {
+            Expectation::Not(other) => Self::of_expectation(other),
+            Expectation::RefusedOrder { order, .. } => Self::of(order),
+            Expectation::Refused { call, .. } | Expectation::Unknown(call) => {
+                Self::of_file(&call.command)
+            }
+            Expectation::Content { content: Content::Path(_), .. } => Self::Host,
+            // It commits an entry of its own.
+            Expectation::Progress { .. } => Self::Order("expect progress".to_owned()),
+            Expectation::State { .. }
+            | Expectation::Lasting { .. }
+            | Expectation::Linearizable
+            | Expectation::Content { .. }
+            | Expectation::NoFile(_) => Self::Wait,
+        }
+    }
+
+    fn of_file(command: &FileCommand) -> Self {
+        match command {
+            FileCommand::Load(_)
+            | FileCommand::Get { .. }
+            | FileCommand::Write { content: Content::Path(_), .. }
+            | FileCommand::Append { content: Content::Path(_), .. } => Self::Host,
+            FileCommand::Batch(all) if all.iter().any(|it| Self::of_file(it) == Self::Host) => {
+                Self::Host
+            }
+            _ => {
+                let call = FileCall { at: None, command: command.clone() };
+                Self::keyword(&Statement::File { call, background: false })
+            }
+        }
+    }
+
+    /// The first word of the canonical text, whichever other name was typed.
+    fn keyword(statement: &impl ToString) -> Self {
+        Self::Order(statement.to_string().split(' ').next().unwrap_or_default().to_owned())
+    }
+}
+
+impl Lesson {
+    /// Says why this move is not allowed, if it is not.
+    pub(super) fn permit(&self, it: &Move) -> Result<(), String> {
+        match it {
+            Move::Look | Move::Wait => Ok(()),
+            Move::Order(keyword) if self.allowed.contains(keyword) => Ok(()),
+            Move::Host => Err("a lesson uses no files of this machine".to_owned()),
+            Move::Order(keyword) if self.allowed.is_empty() => Err(format!(
+                "`{keyword}` is not allowed: look at the cluster, and answer as in `predict a`"
+            )),
+            Move::Order(keyword) => Err(format!(
+                "`{keyword}` is not allowed in this lesson; these are: {}",
+                self.allowed.join(", ")
+            )),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! `jangada lesson` and `jangada grade`, with the commands of docs/teaching.md.
+
+use std::fs;
+
+use crate::{console, jangada, jangada_in, text};
+
+const TEACHING: &str = include_str!("../../docs/teaching.md");
+const HEADER: &str = "file,lesson,result,goals_met,goals,orders,reason";
+
+/// The arguments of the documented command that begins so.
+fn documented(start: &str) -> Vec<&'static str> {
+    let line = TEACHING.lines().find(|line| line.starts_with(start)).unwrap();
+    line.split(' ').skip(1).collect()
+}
+
+#[test]
+fn the_list_has_a_line_for_each_lesson_and_all_three_kinds() {
+    let list = text(&jangada(&documented("jangada lesson list")).stdout);
+    assert!(list.lines().count() >= 15 && list.starts_with("new-leader "), "{list}");
+    for kind in ["predict", "make it happen", "break the bug"] {
+        assert!(list.contains(kind), "{list}");
+    }
+}
+
+#[test]
+fn what_students_save_at_the_prompt_is_graded() {
+    let folder = tempfile::tempdir().unwrap();
+    let work = |lines| console(folder.path(), &documented("jangada lesson split-vote"), lines);
+    // A wrong move that was taken back does not count.
+    let ana = work(
+        "timer 2 expire\nplay 100ms\nrewind 100ms\ntimer 3,4,5 expire\nplay 80ms\ntimer 2 expire\n\
+         play 80ms\ncheck\nsave ana.jangada\n",
+    );
+    assert!(text(&ana.stdout).contains("Solved."), "{}{}", text(&ana.stdout), text(&ana.stderr));
+    let ben = work("timer 2 expire\nplay 1s\ncheck\nsave ben.jangada\n");
+    assert!(text(&ben.stdout).contains("  no   expect split vote"), "{}", text(&ben.stdout));
+
+    let output = jangada_in(folder.path(), &documented("jangada grade"));
+    let csv = text(&output.stdout);
+    let rows: Vec<&str> = csv.lines().collect();
+    assert!(rows[0] == HEADER && rows[1].starts_with("ana.jangada,split-vote,pass,2,2,"), "{csv}");
+    assert!(rows[2].starts_with("ben.jangada,split-vote,fail,1,2,1,"), "{csv}");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(jangada_in(folder.path(), &["run", "ana.jangada"]).status.success());
+}
+
+#[test]
+fn a_bad_file_gets_its_row_and_its_text_stays_text() {
+    let folder = tempfile::tempdir().unwrap();
+    let windows: Vec<u8> =
+        "\u{feff}crash leader\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(folder.path().join("=1+1;@a"), windows).unwrap();
+    fs::write(folder.path().join("writes"), "save stolen\n").unwrap();
+    let files = ["grade", "new-leader", "missing", "/dev/zero", "writes", "=1+1;@a"];
+    let csv = text(&jangada_in(folder.path(), &files).stdout);
+    let rows: Vec<&str> = csv.lines().collect();
+    assert!(rows[1..4].iter().all(|row| row.contains(",new-leader,invalid,,,,")), "{csv}");
+    assert_eq!(rows[4..], ["'=1+1;'@a,new-leader,pass,2,2,1,"]);
+    assert!(!folder.path().join("stolen").exists());
+}
+
+#[test]
+fn a_teacher_writes_a_lesson() {
+    let folder = tempfile::tempdir().unwrap();
+    let lesson =
+        "== title All down\n== setup\nservers 3\n== allowed crash\n== goal\nexpect role all dead";
+    fs::write(folder.path().join("exam.lesson"), lesson).unwrap();
+    let output = console(folder.path(), &["grade", "exam.lesson", "-"], "crash all");
+    assert!(text(&output.stdout).ends_with("'-,exam,pass,1,1,1,\n"), "{}", text(&output.stdout));
+    assert!(output.status.success());
+}
+
+#[test]
+fn a_lesson_that_cannot_be_used_says_what_to_do() {
+    let mut cases = vec![("figure-9", "`jangada lesson list`")];
+    cases.extend((!cfg!(feature = "museum")).then_some(("figure-8", "--features museum")));
+    for (name, advice) in cases {
+        let output = jangada(&["lesson", name]);
+        assert!(text(&output.stderr).contains(advice), "{}", text(&output.stderr));
+        assert_eq!(output.status.code(), Some(2));
+    }
+}
