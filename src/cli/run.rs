@@ -152,7 +152,9 @@ fn run_in_sandbox(
     let done = jangada::actors::run(clock_kind, async {
         let sandbox = Sandbox::start(SandboxOptions {
             trace: trace.map(|trace| Box::new(trace) as Box<dyn Write>),
-            monitor: !arguments.real,
+            // Lines about the past, and bugs that are switched on, need it in real time, too.
+            monitor: !arguments.real
+                || scenario.statements().iter().any(|(_, it)| it.needs_sandbox()),
             ..scenario.sandbox()
         });
         let sandbox = sandbox.map_err(|error| Failure::Other(error.to_string()))?;

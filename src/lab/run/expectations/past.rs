@@ -10,7 +10,11 @@ impl<C: Cluster> Runner<C> {
     /// Looks at the past, which is known only of a sandbox with a monitor.
     pub(super) fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Result<T, Failure> {
         self.sandbox()?.events().chronicle(look).ok_or_else(|| {
-            Failure::Other("this sandbox has no monitor, so its past is not known".to_owned())
+            Failure::Other(
+                "no monitor watches this cluster, so its past is not known; `jangada --virtual` \
+                 and `jangada run` have one"
+                    .to_owned(),
+            )
         })
     }
 
@@ -41,6 +45,8 @@ impl<C: Cluster> Runner<C> {
     }
 
     pub(super) fn violated(&self, property: Option<Property>) -> CheckResult {
+        // Without a monitor, every property would seem to hold.
+        self.chronicle(|_| ())?;
         let violations = self.sandbox()?.events().violations();
         if violations.iter().any(|it| property.is_none_or(|wanted| wanted == it.property)) {
             return Ok(Ok(()));
