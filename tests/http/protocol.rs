@@ -27,6 +27,38 @@ fn refusals_below_the_routes_have_a_date_and_none_to_head_has_a_body() {
     }
 }
 
+/// A later `HEAD` took the body of an earlier response, and a later `close` its connection.
+#[test]
+fn pipelined_requests_do_not_change_earlier_answers() {
+    let cluster = Cluster::alone(&[]);
+    for content in
+        ["x".to_owned(), "x".repeat(3000), "a\r\n\r\nb\n\n".to_owned(), "line\n\n".repeat(9000)]
+    {
+        let body = format!("Content-Length: {}\r\n\r\n{content}", content.len());
+        let requests = [
+            ("PUT", body.as_str()),
+            ("HEAD", "\r\n"),
+            ("GET", "\r\n"),
+            ("GET", "\r\n"),
+            ("HEAD", "Connection: close\r\n\r\n"),
+        ];
+        let mut wire = RawClient::connect(&cluster, 1);
+        let text =
+            |(method, rest)| format!("{method} /v1/files/a HTTP/1.1\r\nHost: localhost\r\n{rest}");
+        wire.send(requests.map(text).concat());
+        for (method, rest) in requests {
+            let answer = wire.answer_to(method).unwrap().good();
+            assert_eq!(answer.header("connection").is_some(), rest.contains("close"), "{method}");
+            match method {
+                "PUT" => assert_eq!(answer.json()["size"], content.len()),
+                "GET" => assert!(answer.body == content.as_bytes()),
+                _ => {}
+            }
+        }
+        assert_eq!(wire.take(1), None);
+    }
+}
+
 #[test]
 fn conditions_hold_only_for_what_has_the_version() {
     let cluster = Cluster::alone(&[]);

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use actix_web::HttpRequest;
@@ -178,13 +179,17 @@ impl Body {
         if self.read > 0 && self.length == Some(self.read) {
             return Ok(None);
         }
-        // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
-        if let Some(requests) = &self.requests {
-            requests.read_body();
-        }
         let silence = self.limits.silence;
-        let payload = &mut self.payload;
-        let next = poll_fn(|context| Pin::new(&mut *payload).poll_next(context));
+        let (payload, requests) = (&mut self.payload, &self.requests);
+        let left = self.length.map_or(u64::MAX, |length| length - self.read);
+        let next = poll_fn(|context| {
+            let next = Pin::new(&mut *payload).poll_next(context);
+            // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
+            if let (Poll::Pending, Some(requests)) = (&next, requests) {
+                requests.read_body(left);
+            }
+            next
+        });
         let part = match timeout(silence, next).await {
             Ok(Some(Ok(part))) => part,
             Ok(Some(Err(error))) => return Err(payload_problem(&error)),
@@ -199,6 +204,9 @@ impl Body {
         let limit = self.length.unwrap_or(self.limits.body);
         if self.read > limit {
             return Err(too_large(limit));
+        }
+        if let (Some(length), Some(requests)) = (self.length, &self.requests) {
+            requests.limit_body(length - self.read);
         }
         let slow = self.began.elapsed().saturating_sub(silence);
         if too_slow(self.read, slow, self.limits.min_bytes_per_second) {

@@ -6,10 +6,11 @@
 //!   response byte by byte.
 //! - **Problem details** for input that is not HTTP: actix-web answers it with a bare status, which
 //!   is replaced here.
-//! - **Backpressure.** actix-web reads all available input and parses every request in it before it
-//!   answers the first. Each takes kilobytes of memory until then, and anyone can send thousands of
-//!   tiny ones, without a token, and read no response. So input is passed on in small pieces, and
-//!   not at all while the client reads no response.
+//! - **One request at a time.** actix-web reads all available input and parses every request in it
+//!   before it answers the first. Each takes kilobytes of memory until then, and anyone can send
+//!   thousands of tiny ones, without a token. It also frames each response for the request that it
+//!   has parsed last, so a `HEAD` would cost an earlier response its body. So input is passed on in
+//!   small pieces, up to the end of a request, and not at all while the client reads no response.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -37,6 +38,8 @@ pub(super) struct Connection {
     writing: Timer,
     /// Bytes passed on since the reader last had to wait.
     forwarded_bytes: u64,
+    /// Input that was read before its turn, at most [`READ_BUDGET`].
+    held: Bytes,
     /// When writing became blocked, if it is.
     blocked: Option<Instant>,
     /// How long writing may stay blocked.
@@ -77,10 +80,8 @@ pub(super) struct RequestTracker {
     /// Input arrived that belongs to no known request, and nothing was written since. Only then can
     /// a response be actix-web's own, and not a content that looks like one.
     fresh: Cell<bool>,
-    /// The body of the latest request is being read.
-    has_reader: Cell<bool>,
-    /// More input arrived while the latest request was being answered.
-    is_pipelined: Cell<bool>,
+    /// How many more bytes of its body the latest request waits for.
+    wanted: Cell<u64>,
     /// To be woken when more input may be passed on.
     blocked_reader: Cell<Option<Waker>>,
     /// How long headers may take.
@@ -101,8 +102,7 @@ struct Timer(Option<Pin<Box<Sleep>>>);
 pub(super) const LINGER: Duration = Duration::from_secs(30);
 /// The largest headers of a request. Anyone can send them, and actix-web would buffer 128 KiB.
 pub(super) const MAX_HEADER_BYTES: usize = 32 * 1024;
-/// The most input that is passed on at a time: some eighty of the smallest requests, or a whole
-/// small upload.
+/// The most input that is passed on at a time: a whole small upload.
 const READ_BUDGET: u64 = 2048;
 /// The same while a body is being read, which should be fast.
 const BODY_READ_BUDGET: u64 = 16 * 1024;
@@ -131,8 +131,7 @@ impl Connection {
             header_bytes: Cell::new(0),
             is_watch: Cell::new(false),
             fresh: Cell::new(true),
-            has_reader: Cell::new(false),
-            is_pipelined: Cell::new(false),
+            wanted: Cell::new(0),
             blocked_reader: Cell::new(None),
             header_timeout: limits.header_timeout,
             idle_timeout: limits.keep_alive + limits.silence + limits.header_timeout,
@@ -143,6 +142,7 @@ impl Connection {
             reading: Timer::default(),
             writing: Timer::default(),
             forwarded_bytes: 0,
+            held: Bytes::new(),
             blocked: None,
             pace: ReadPace::new(limits),
             system_timeout: limits.silence,
@@ -186,20 +186,51 @@ impl Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.blocked.is_some() || self.requests.should_defer_reads() {
+        let (wanted, forwarded) =
+            (self.requests.wanted.get(), mem::take(&mut self.forwarded_bytes));
+        let is_early = wanted == 0 && self.requests.is_answering();
+        if self.blocked.is_some() || (is_early && !self.held.is_empty()) {
             self.requests.blocked_reader.set(Some(context.waker().clone()));
             return Poll::Pending;
         }
-        let most = if self.requests.has_reader.get() { BODY_READ_BUDGET } else { READ_BUDGET };
-        let room = most.saturating_sub(mem::take(&mut self.forwarded_bytes));
-        if room == 0 {
-            // Let actix-web process what it has before it reads more.
+        let room = match wanted {
+            0 => READ_BUDGET.saturating_sub(forwarded),
+            _ => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
+        };
+        // Lets actix-web process what it has before it reads more.
+        let pause = |context: &Context<'_>| {
             context.waker().wake_by_ref();
-            return Poll::Pending;
+            Poll::Pending
+        };
+        if room == 0 {
+            return pause(context);
         }
-        let mut some = AsyncReadExt::take(&mut self.io, room);
-        ready!(Pin::new(&mut some).poll_read(context, buffer))?;
-        self.forwarded_bytes = most - some.limit();
+        let start = buffer.filled().len();
+        if self.held.is_empty() {
+            // Even if it is early, to notice the end of the input.
+            ready!(
+                Pin::new(&mut AsyncReadExt::take(&mut self.io, room)).poll_read(context, buffer)
+            )?;
+        } else {
+            let length = self.held.len().min(room as usize).min(buffer.remaining());
+            buffer.put_slice(&self.held.split_to(length));
+        }
+        let input = &buffer.filled()[start..];
+        let due = match wanted {
+            // What was forwarded before may be a whole request, which has not begun yet.
+            0 if is_early || forwarded > 0 => 0,
+            0 if !self.requests.refused.get() => before_second_request(input),
+            _ => input.len(),
+        };
+        if due < input.len() {
+            self.held = [&input[due..], &self.held].concat().into();
+            buffer.set_filled(start + due);
+            if due == 0 {
+                return pause(context);
+            }
+        }
+        self.requests.wanted.set(wanted.saturating_sub(due as u64));
+        self.forwarded_bytes = forwarded + due as u64;
         Poll::Ready(Ok(()))
     }
 
@@ -254,15 +285,17 @@ impl RequestTracker {
         self.is_watch.set(true);
     }
 
-    /// Records that the body of the latest request is being read.
-    pub(super) fn read_body(&self) {
-        self.has_reader.set(true);
-        self.wake_reader();
+    /// Records that the latest request waits for its body, of which this much is `left`.
+    pub(super) fn read_body(&self, left: u64) {
+        if self.wanted.get() == 0 {
+            self.wanted.set(left);
+            self.wake_reader();
+        }
     }
 
-    /// Whether further input would only wait for the response to an earlier request.
-    fn should_defer_reads(&self) -> bool {
-        self.is_pipelined.get() && !self.has_reader.get() && self.is_answering()
+    /// Records that no more than this is `left` of that body: some may have come with the headers.
+    pub(super) fn limit_body(&self, left: u64) {
+        self.wanted.set(self.wanted.get().min(left));
     }
 
     fn is_answering(&self) -> bool {
@@ -278,7 +311,6 @@ impl RequestTracker {
     /// Records input. If no request is being answered, it begins a new one, or is the rest of a
     /// refused body, and a deadline applies.
     fn on_read(&self, bytes: usize) {
-        self.is_pipelined.set(self.is_answering());
         if self.in_flight.get() == 0 {
             self.fresh.set(true);
             let deadline =
@@ -302,11 +334,11 @@ impl RequestTracker {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let RequestTracker { in_flight, deadline, idle_timeout, has_reader, .. } = &*self.0;
+        let RequestTracker { in_flight, deadline, idle_timeout, wanted, .. } = &*self.0;
         in_flight.set(in_flight.get() - 1);
         if in_flight.get() == 0 {
             deadline.set(Some(Instant::now() + *idle_timeout));
-            has_reader.set(false);
+            wanted.set(0);
         }
         self.0.wake_reader();
     }
@@ -327,6 +359,16 @@ impl Timer {
         }
         Poll::Pending
     }
+}
+
+/// How much of this input certainly completes the headers of no more than one request: all of it,
+/// or up to its first empty line if it has another. It may begin in the middle of one.
+fn before_second_request(input: &[u8]) -> usize {
+    let mut empty_lines = (0..input.len()).filter(|at| {
+        input[*at] == b'\n'
+            && matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r'])
+    });
+    empty_lines.next().filter(|_| empty_lines.next().is_some()).map_or(input.len(), |at| at + 1)
 }
 
 /// The problem to send instead, if this is a bare response of actix-web.
@@ -492,36 +534,36 @@ mod tests {
     async fn pipelined_requests_wait_for_earlier_answers() {
         let (mut stream, _client) = connected(&[b'x'; 32 << 10]).await;
         // The input has arrived now.
-        stream.read_exact(&mut [0]).await.unwrap();
-        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET - 1);
+        stream.read_exact(&mut [0; READ_BUDGET as usize]).await.unwrap();
+        assert_eq!(read_until_pending(&mut stream).await, 0);
         assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
         assert!(poll_fn(|it| Poll::Ready(stream.poll_write_stalled::<()>(it).is_pending())).await);
         assert_eq!(read_until_pending(&mut stream).await, 0);
         stream.flush().await.unwrap();
         assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
         let in_flight = Rc::clone(&stream.requests).begin();
-        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
         assert_eq!(read_until_pending(&mut stream).await, 0);
-        stream.requests.read_body();
-        assert!(read_until_pending(&mut stream).await > READ_BUDGET, "a body is to come fast");
+        stream.requests.read_body(9000);
+        assert_eq!(read_until_pending(&mut stream).await, 9000, "a body comes fast, and no more");
+        assert_eq!(read_until_pending(&mut stream).await, 0);
         drop(in_flight);
-        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        assert!(read_until_pending(&mut stream).await > 0);
     }
 
     /// Otherwise each upload that waits for memory would take 128 KiB, which is counted nowhere.
     #[test]
     fn a_body_stays_in_the_socket_until_it_is_read() {
         let answer = run(ClockKind::Real, async {
-            let (stream, client) =
-                connected(b"PUT / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx").await;
+            let head = "PUT / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
+            let (stream, client) = connected(format!("{head}1\r\nx\r\n0\r\n\r\n").as_bytes()).await;
             client.shutdown(Shutdown::Write).unwrap();
             let answer = |request: HttpRequest, payload: web::Payload| async move {
                 let payload = payload.into_inner();
                 let mut body = Body::new(&request, payload, &Limits::default(), 1).unwrap();
                 let requests = request.conn_data::<Rc<RequestTracker>>().unwrap();
-                let before = requests.has_reader.get();
+                let before = requests.wanted.get() > 0;
                 body.chunk(1).await.unwrap();
-                format!("{before}, then {}", requests.has_reader.get())
+                format!("{before}, then {}", requests.wanted.get() > 0)
             };
             let app = App::new().default_service(web::to(answer));
             let http = HttpService::build()
