@@ -25,7 +25,7 @@ pub use single_messages::InFlight;
 use single_messages::{Caught, Trap};
 
 use super::call::{Call, answer};
-use super::client::ClientTransport;
+use super::client::{BUSY_WITHIN, ClientTransport};
 use super::clock::Clock;
 use super::messages::{PeerAudit, PeerGone};
 use super::order::{OrderError, Servers};
@@ -413,6 +413,15 @@ impl Links for Network {
         self.arm(inner);
     }
 
+    fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
+        let inner = self.0.borrow();
+        match &inner.transport {
+            Some((home, transport)) if *home == to => transport.is_receiving(from, within),
+            Some((_, transport)) => transport.is_sending(to, within),
+            None => inner.is_busy(from, to, within),
+        }
+    }
+
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>) {
         let members = &mut self.0.borrow_mut().members;
         if members.as_ref().is_none_or(|(known, _)| at > *known) {
@@ -446,6 +455,11 @@ impl ClientTransport for Network {
 
     fn servers(&self) -> Vec<ServerId> {
         Network::servers(self)
+    }
+
+    fn is_busy(&self, server: ServerId) -> bool {
+        let is_busy = |to: &ServerId| Links::is_busy(self, server, *to, BUSY_WITHIN);
+        self.leader() == Some(server) && Network::servers(self).iter().any(is_busy)
     }
 
     fn voters_up(&self) -> Option<(usize, usize)> {

@@ -1,5 +1,7 @@
 //! How a server reaches the servers of other processes.
 
+use std::time::Duration;
+
 #[cfg(feature = "tcp")]
 use jangada_net::Peers;
 use jangada_net::{Attachment, Audit, CallError, Request};
@@ -18,6 +20,18 @@ pub trait PeerTransport: Send + Sync {
     /// # Errors
     /// If the call was not sent, so that no outcome will come.
     fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError>;
+
+    /// Whether something large from a server is still arriving, or was at most `within` ago. A
+    /// transport that can tell keeps slow links from causing elections.
+    fn is_receiving(&self, _from: ServerId, _within: Duration) -> bool {
+        false
+    }
+
+    /// The same for the other direction. It must be known that the data arrives: that it was sent
+    /// is not enough.
+    fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
+        false
+    }
 }
 
 #[cfg(feature = "tcp")]
@@ -32,5 +46,13 @@ impl PeerTransport for Peers {
 
     fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError> {
         Peers::call(self, to, number, request)
+    }
+
+    fn is_receiving(&self, from: ServerId, within: Duration) -> bool {
+        Peers::is_receiving(self, from, within)
+    }
+
+    fn is_sending(&self, to: ServerId, within: Duration) -> bool {
+        Peers::is_sending(self, to, within)
     }
 }

@@ -20,7 +20,7 @@ use jangada_invariants::blackbox::BlackBox;
 use jangada_net::{CallError, Delivery, lock};
 use jangada_raft::{ChangeRequest, ServerId, Timing};
 use jangada_storage::{Identity, Storage};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
 use batching::BatchingTransport;
@@ -28,7 +28,7 @@ pub use disturb::DisturbError;
 
 use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
-use super::client::{Client, Requester, StateMachineClient, WINDOW};
+use super::client::{Client, Requester, StateMachineClient, UploadWindow};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
 use super::messages::{
@@ -122,12 +122,13 @@ struct Shared {
     server: Addr<Server>,
     call_queue: Arc<CallQueue>,
     transport: OnceLock<Arc<dyn PeerTransport>>,
-    cluster_view: Mutex<ClusterView>,
+    /// The two parts of its [`ClusterView`]. Clients wait for changes of the first.
+    leader: watch::Sender<Option<ServerId>>,
+    members: Mutex<Vec<ServerId>>,
     pending_calls: PendingCalls,
     clients: AtomicU64,
-    /// All uploads of the process share the window of a single one: a full disk must have space for
-    /// the deletion that comes after their chunks.
-    upload_permits: Semaphore,
+    /// All uploads of the process share it, as they share its links and the log.
+    upload_window: UploadWindow,
 }
 
 /// The leader and the members that a server knows.
@@ -181,12 +182,13 @@ impl Replica {
             server: running.address.clone(),
             call_queue: running.call_queue.clone(),
             transport: OnceLock::new(),
-            cluster_view: Mutex::default(),
+            leader: watch::Sender::new(None),
+            members: Mutex::default(),
             // Numbers depend on the seed, so that a late answer to an earlier incarnation matches
             // no new call.
             pending_calls: PendingCalls::new(seed >> 1),
             clients: AtomicU64::new(0),
-            upload_permits: Semaphore::new(WINDOW),
+            upload_window: UploadWindow::default(),
         }));
         handle.track_cluster(&recorder);
         Ok(Self { handle, network, recorder, clock, running, timing, leases })
@@ -318,7 +320,7 @@ impl ReplicaHandle {
 
     /// Returns the leader and the members that the server knows.
     pub fn cluster_view(&self) -> ClusterView {
-        lock(&self.0.cluster_view).clone()
+        ClusterView { leader: *self.0.leader.borrow(), members: lock(&self.0.members).clone() }
     }
 
     /// Returns what the server reports about itself; `None` if it has ended.
@@ -367,19 +369,18 @@ impl ReplicaHandle {
         let (handle, weak) = (self.clone(), Arc::downgrade(&self.0));
         actix_rt::spawn(async move {
             if let Some(seen) = handle.observe().await {
-                let cluster_view = &mut *lock(&handle.0.cluster_view);
-                if cluster_view.members.is_empty() {
-                    cluster_view.members = seen.raft.configuration.members();
+                let members = &mut *lock(&handle.0.members);
+                if members.is_empty() {
+                    *members = seen.raft.configuration.members();
                 }
             }
         });
         recorder.watch(move |event| {
             let Some(handle) = weak.upgrade().map(ReplicaHandle) else { return };
-            let cluster_view = &mut *lock(&handle.0.cluster_view);
             match &event.kind {
-                EventKind::Became { leader, .. } => cluster_view.leader = *leader,
+                EventKind::Became { leader, .. } => _ = handle.0.leader.send_replace(*leader),
                 EventKind::Configured { configuration, .. } => {
-                    cluster_view.members = configuration.members();
+                    *lock(&handle.0.members) = configuration.members();
                 }
                 _ => {}
             }

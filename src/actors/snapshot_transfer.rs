@@ -25,6 +25,10 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration:
 /// The first of these parts is requested again after this time at the latest. A link that works
 /// again is soon noticed that way, and a slow one is not filled with duplicates.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// While data from the sender is arriving, a part is not overdue, but on its way: a second request
+/// would queue a copy behind it. That holds for so long since the last part, because the data may
+/// be something else.
+pub(crate) const BUSY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// One page of the list of a snapshot's chunks.
 #[derive(Serialize, Deserialize)]
@@ -68,6 +72,12 @@ pub(crate) struct SnapshotDownload {
     sent: u64,
     /// When to request a part again: after a multiple of what the last ones took.
     retry_after: Duration,
+    /// The parts that were requested more than once, so that it is not known how long they take.
+    repeated: BTreeSet<SnapshotPart>,
+    /// When the last part arrived, or the first was requested.
+    progress_at: Option<Time>,
+    /// When parts were last seen to be on their way.
+    moving_at: Time,
 }
 
 /// What to do with a part that has arrived.
@@ -103,18 +113,27 @@ impl SnapshotDownload {
         Fetched { chunks: self.chunks - missing, of: self.chunks }
     }
 
+    /// Records that data from the sender is arriving.
+    pub(crate) fn note_busy_link(&mut self, now: Time) {
+        if self.progress_at.is_some_and(|at| now.since(at) < BUSY_PATIENCE) {
+            self.moving_at = now;
+        }
+    }
+
     /// Returns what to request now: what is overdue, and new parts. Only if there are to be
     /// `more_chunks`, some of these are chunks. The list takes no space on the disk: even a full
     /// one may learn that there is a smaller snapshot.
     pub(crate) fn next_requests(&mut self, now: Time, more_chunks: bool) -> Vec<SnapshotPart> {
         let (mut wants, retry_after) = (Vec::new(), self.retry_after);
+        self.progress_at.get_or_insert(now);
         for (place, (part, requested_at)) in self.requested.iter_mut().enumerate() {
-            let waited = now.since(*requested_at);
+            let waited = now.since(self.moving_at.max(*requested_at));
             if waited >= retry_after {
                 self.retry_after = (retry_after * 2).min(RETRY_AFTER.1);
             }
             if waited >= retry_after || place == 0 && waited >= PROBE_INTERVAL {
                 *requested_at = now;
+                self.repeated.insert(*part);
                 wants.push(*part);
             }
         }
@@ -157,8 +176,14 @@ impl SnapshotDownload {
         };
         let Some(received) = received else { return ReceivedPart::Ignored };
         self.requested.remove(&part);
+        self.progress_at = Some(now);
+        // This may be the answer to an earlier request, and have taken longer (Karn's algorithm).
+        let shortest = match self.repeated.remove(&part) {
+            true => (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL)),
+            false => self.retry_after / 2,
+        };
         let took = now.since(requested_at) * 4;
-        self.retry_after = (self.retry_after / 2).max(took).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
+        self.retry_after = shortest.max(took).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
         received
     }
 
@@ -304,6 +329,17 @@ mod tests {
             fetch.receive(SnapshotPart::List(0), &list, ms(120)),
             ReceivedPart::Ignored
         ));
+    }
+
+    #[test]
+    fn part_is_not_requested_again_while_data_arrives_unless_that_never_ends() {
+        let mut fetch = SnapshotDownload::new(snapshot(1).meta.last_included);
+        fetch.next_requests(ms(0), true);
+        let repeated_at = (0..100_000).step_by(50).find(|at| {
+            fetch.note_busy_link(ms(*at));
+            !fetch.next_requests(ms(*at), true).is_empty()
+        });
+        assert_eq!(repeated_at, Some(BUSY_PATIENCE.as_millis() as u64 + 50));
     }
 
     /// A full disk stores no chunk, but another snapshot may need none.

@@ -43,7 +43,7 @@
 //! and refuse real votes too (leader stickiness, thesis 4.2.3). A leader that no majority has
 //! answered for the maximum election timeout steps down (check-quorum, thesis 6.2). What counts is
 //! when the answered message was *sent*: a leader whose followers answer steadily but late loses
-//! its leadership too.
+//! its leadership too, unless its driver sees that they wait behind data (`busy_links.rs`).
 //!
 //! **Replication (5.3, `replication.rs`).** The leader tracks each peer's `next_index` and
 //! `match_index` in a `Progress`. Until it knows where the logs agree, it has one message in
@@ -105,6 +105,7 @@
 
 #![forbid(unsafe_code)]
 
+mod busy_links;
 mod by_hand;
 mod configuration;
 mod election;

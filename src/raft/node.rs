@@ -54,6 +54,10 @@ pub struct Node {
     /// backwards.
     pub(super) latest_time: Time,
     pub(super) role: Role,
+    /// Whether the driver tells busy links from failures (`busy_links.rs`). It describes the
+    /// driver, and is not stored with the state.
+    #[serde(skip)]
+    pub(super) links_watched: bool,
 }
 
 /// A source of random numbers, passed to every step; election timeouts are drawn from it. It must
@@ -139,6 +143,7 @@ impl Node {
             fast_failover_until: now,
             latest_time: now,
             role: Role::Follower(Follower { election_deadline, leader: None }),
+            links_watched: false,
         }
     }
 

@@ -14,8 +14,8 @@ use super::{
 };
 
 /// So many payload bytes may always be in flight to a peer: two messages with a part of an upload
-/// each. Heartbeats wait behind them, so even a slow link must transfer them within an election
-/// timeout.
+/// each. Heartbeats wait behind them: on a slow link, for longer than an election timeout
+/// (`busy_links.rs`).
 pub(super) const MIN_WINDOW_BYTES: u64 = 640 << 10;
 
 /// The leader's view of one peer. Always `match_index < next_index`.

@@ -66,7 +66,7 @@ impl Node {
         self.promise.until.max(context.now + timeout)
     }
 
-    fn check_quorum_deadline(&self, leader: &Leader) -> Time {
+    pub(super) fn check_quorum_deadline(&self, leader: &Leader) -> Time {
         let mut asks = !leader.has_sent_timeout_now();
         if enabled(Bug::NoCheckQuorum) {
             asks = false;

@@ -7,6 +7,7 @@
 //! | `crashes` | what survives a crash, a stop, and a restart of all servers |
 //! | `pauses` | paused servers, and slow ones |
 //! | `links` | partitions, one-way cuts, loss, duplication, reordering, delay |
+//! | `rates` | uploads, large entries and snapshots on narrow links and on long ones |
 //! | `clocks` | servers whose clocks run at a wrong rate, or jump |
 //! | `disks` | slow, stalled and failing disks, and stalled state machines |
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
@@ -32,6 +33,7 @@ mod members;
 mod monitor;
 mod orders;
 mod pauses;
+mod rates;
 mod reads;
 mod snapshots;
 mod support;

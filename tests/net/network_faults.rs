@@ -211,6 +211,50 @@ fn snapshot_on_a_slow_link_delays_no_heartbeat() {
     assert!(latest < Duration::from_millis(20), "a heartbeat took {latest:?}");
 }
 
+/// The receiver sees the bytes come, and tells the sender. Both stop believing it when they stop.
+#[test]
+fn both_ends_know_that_a_large_message_is_on_its_way() {
+    let (mut sim, log) = (simulation(4), EventLog::default());
+    let slow = |id| {
+        let mut config = server(id, 2);
+        let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
+        config.transport = std::sync::Arc::new(narrow);
+        config
+    };
+    let within = Duration::from_millis(150);
+    let receiver_log = log.clone();
+    sim.client(host(2), async move {
+        let peers = start(slow(2), receiver_log).await;
+        let is_receiving = || peers.is_receiving(ServerId(1), within);
+        until("it begins to arrive", 3 * SECOND, is_receiving).await;
+        for _ in 0..300 {
+            assert!(is_receiving() && !peers.is_sending(ServerId(1), within));
+            tokio::time::sleep(SECOND / 100).await;
+        }
+        turmoil::partition(host(1), host(2));
+        until("it no longer does", 3 * SECOND, || !is_receiving()).await;
+        Ok(())
+    });
+    sim.client(host(1), async move {
+        let peers = start(slow(1), EventLog::default()).await;
+        until("connected", SECOND, || peers.is_connected(ServerId(2))).await;
+        let is_sending = || peers.is_sending(ServerId(2), within);
+        peers.send(ServerId(2), heartbeat(1), entries(1, 100));
+        tokio::time::sleep(SECOND / 10).await;
+        assert!(!is_sending(), "nothing waits behind a small message");
+        peers.send(ServerId(2), heartbeat(2), entries(1, 1 << 20));
+        until("it is told", within, is_sending).await;
+        for _ in 0..290 {
+            assert!(is_sending() && !peers.is_receiving(ServerId(2), within));
+            tokio::time::sleep(SECOND / 100).await;
+        }
+        until("it is told no more", 3 * SECOND, || !is_sending()).await;
+        Ok(())
+    });
+    sim.run().expect("the servers go on");
+    assert_eq!(log.count("AppendEntries"), 1, "the large one never arrived");
+}
+
 #[test]
 fn dead_peer_costs_bounded_memory() {
     let mut sim = simulation(5);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::ServerId;
 
-use super::{Client, ClientTransport, Requester, StateMachineClient};
+use super::{BUSY_WITHIN, Client, ClientTransport, Requester, StateMachineClient};
 use crate::call::{Call, Proposer};
 use crate::clock::Clock;
 use crate::pending_calls::PendingCalls;
@@ -135,6 +135,10 @@ impl ClientTransport for RemoteTransport {
 
     fn servers(&self) -> Vec<ServerId> {
         self.peers.known()
+    }
+
+    fn is_busy(&self, server: ServerId) -> bool {
+        self.peers.is_sending(server, BUSY_WITHIN) || self.peers.is_receiving(server, BUSY_WITHIN)
     }
 
     fn voters_up(&self) -> Option<(usize, usize)> {

@@ -15,15 +15,12 @@ use jangada_files::{Answer, Command, IdempotencyKey, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, ServerId, Time};
 use rand::Rng;
-use tokio::sync::SemaphorePermit;
 use uuid::Uuid;
 
 use session::Serials;
-#[cfg(feature = "tcp")]
-pub(crate) use upload::WINDOW;
 pub use write::Source;
 
-use super::{Attempts, NotDone, Outcome, RequestError, Requester};
+use super::{Attempts, NotDone, Outcome, Permit, RequestError, Requester};
 
 /// A client with its own session. Clones share the session, and stay on its thread.
 ///
@@ -32,8 +29,9 @@ use super::{Attempts, NotDone, Outcome, RequestError, Requester};
 /// cluster that fails on command.
 ///
 /// Each request goes to one server after the other until one answers, for 5 s unless
-/// [`set_timeout`](Self::set_timeout) says otherwise. A change is made once all the same. If its
-/// future is dropped, it may have been made, or may still be.
+/// [`set_timeout`](Self::set_timeout) says otherwise; an upload takes as long as the cluster goes
+/// on confirming its chunks. A change is made once all the same. If its future is dropped, it may
+/// have been made, or may still be.
 ///
 /// Keep a client, and clone it: each new one opens a session, and the cluster forgets all but the
 /// 4,096 that were used last. A change in a forgotten session is refused once, with
@@ -228,7 +226,7 @@ impl Client {
     fn call<'a>(
         &'a self,
         request: Request,
-        permit: Option<SemaphorePermit<'a>>,
+        permit: Option<Permit<'a>>,
     ) -> impl Future<Output = Outcome> {
         self.shared.requester.call(request, self.attempts, permit)
     }

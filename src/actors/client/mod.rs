@@ -6,6 +6,7 @@ mod connection;
 mod files;
 mod state_machine;
 mod transport;
+mod upload_window;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,15 +17,16 @@ use jangada_net::{CallError, Request, Response};
 use jangada_raft::{Refusal, ServerId, majority};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 #[cfg(feature = "tcp")]
 pub use connection::Connection;
-#[cfg(feature = "tcp")]
-pub(crate) use files::WINDOW;
 pub use files::{Client, ClientError, ClientResponse, Source};
 pub use state_machine::StateMachineClient;
 pub(crate) use transport::ClientTransport;
+use upload_window::Permit;
+pub(crate) use upload_window::UploadWindow;
 
 use super::call::Call;
 use super::clock::Clock;
@@ -38,6 +40,8 @@ pub(crate) struct Requester {
     target: Cell<Option<ServerId>>,
     timeout: Cell<Duration>,
     duplicates_requests: Cell<bool>,
+    /// For a transport without one.
+    own_window: UploadWindow,
 }
 
 /// Which servers a request is sent to, and when it is given up.
@@ -55,6 +59,36 @@ struct Attempts {
 impl Attempts {
     /// Any server, as often as the timeout allows.
     const UNLIMITED: Self = Self { pinned: None, at_most_once: false, patience: Duration::MAX };
+}
+
+/// One attempt at a request.
+struct Attempt<'a> {
+    target: ServerId,
+    /// The leader that was known when it began.
+    known: Option<ServerId>,
+    attempts: Attempts,
+    permit: Option<&'a Permit<'a>>,
+}
+
+/// A time limit that progress can renew.
+struct Timeout {
+    from: Instant,
+    length: Duration,
+}
+
+impl Timeout {
+    fn end(&self) -> Instant {
+        // An instant cannot be arbitrarily far away.
+        self.from + self.length.min(Duration::from_secs(1 << 30))
+    }
+
+    fn has_expired(&self) -> bool {
+        self.from.elapsed() >= self.length
+    }
+
+    fn restart(&mut self, at: Option<Instant>) {
+        self.from = at.map_or(self.from, |at| at.max(self.from));
+    }
 }
 
 /// The outcome of a request.
@@ -114,8 +148,14 @@ pub enum NotDone {
 
 /// How long a client keeps trying by default.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits for one server before it asks another.
+/// How long it waits for a server of which it knows nothing, before it asks another. It waits on
+/// for the leader, and while data is moving: a second attempt would only queue behind the first.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A link counts as moving data if it did so this long ago.
+pub(crate) const BUSY_WITHIN: Duration = Duration::from_millis(500);
+/// How long a write that is not to be repeated still waits for a leader that has been replaced. If
+/// that has handed over, it may yet refuse the write, which is better than an unknown outcome.
+const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
 
@@ -128,6 +168,7 @@ impl Requester {
             target: Cell::new(None),
             timeout: Cell::new(DEFAULT_TIMEOUT),
             duplicates_requests: Cell::new(false),
+            own_window: UploadWindow::default(),
         }
     }
 
@@ -138,28 +179,30 @@ impl Requester {
     }
 
     /// Asks one server after the other, until one answers or the timeout expires. `permit` is for a
-    /// request that needs one.
-    async fn call(
-        &self,
+    /// chunk of an upload, whose timeout begins anew whenever a chunk before it is confirmed.
+    async fn call<'a>(
+        &'a self,
         request: Request,
         attempts: Attempts,
-        mut permit: Option<SemaphorePermit<'_>>,
+        mut permit: Option<Permit<'a>>,
     ) -> Outcome {
         let Attempts { pinned, at_most_once, patience } = attempts;
-        let (needs_permit, mut maybe_applied) = (permit.is_some(), false);
-        let began = self.clock.now();
-        let mut deadline = began + self.timeout.get();
-        let mut now = began;
+        let (chunk_bytes, mut maybe_applied) = (permit.as_ref().map(|it| it.bytes), false);
+        let began = Instant::now();
+        let mut timeout = Timeout { from: began, length: self.timeout.get() };
         // Refusals that say more than the last answer, which may only name the leader.
         let (mut full, mut last_refusal) = (None, None);
+        let mut known = None;
         let answered = loop {
-            let target = self.target(pinned);
-            let left = deadline.since(now);
-            let attempt = if at_most_once { left } else { left.min(ATTEMPT_TIMEOUT) };
-            let answer = self.call_server(target, &request, attempt).await;
+            let before = std::mem::replace(&mut known, self.known_leader());
+            let target = self.target(pinned.or(known.filter(|_| known != before)));
+            let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
+            let answer = self.call_server(attempt, &request, &mut timeout).await;
             // Others need not wait while this one pauses.
-            drop(permit);
-            let mut leader = None;
+            if let Some(permit) = permit.filter(|_| answer.is_ok()) {
+                permit.confirm();
+            }
+            let (mut leader, mut next) = (None, None);
             let reason = match answer {
                 Ok(answered) => {
                     self.target.set(Some(target));
@@ -176,6 +219,8 @@ impl Requester {
                     if leader.is_none() {
                         last_refusal = Some(refused);
                     }
+                    // Another server could only name the leader, and may be one that is gone.
+                    next = leader.or(known);
                     full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => last_refusal.unwrap_or(NotDone::Down(target)),
@@ -184,27 +229,29 @@ impl Requester {
                     if enabled(Bug::ForgetsLostAttempts) {
                         maybe_applied = false;
                     }
-                    NotDone::Timeout(self.clock.now().since(began))
+                    NotDone::Timeout(began.elapsed())
                 }
             };
-            self.target.set(leader.or_else(|| self.next_server(target)));
+            self.target.set(next.or_else(|| self.next_server(target)));
             if let Some(hopeless) = self.no_quorum(pinned) {
                 break Err(hopeless);
             }
             let last = pinned.is_some() || (at_most_once && maybe_applied);
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
-            now = self.clock.now();
-            if last || now >= deadline || is_refused && now.since(began) >= patience {
+            if last || timeout.has_expired() || is_refused && began.elapsed() >= patience {
                 break Err(reason);
             }
             let nanoseconds = self.rng.borrow_mut().next_u64() % MAX_RETRY_DELAY.as_nanos() as u64;
-            self.clock.sleep(Duration::from_nanos(nanoseconds)).await;
-            let queued = self.clock.now();
-            permit = if needs_permit { self.upload_permit().await } else { None };
-            now = self.clock.now();
-            // Waiting for a permit does not count towards the timeout.
-            deadline = deadline + now.since(queued);
-            if now >= deadline {
+            tokio::select! {
+                biased;
+                () = sleep(Duration::from_nanos(nanoseconds)) => {}
+                () = self.leader_other_than([known, None]) => {}
+            }
+            permit = match chunk_bytes {
+                Some(bytes) => self.admit(bytes, &mut timeout).await,
+                None => None,
+            };
+            if timeout.has_expired() {
                 break Err(reason);
             }
         };
@@ -214,30 +261,88 @@ impl Requester {
     /// Asks one server. If it does not answer in time, it may still have taken the request.
     async fn call_server(
         &self,
-        target: ServerId,
+        Attempt { target, known, attempts, permit }: Attempt<'_>,
         request: &Request,
-        timeout: Duration,
+        timeout: &mut Timeout,
     ) -> Result<Response, CallError> {
         if self.duplicates_requests.get() && self.rng.borrow_mut().next_u64().is_multiple_of(8) {
             let (reply, _) = oneshot::channel();
             self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
-        match tokio::time::timeout(timeout, answer).await {
-            Ok(Ok(answer)) => answer,
-            _ => Err(CallError::Unknown),
+        let length = if attempts.at_most_once { timeout.length } else { ATTEMPT_TIMEOUT };
+        let mut attempt = Timeout { from: Instant::now(), length };
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut answer => return answer.unwrap_or(Err(CallError::Unknown)),
+                () = sleep_until(attempt.end().min(timeout.end())) => {}
+                // A machine that has vanished closes no connection.
+                () = self.leader_other_than([known, Some(target)]), if attempts.pinned.is_none() => {
+                    break;
+                }
+            }
+            let advanced = permit.and_then(Permit::advanced_at);
+            timeout.restart(advanced);
+            attempt.restart(advanced);
+            if self.known_leader() == Some(target) || self.transport.is_busy(target) {
+                attempt.restart(Some(Instant::now()));
+            }
+            if attempt.has_expired() || timeout.has_expired() {
+                return Err(CallError::Unknown);
+            }
+        }
+        if attempts.at_most_once
+            && let Ok(Ok(answer)) = timeout_at(Instant::now() + LAST_ANSWER_TIME, answer).await
+        {
+            return answer;
+        }
+        Err(CallError::Unknown)
+    }
+
+    fn window(&self) -> &UploadWindow {
+        self.transport.upload_window().unwrap_or(&self.own_window)
+    }
+
+    /// Waits until a chunk of an upload may be sent, or the timeout expires. That begins anew
+    /// whenever another chunk is confirmed.
+    async fn admit(&self, bytes: usize, timeout: &mut Timeout) -> Option<Permit<'_>> {
+        let mut admitted = std::pin::pin!(self.window().admit(bytes));
+        let confirmed = self.window().confirmed_at();
+        loop {
+            let permit = timeout_at(timeout.end(), admitted.as_mut()).await.ok();
+            timeout.restart(self.window().confirmed_at().filter(|at| Some(*at) > confirmed));
+            if permit.is_some() || timeout.has_expired() {
+                return permit;
+            }
         }
     }
 
-    /// Waits until the next chunk of an upload may be sent, if the transport limits them.
-    async fn upload_permit(&self) -> Option<SemaphorePermit<'_>> {
-        // The semaphore is never closed.
-        self.transport.upload_permits()?.acquire().await.ok()
+    /// The same for a chunk that has not been sent before.
+    async fn admit_new(&self, bytes: usize) -> Result<Permit<'_>, NotDone> {
+        let length = self.timeout.get();
+        let permit = self.admit(bytes, &mut Timeout { from: Instant::now(), length }).await;
+        permit.ok_or(NotDone::UploadLost)
     }
 
-    fn target(&self, pinned: Option<ServerId>) -> ServerId {
-        pinned.or(self.target.get()).unwrap_or_else(|| self.transport.default_server())
+    fn known_leader(&self) -> Option<ServerId> {
+        *self.transport.leader()?.borrow()
+    }
+
+    /// Waits until a server is known to lead that is not one of these.
+    async fn leader_other_than(&self, these: [Option<ServerId>; 2]) {
+        let is_other = |leader: &Option<ServerId>| leader.is_some() && !these.contains(leader);
+        if let Some(mut leader) = self.transport.leader().cloned()
+            && leader.wait_for(is_other).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+
+    fn target(&self, preferred: Option<ServerId>) -> ServerId {
+        preferred.or(self.target.get()).unwrap_or_else(|| self.transport.default_server())
     }
 
     /// Returns the server after this one, in a circle.

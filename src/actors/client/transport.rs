@@ -1,8 +1,9 @@
 //! How a client reaches the servers.
 
 use jangada_raft::ServerId;
-use tokio::sync::Semaphore;
+use tokio::sync::watch;
 
+use super::UploadWindow;
 use crate::call::Call;
 
 /// Sends calls to the servers of one cluster.
@@ -19,10 +20,18 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Returns the semaphore that limits the chunks of all uploads in flight, if there is one.
-    fn upload_permits(&self) -> Option<&Semaphore> {
+    /// Returns the window that the uploads of all its clients share, if they do.
+    fn upload_window(&self) -> Option<&UploadWindow> {
         None
     }
+
+    /// Returns who leads, if the client runs beside a server that knows.
+    fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
+        None
+    }
+
+    /// Whether data that a call to this server may be waiting behind is moving.
+    fn is_busy(&self, server: ServerId) -> bool;
 
     /// Returns the server to ask first.
     fn default_server(&self) -> ServerId {

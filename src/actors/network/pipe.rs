@@ -12,6 +12,8 @@ use crate::order::Rate;
 
 /// The most messages that wait on one connection, as between processes.
 const MAX_WAITING: usize = 4096;
+/// What TCP sends in one packet. Of more than this, the receiver sees a part before the rest.
+const SEGMENT_BYTES: u64 = 1460;
 /// Progress is counted in billionths of a bit, so that a rate sends a whole number each nanosecond.
 const PER_BYTE: u128 = 8_000_000_000;
 
@@ -21,6 +23,8 @@ pub(super) struct Pipe<T> {
     connections: [Connection<T>; 2],
     /// The time up to which it has sent.
     at: Time,
+    /// When more than a segment was last waiting.
+    busy_at: Option<Time>,
 }
 
 struct Connection<T> {
@@ -51,7 +55,7 @@ impl<T> Connection<T> {
 impl<T> Pipe<T> {
     pub(super) fn new(rate: Rate, now: Time) -> Self {
         let idle = || Connection { waiting: VecDeque::new(), bytes: 0, sent: 0 };
-        Self { rate, connections: [idle(), idle()], at: now }
+        Self { rate, connections: [idle(), idle()], at: now, busy_at: None }
     }
 
     pub(super) fn rate(&self) -> Rate {
@@ -92,6 +96,9 @@ impl<T> Pipe<T> {
             let rate = u128::from(self.rate.bits_per_second.get());
             let share = until.since(self.at).as_nanos() * rate / self.busy();
             self.at = until;
+            if self.has_backlog() {
+                self.busy_at = Some(until);
+            }
             for connection in self.connections.iter_mut().filter(|it| !it.waiting.is_empty()) {
                 connection.sent += share;
                 if connection.left() == Some(0) {
@@ -104,6 +111,15 @@ impl<T> Pipe<T> {
         }
         self.at = now;
         done
+    }
+
+    /// Whether data is arriving bit by bit, or was at most `within` ago.
+    pub(super) fn is_busy(&self, now: Time, within: Duration) -> bool {
+        self.has_backlog() || self.busy_at.is_some_and(|at| now.since(at) <= within)
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.connections.iter().any(|connection| connection.bytes > SEGMENT_BYTES)
     }
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = &T> {
@@ -120,6 +136,7 @@ impl<T> Pipe<T> {
 
     /// Removes all messages.
     pub(super) fn drain(&mut self) -> Vec<T> {
+        self.busy_at = None;
         std::iter::from_fn(|| self.take(|_| true)).collect()
     }
 

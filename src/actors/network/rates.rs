@@ -1,5 +1,7 @@
 //! Links with a rate. A message is subject to the rule of its link when its last byte has left.
 
+use std::time::Duration;
+
 use jangada_net::handshake::Lane;
 use jangada_net::packet::Packet;
 use jangada_raft::ServerId;
@@ -69,6 +71,22 @@ impl Inner {
         for message in dropped {
             self.trace_loss(to, &Envelope::Peer(from, message), "the link's queue is full");
         }
+    }
+
+    /// Whether both ends of a link see data move, or did at most `within` ago. As between processes,
+    /// that takes packets in both directions, and counts for some round trips longer.
+    pub(super) fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
+        let Some(pipe) = self.pipes.get(&(from, to)) else { return false };
+        let mut round_trip = Duration::ZERO;
+        for (from, to) in [(from, to), (to, from)] {
+            let rule = self.rules.get(&(from, to)).copied().unwrap_or_default();
+            let running = self.endpoints.get(&to).and_then(|it| it.running.as_ref());
+            if rule.cut || rule.loss >= 1.0 || running.is_none_or(|it| it.shared.is_paused()) {
+                return false;
+            }
+            round_trip += rule.latency + self.latency;
+        }
+        pipe.is_busy(self.clock.now(), within + 4 * round_trip)
     }
 
     /// Passes on what has been sent by now.

@@ -7,17 +7,18 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use jangada_net::{CallError, Response, lock};
+use jangada_net::{CallError, Response};
 use jangada_raft::ServerId;
-use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::watch;
 
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};
-use crate::client::ClientTransport;
+use crate::client::{BUSY_WITHIN, ClientTransport, UploadWindow};
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
+    leader: watch::Receiver<Option<ServerId>>,
     /// Calls that were made in this turn.
     queued: Rc<RefCell<Vec<Call>>>,
     /// Takes answers back to this thread: no more than there are calls that a server holds.
@@ -40,7 +41,7 @@ impl BatchingTransport {
                 }
             }
         });
-        Self { handle, queued: Rc::default(), replies }
+        Self { leader: handle.0.leader.subscribe(), handle, queued: Rc::default(), replies }
     }
 
     /// Keeps a call until all tasks that are ready on this thread have had their turn.
@@ -70,11 +71,21 @@ impl ClientTransport for BatchingTransport {
         if members.is_empty() { vec![self.handle.0.id] } else { members }
     }
 
-    fn upload_permits(&self) -> Option<&Semaphore> {
-        Some(&self.handle.0.upload_permits)
+    fn upload_window(&self) -> Option<&UploadWindow> {
+        Some(&self.handle.0.upload_window)
+    }
+
+    fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
+        Some(&self.leader)
+    }
+
+    fn is_busy(&self, server: ServerId) -> bool {
+        self.handle.0.transport.get().is_some_and(|link| {
+            link.is_sending(server, BUSY_WITHIN) || link.is_receiving(server, BUSY_WITHIN)
+        })
     }
 
     fn default_server(&self) -> ServerId {
-        lock(&self.handle.0.cluster_view).leader.unwrap_or(self.handle.0.id)
+        self.handle.0.id
     }
 }

@@ -1,4 +1,5 @@
 mod replacement;
+mod vanished;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -403,6 +404,8 @@ fn concurrent_uploads_share_one_window() {
             let gone = Command::Delete { file: "none".to_owned() };
             client.change(gone, b"").await.unwrap_err();
         }
+        // The window grows to its limit.
+        clients[0].load_bytes("first", vec![7; 8 << 20]).await.unwrap();
         // Nobody takes calls from the queue any more.
         server.end(Duration::ZERO).await;
         handle.0.call_queue.reopen();
@@ -413,7 +416,7 @@ fn concurrent_uploads_share_one_window() {
         server.clock().sleep(Duration::from_millis(1)).await;
         let mut calls = Vec::new();
         handle.0.call_queue.take(100, &mut calls);
-        assert_eq!(calls.len(), WINDOW);
+        assert_eq!(calls.len(), 16);
     });
 }
 

@@ -69,7 +69,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     }
     report_started(&recorder, id, &*storage, &persistent);
     let base = persistent.base.index;
-    let node = Node::new(id, launch.options, persistent, now, &mut || rng.next_u64());
+    let mut node = Node::new(id, launch.options, persistent, now, &mut || rng.next_u64());
+    node.set_links_watched();
     if let Some(black_box) = &mut black_box {
         black_box.begin(now, &node, &storage.read(base, Index(u64::MAX), u64::MAX));
     }

@@ -1,6 +1,7 @@
 //! What a server needs of the network.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jangada_net::{Attachment, Audit};
 use jangada_raft::{Configuration, Index, Message, ServerId};
@@ -13,6 +14,10 @@ pub(crate) trait Links {
 
     /// Sends a message about a server's state or disk, which may be lost.
     fn audit(&self, from: ServerId, to: ServerId, audit: Audit);
+
+    /// Whether data is moving from one server to another, or was at most `within` ago, so that
+    /// messages wait behind it.
+    fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
     /// Records a committed configuration, and its index.
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);

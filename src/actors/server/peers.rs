@@ -16,7 +16,10 @@ impl Handler<Rpc<RequestVote>> for Server {
     type Result = ();
 
     fn handle(&mut self, rpc: Rpc<RequestVote>, ctx: &mut Context<Self>) {
-        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+        let message = rpc.message.into();
+        if !self.node.disturbs_busy_leader(rpc.from, &message, self.busy_links()) {
+            self.receive(rpc.from, message, &rpc.attachment, ctx);
+        }
     }
 }
 
@@ -125,6 +128,17 @@ impl Server {
         let input = Input::Message { from, message, entries: &metas };
         self.step(input, InputData::Message(attachment), ctx);
         self.scratch.metas = metas;
+    }
+
+    /// Returns whether data has moved from one server to another within an election timeout.
+    pub(super) fn busy_links(&self) -> impl Fn(ServerId, ServerId) -> bool {
+        let within = self.node.timing().election_timeout_min;
+        move |from, to| self.network.is_busy(from, to, within)
+    }
+
+    /// Whether data from this server is arriving, which may be what it was asked for.
+    pub(super) fn is_receiving(&self, from: ServerId) -> bool {
+        self.busy_links()(from, self.id)
     }
 
     /// Sends a message, or holds it back until the vote that was written before it is durable.

@@ -23,6 +23,7 @@ use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
 
 use super::{InputData, Server};
 use crate::event::EventKind;
+use crate::snapshot_transfer::BUSY_PATIENCE;
 
 /// The shortest time between two chunks that are scrubbed. Each may take some milliseconds to read.
 const MIN_SCRUB_INTERVAL: Duration = Duration::from_millis(10);
@@ -211,7 +212,11 @@ impl Server {
         if let Some(chunk) = self.storage.take_lost_chunk() {
             self.start_repair(chunk, false);
         }
-        let is_due = |lost: &LostChunk| now.since(lost.requested_at) >= RETRY_AFTER;
+        let is_due = |lost: &LostChunk| {
+            let asked = self.peer(lost.requests.saturating_sub(1));
+            let is_on_its_way = asked.is_some_and(|peer| self.is_receiving(peer));
+            now.since(lost.requested_at) >= if is_on_its_way { BUSY_PATIENCE } else { RETRY_AFTER }
+        };
         let due: Vec<_> =
             self.repairs.lost.iter().filter(|(_, lost)| is_due(lost)).map(|(id, _)| *id).collect();
         for chunk in due {

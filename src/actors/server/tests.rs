@@ -55,6 +55,10 @@ impl Links for Peer {
 
     fn audit(&self, _: ServerId, _: ServerId, _: Audit) {}
 
+    fn is_busy(&self, _: ServerId, _: ServerId, _: std::time::Duration) -> bool {
+        false
+    }
+
     fn update_configuration(&self, _: Index, _: Arc<Configuration>) {}
 
     fn fail(&self, _: ServerId, error: StorageError) {

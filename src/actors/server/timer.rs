@@ -88,6 +88,9 @@ impl Server {
         if self.shared.is_timer_held() {
             self.restart_election_timer();
         }
+        if let Some(restart) = self.node.reprieve(self.local.at(now), self.busy_links()) {
+            self.step_once(now, restart, InputData::Nothing);
+        }
         // The node checks whether its deadline has passed: its clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);
         self.audit();

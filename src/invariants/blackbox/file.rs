@@ -1,10 +1,10 @@
-//! A file of a recording, byte by byte: format 2. All numbers are little-endian.
+//! A file of a recording, byte by byte: formats 2 and 3. All numbers are little-endian.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 8 | `jangabox` |
-//! | 4 | format: 2 |
-//! | 4 | CRC-32 of the 88 bytes that follow |
+//! | 4 | format: 3 if the core's driver watches the links, as that of a server does, or else 2 |
+//! | 4 | CRC-32 of the 88 bytes that follow, begun with the format minus 2 |
 //! | 16 | cluster |
 //! | 8 | server |
 //! | 8 | number of the file |
@@ -36,6 +36,8 @@ use super::record::{Checkpoint, Record};
 
 const MAGIC: [u8; 8] = *b"jangabox";
 const FORMAT: u32 = 2;
+/// The same layout, for a core that sends more at a time and would not replay without knowing.
+const FORMAT_WITH_WATCHED_LINKS: u32 = 3;
 const VERSION_BYTES: usize = 16;
 pub(super) const HEADER_BYTES: usize = 104;
 /// The bytes of a block before its records.
@@ -53,6 +55,8 @@ pub(super) struct Header {
     pub(super) local: Time,
     pub(super) lost: u64,
     pub(super) version: String,
+    /// What [`Node::are_links_watched`](jangada_raft::Node::are_links_watched) says.
+    pub(super) links_watched: bool,
 }
 
 /// The checksum of the header, with which the checksums of the blocks in a file begin.
@@ -73,8 +77,8 @@ pub(super) enum FileError {
     #[error("it is not a recording of jangada")]
     NotARecording,
     #[error(
-        "its format is {0}, but this version reads only format {FORMAT}: replay it with the \
-         version that recorded it"
+        "its format is {0}, but this version reads only formats {FORMAT} and \
+         {FORMAT_WITH_WATCHED_LINKS}: replay it with the version that recorded it"
     )]
     Format(u32),
     #[error("its header is damaged")]
@@ -103,10 +107,11 @@ impl Header {
         let length = version.len().min(VERSION_BYTES);
         padded[..length].copy_from_slice(&version[..length]);
         rest.extend(padded);
-        let sum = crc32fast::hash(&rest);
+        let format = if self.links_watched { FORMAT_WITH_WATCHED_LINKS } else { FORMAT };
+        let sum = header_sum(format, &rest);
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         bytes.extend(MAGIC);
-        bytes.extend(FORMAT.to_le_bytes());
+        bytes.extend(format.to_le_bytes());
         bytes.extend(sum.to_le_bytes());
         bytes.extend(rest);
         (bytes, Seal(sum))
@@ -125,11 +130,11 @@ impl Header {
             return Err(FileError::NotARecording);
         };
         let format = fields.get_u32_le();
-        if format != FORMAT {
+        if format != FORMAT && format != FORMAT_WITH_WATCHED_LINKS {
             return Err(FileError::Format(format));
         }
         let sum = fields.get_u32_le();
-        if crc32fast::hash(fields) != sum {
+        if header_sum(format, fields) != sum {
             return Err(FileError::Header);
         }
         let header = Self {
@@ -142,9 +147,16 @@ impl Header {
             local: Time::from_nanos(fields.get_u64_le()),
             lost: fields.get_u64_le(),
             version: String::from_utf8_lossy(fields).trim_end_matches('\0').to_owned(),
+            links_watched: format == FORMAT_WITH_WATCHED_LINKS,
         };
         Ok((header, Seal(sum)))
     }
+}
+
+fn header_sum(format: u32, fields: &[u8]) -> u32 {
+    let mut sum = Hasher::new_with_initial(format - FORMAT);
+    sum.update(fields);
+    sum.finalize()
 }
 
 impl Default for Block {
@@ -228,6 +240,7 @@ pub(super) struct Records {
     /// The number of the next record.
     number: u64,
     seal: Seal,
+    links_watched: bool,
 }
 
 impl Records {
@@ -238,7 +251,8 @@ impl Records {
     pub(super) fn of(bytes: Vec<u8>) -> Result<(Header, Self), FileError> {
         let (header, seal) = Header::decode(&bytes)?;
         let (at, end) = (HEADER_BYTES, HEADER_BYTES);
-        Ok((header, Self { bytes, at, end, block: 0, number: 0, seal }))
+        let links_watched = header.links_watched;
+        Ok((header, Self { bytes, at, end, block: 0, number: 0, seal, links_watched }))
     }
 
     /// Returns the next record and its number; `None` at the end.
@@ -264,8 +278,9 @@ impl Records {
             self.block += 1;
         }
         let number = self.number;
-        let (record, rest) = postcard::take_from_bytes::<Record>(&self.bytes[self.at..self.end])
-            .map_err(|_| FileError::InvalidRecord(number))?;
+        let (mut record, rest) =
+            postcard::take_from_bytes::<Record>(&self.bytes[self.at..self.end])
+                .map_err(|_| FileError::InvalidRecord(number))?;
         // A file begins with a checkpoint, and has no other.
         let makes_sense = match &record {
             Record::Checkpoint(checkpoint) => number == 0 && checkpoint.is_sound(),
@@ -273,6 +288,11 @@ impl Records {
         };
         if !makes_sense {
             return Err(FileError::InvalidRecord(number));
+        }
+        if let Record::Checkpoint(checkpoint) = &mut record
+            && self.links_watched
+        {
+            checkpoint.node.set_links_watched();
         }
         self.at = self.end - rest.len();
         self.number += 1;

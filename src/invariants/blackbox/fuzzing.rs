@@ -33,6 +33,7 @@ fn header() -> Header {
         local: Time::default(),
         lost: 0,
         version: String::new(),
+        links_watched: true,
     }
 }
 

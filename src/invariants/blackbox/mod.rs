@@ -18,8 +18,8 @@
 //! (`Fact::Unobserved`), and messages may arrive from it whose sending was not recorded. Each file
 //! begins with the whole state of the core, so that every file can be used.
 //!
-//! `file.rs` and `record.rs` define the format, byte by byte; `tests/golden/blackbox/` has an
-//! example.
+//! `file.rs` and `record.rs` define the format, byte by byte; `tests/golden/blackbox/` has
+//! examples.
 
 mod cluster_view;
 mod digest;

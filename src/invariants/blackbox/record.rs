@@ -1,4 +1,4 @@
-//! The records of a recording: format 2.
+//! The records of a recording: formats 2 and 3.
 //!
 //! A record is a [`Record`] in the wire format of postcard; the order of the variants and of their
 //! fields is the format. `file.rs` defines how records are stored in a file.

@@ -258,6 +258,7 @@ impl BlackBox {
             local: now,
             lost: self.lost,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            links_watched: node.are_links_watched(),
         };
         let checkpoint = Box::new(Checkpoint {
             node: node.clone(),

@@ -327,14 +327,25 @@ fn rejects_recordings_that_do_not_belong_together() {
     assert!(error.contains("00000009.box belongs to S2"), "{error}");
 }
 
-/// `JANGADA_BLESS=1` rewrites the file, which no release may do.
 #[test]
 fn format_2_stays_readable() {
+    assert_readable(GOLDEN, false);
+}
+
+/// `JANGADA_BLESS=1` rewrites the file, which no release may do.
+#[test]
+fn format_3_stays_readable() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/blackbox/v3.box");
     if std::env::var_os("JANGADA_BLESS").is_some() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/blackbox/v2.box");
         fs::copy(first_file(&some_work(), ServerId(1)), path).unwrap();
     }
-    let (header, records, fault) = read(GOLDEN.to_vec()).unwrap();
+    assert_readable(&fs::read(path).unwrap(), true);
+}
+
+fn assert_readable(golden: &[u8], links_watched: bool) {
+    let (header, records, fault) = read(golden.to_vec()).unwrap();
+    let Record::Checkpoint(first) = &records[0] else { panic!("it begins with {:?}", records[0]) };
+    assert_eq!(first.node.are_links_watched(), links_watched, "it replays as it ran");
     assert_eq!((header.server, header.cluster), (ServerId(1), uuid::Uuid::from_u128(7)));
     assert_eq!(fault, None);
     let kinds = |wanted: fn(&Record) -> bool| records.iter().filter(|it| wanted(it)).count();
@@ -345,7 +356,7 @@ fn format_2_stays_readable() {
     // The records that are encoded by hand are equal to those of postcard.
     let mut again = Vec::new();
     records.iter().for_each(|it| encode::record(&mut again, it));
-    assert!(records_of(GOLDEN) == again, "the same bytes again");
+    assert!(records_of(golden) == again, "the same bytes again");
 }
 
 #[test]
@@ -355,8 +366,8 @@ fn rejects_format_1() {
     former[8] = 1;
     fs::write(folder.path().join("00000001.box"), former).unwrap();
     let error = Recording::open(folder.path()).unwrap_err().to_string();
-    let why = "00000001.box: its format is 1, but this version reads only format 2: replay it with \
-               the version that recorded it";
+    let why = "00000001.box: its format is 1, but this version reads only formats 2 and 3: \
+               replay it with the version that recorded it";
     assert!(error.ends_with(why), "{error}");
 }
 

@@ -341,7 +341,9 @@ async fn run_connection(
         let _ = before.send(Some(address));
     }
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
-    let connection = Connection { stream, frames, outbox: outbox.clone(), counters, large_frames };
+    let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
+    let connection =
+        Connection { stream, frames, outbox: outbox.clone(), counters, load, large_frames };
     let from = Arc::new(from);
     let take = |packet| handle_packet(shared, &from, &outbox, packet);
     let began = Instant::now();

@@ -9,6 +9,7 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
+use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
 use super::transport::ByteStream;
@@ -19,6 +20,8 @@ use crate::packet::{Frame, Packet, PacketError};
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection may be silent before it is closed.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// On a link with long queues, it may be silent for four round trips, but no longer than this.
+const MAX_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +30,7 @@ pub(super) enum ConnectionError {
     Closed,
     #[error("{0}")]
     Io(io::Error),
-    #[error("nothing came for {0:?}: the other end is stopped, overloaded or cut off")]
+    #[error("nothing came for {0:.0?}: the other end is stopped, overloaded or cut off")]
     Timeout(Duration),
     #[error("the rest of a large frame did not come within {} s", LARGE_FRAME_TIMEOUT.as_secs())]
     SlowFrame,
@@ -59,6 +62,7 @@ pub(super) struct Connection {
     pub(super) frames: FrameReader,
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
+    pub(super) load: Arc<LinkLoad>,
     /// If the other end is a client, it needs one of these slots for the rest of a large frame.
     pub(super) large_frames: Option<Arc<Semaphore>>,
 }
@@ -81,16 +85,25 @@ struct Activity {
     sent: AtomicU64,
     /// Reading is suspended.
     paused: AtomicBool,
+    /// The latest round trip, in nanoseconds, with the time in all queues.
+    round_trip: AtomicU64,
+    load: Arc<LinkLoad>,
 }
 
 impl Activity {
-    fn begin() -> Self {
+    fn begin(load: Arc<LinkLoad>) -> Self {
         Self {
             start: Instant::now(),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             paused: AtomicBool::new(false),
+            round_trip: AtomicU64::new(0),
+            load,
         }
+    }
+
+    fn round_trip(&self) -> Duration {
+        Duration::from_nanos(self.round_trip.load(Ordering::Relaxed))
     }
 
     /// The time since it began, in nanoseconds.
@@ -115,9 +128,9 @@ impl Connection {
         timeout: Duration,
         take: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
-        let Self { stream, frames, outbox, counters, large_frames } = self;
+        let Self { stream, frames, outbox, counters, load, large_frames } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let (activity, slots) = (Activity::begin(), large_frames.as_deref());
+        let (activity, slots) = (Activity::begin(load), large_frames.as_deref());
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
             biased;
@@ -125,6 +138,7 @@ impl Connection {
             broken = write_loop(writer, &outbox, &counters, &activity) => broken,
             broken = keepalive_loop(&outbox, &activity, timeout) => broken,
         };
+        activity.load.clear();
         broken.expect_err("invariant: a connection is used until it breaks")
     }
 }
@@ -144,17 +158,22 @@ async fn read_loop(
     frames.set_limit(MAX_FRAME);
     // The slot for a large frame, and when that must be complete.
     let mut slot = None;
+    let mut watch = FrameWatch::default();
     loop {
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
+            watch.frame_ended();
             if large_frames.is_some() && !Frame::may_be_from_client(&bytes) {
                 return Err(ConnectionError::Forbidden("a client may only send calls"));
             }
             match Frame::decode(&bytes)? {
+                Frame::Ping(number) if activity.load.take_notice(number) => {}
                 Frame::Ping(number) => outbox.pong(number),
+                Frame::Pong(number) if is_notice(number) => {}
                 Frame::Pong(sent) => {
                     let round_trip = activity.nanos().saturating_sub(sent);
                     counters.record_round_trip(round_trip);
+                    activity.round_trip.store(round_trip, Ordering::Relaxed);
                 }
                 Frame::Packet(packet) => {
                     let is_call = matches!(packet, Packet::Call { .. });
@@ -164,6 +183,11 @@ async fn read_loop(
                     }
                 }
             }
+        }
+        if frames.pending_bytes() > 0
+            && let Some(notice) = watch.frame_continues(&activity.load, activity.round_trip())
+        {
+            outbox.notice(notice);
         }
         if let Some(slots) = large_frames
             && slot.is_none()
@@ -233,6 +257,7 @@ async fn keepalive_loop(outbox: &Outbox, activity: &Activity, timeout: Duration)
         // While reading is suspended, bytes that the other end accepts show that it is alive.
         let now = if paused { &activity.sent } else { &activity.received };
         let now = (paused, now.load(Ordering::Relaxed));
+        let timeout = timeout.max((4 * activity.round_trip()).min(MAX_KEEPALIVE_TIMEOUT));
         if now != received {
             (received, silent) = (now, Duration::ZERO);
         } else if silent >= timeout {
@@ -264,6 +289,7 @@ mod tests {
             frames: FrameReader::new(MAX_FRAME),
             outbox: Arc::default(),
             counters: Arc::default(),
+            load: Arc::default(),
             large_frames: Some(large_frames.clone()),
         };
         let calls = calls.clone();

@@ -163,7 +163,7 @@ async fn handshake(
     decode_reply(&reply)?.map_err(DialError::Refused)?;
     let outgoing = peer.lane(lane);
     let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
-    Ok(Connection { stream, frames, outbox, counters, large_frames: None })
+    Ok(Connection { stream, frames, outbox, counters, load: peer.load.clone(), large_frames: None })
 }
 
 /// Uses a connection until it breaks, or until the server's address changes.

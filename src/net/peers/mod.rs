@@ -18,14 +18,16 @@
 //! irreproducible.
 //!
 //! Entries and heartbeats share a connection, because a heartbeat that overtook its entries would
-//! look like a loss. A writer encodes everything in its queue into one buffer, while the next batch
-//! gathers.
+//! look like a loss. On a slow link it is late then, and [`Peers::is_receiving`] and
+//! [`Peers::is_sending`] tell that from a failure. A writer encodes everything in its queue into
+//! one buffer, while the next batch gathers.
 
 mod accept;
 mod backoff;
 mod caller;
 mod connection;
 mod dial;
+mod load;
 mod log_limiter;
 mod outbox;
 mod stats;
@@ -51,6 +53,7 @@ pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
 use jangada_raft::{Message, ServerId};
 
 use self::connection::MAX_LARGE_FRAMES;
+use self::load::LinkLoad;
 use self::log_limiter::LogLimiter;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::stats::Counters;
@@ -207,6 +210,7 @@ struct Peer {
     advertise: Mutex<AdvertisedAddresses>,
     lanes: [Outgoing; 2],
     incoming: [Incoming; 2],
+    load: Arc<LinkLoad>,
     /// When it was last logged that two processes run as this server.
     duplicate_warned_at: Mutex<Option<Instant>>,
     tasks: Mutex<Vec<AbortHandle>>,
@@ -400,6 +404,17 @@ impl Peers {
         self.stats(id).is_some_and(|stats| stats.connected.is_some())
     }
 
+    /// Whether a message or an answer from a server is arriving bit by bit, or was at most `within`
+    /// ago. Whatever the server has sent since waits behind it.
+    pub fn is_receiving(&self, from: ServerId, within: Duration) -> bool {
+        self.shared.peer(from).is_some_and(|peer| peer.load.incoming.is_within(within))
+    }
+
+    /// The same for the other direction, as the server reports it. Those of release 0.1.0 do not.
+    pub fn is_sending(&self, to: ServerId, within: Duration) -> bool {
+        self.shared.peer(to).is_some_and(|peer| peer.load.outgoing.is_within(within))
+    }
+
     /// Why the latest attempt to connect to a server failed although it was reached: one of the two
     /// refused the other.
     pub fn refusal(&self, id: ServerId) -> Option<String> {
@@ -549,6 +564,7 @@ impl Peer {
             advertise: Mutex::default(),
             lanes: Default::default(),
             incoming: Default::default(),
+            load: Arc::default(),
             duplicate_warned_at: Mutex::default(),
             tasks: Mutex::default(),
         }

@@ -46,6 +46,8 @@ struct Queue {
     open: bool,
     ping: Option<u64>,
     pong: Option<u64>,
+    /// A ping that says that a frame is arriving (`load.rs`).
+    notice: Option<u64>,
     messages: PacketQueue,
     /// Calls, or answers to calls.
     calls: PacketQueue,
@@ -184,6 +186,11 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    pub(super) fn notice(&self, number: u64) {
+        lock(&self.queue).notice = Some(number);
+        self.wake.notify_one();
+    }
+
     pub(super) fn pong(&self, number: u64) {
         lock(&self.queue).pong = Some(number);
         self.wake.notify_one();
@@ -199,6 +206,7 @@ impl Outbox {
     fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
         let queue = &mut *lock(&self.queue);
         batch.extend(queue.ping.take().map(Frame::Ping));
+        batch.extend(queue.notice.take().map(Frame::Ping));
         batch.extend(queue.pong.take().map(Frame::Pong));
         let mut bytes = 0;
         while bytes < BATCH_BYTES

@@ -42,11 +42,14 @@ impl Client {
         key: Option<IdempotencyKey>,
     ) -> Result<ClientResponse, ClientError> {
         self.ensure_discard_task();
+        let session = self.session().await?;
         let permit = match command {
-            Command::Stage { .. } => self.shared.requester.upload_permit().await,
+            Command::Stage { .. } => {
+                let admitted = self.shared.requester.admit_new(data.as_ref().len()).await;
+                Some(admitted.map_err(ClientError::NotDone)?)
+            }
             _ => None,
         };
-        let session = self.session().await?;
         let serial = Serial::begin(&self.shared.serials);
         let Serial { number, acknowledged, .. } = serial;
         let request = jangada_files::Request { session, serial: number, acknowledged, command };

@@ -5,13 +5,15 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_files::Command;
 use jangada_raft::Refusal;
+use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::write::Source;
 use super::{Client, ClientError, ClientResponse, Shared};
-use crate::client::{ATTEMPT_TIMEOUT, NotDone};
+use crate::client::NotDone;
 
 /// Abandons an upload if the future that makes it is dropped.
 struct UploadGuard<'a> {
@@ -25,9 +27,7 @@ const DISCARD_INTERVAL: Duration = Duration::from_secs(60);
 /// Most uploads that are remembered to be discarded: the cluster holds no more.
 const MAX_ABANDONED: usize = 1024;
 /// Most chunks of one upload in flight at a time.
-pub(crate) const WINDOW: usize = 16;
-/// How many are in flight at first.
-const FIRST_WINDOW: usize = 4;
+const MAX_CHUNKS: usize = 16;
 
 impl Client {
     /// Sends content to the cluster as an upload, several chunks at a time. Returns its uuid and
@@ -44,56 +44,50 @@ impl Client {
         let guard = UploadGuard { shared: &self.shared, upload: Some(upload) };
         // Whether some of it may be in the cluster.
         let mut reached = false;
-        let mut under_way = VecDeque::with_capacity(WINDOW);
+        let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
         let lost = Rc::<Cell<_>>::default();
         let staging = async {
             let (mut offset, mut staged) = (0, 0);
-            let mut window = FIRST_WINDOW;
+            let (mut at_hand, mut ended) = (Bytes::new(), false);
             loop {
-                let chunk = source.next().await.map_err(ClientError::Source)?;
-                let ended = chunk.is_none();
-                if let Some(chunk) = chunk {
-                    let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
-                    let command = Command::Stage { upload, offset, onto };
-                    let length = chunk.len() as u64;
-                    offset += length;
-                    under_way.push_back(actix_rt::spawn(async move {
-                        let clock = client.shared.requester.clock;
-                        let sent = clock.now();
-                        let confirmed = client.request(command, chunk, None).await;
-                        confirmed.map(|_| (length, clock.now().since(sent)))
-                    }));
-                }
-                if let Some(size) = size
-                    && (offset > size || (ended && offset < size))
-                {
-                    return Err(ClientError::SizeChanged { expected: size, found: offset });
-                }
-                while (ended || under_way.len() >= window)
-                    && let Some(oldest) = under_way.pop_front()
-                {
-                    let outcome = oldest.await.unwrap_or(Err(ClientError::Unknown));
-                    reached |= !matches!(outcome, Err(ClientError::NotDone(_)));
-                    let (length, took) = outcome?;
-                    staged += length;
-                    progress(staged);
-                    // If the cluster or a link is slow, each waits for those before it. It must not
-                    // time out: it would be sent again, behind all others.
-                    if took < ATTEMPT_TIMEOUT / 3 {
-                        window = WINDOW.min(window + 1);
-                    } else if took > ATTEMPT_TIMEOUT * 2 / 3 {
-                        window = (window - 1).max(1);
+                if at_hand.is_empty() && !ended {
+                    let next = source.next().await.map_err(ClientError::Source)?;
+                    (ended, at_hand) = (next.is_none(), next.unwrap_or_default());
+                    let found = offset + at_hand.len() as u64;
+                    if let Some(size) = size
+                        && (found > size || (ended && found < size))
+                    {
+                        return Err(ClientError::SizeChanged { expected: size, found });
                     }
                 }
-                if ended {
+                // A chunk is cut only when it can be sent, so that its size is up to date.
+                let (length, window) = self.shared.requester.window().sizes(at_hand.len());
+                let is_full =
+                    under_way.len() == MAX_CHUNKS || (offset - staged) as usize + length > window;
+                if (ended || is_full)
+                    && let Some(oldest) = under_way.pop_front()
+                {
+                    let outcome = joined(oldest).await;
+                    reached |= !matches!(outcome, Err(ClientError::NotDone(_)));
+                    staged += outcome?;
+                    progress(staged);
+                } else if ended {
                     return Ok((upload, offset));
+                } else {
+                    let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
+                    let command = Command::Stage { upload, offset, onto };
+                    let chunk = at_hand.split_to(length);
+                    offset += length as u64;
+                    under_way.push_back(actix_rt::spawn(async move {
+                        client.request(command, chunk, None).await.map(|_| length as u64)
+                    }));
                 }
             }
         };
         let outcome = staging.await;
         if outcome.is_err() {
             for chunk in under_way {
-                reached |= !matches!(chunk.await, Ok(Err(ClientError::NotDone(_))));
+                reached |= !matches!(joined(chunk).await, Err(ClientError::NotDone(_)));
             }
         }
         // Whatever happened to the chunk, the change that needs the upload was not requested.
@@ -212,6 +206,11 @@ impl Drop for UploadGuard<'_> {
             self.shared.abandon(upload);
         }
     }
+}
+
+/// Waits for the task that sends a chunk. Returns the chunk's length.
+async fn joined(chunk: JoinHandle<Result<u64, ClientError>>) -> Result<u64, ClientError> {
+    chunk.await.unwrap_or(Err(ClientError::Unknown))
 }
 
 /// Whether a change was not made, or perhaps not, and has to be requested again.

@@ -28,7 +28,7 @@ use super::{FetchState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 use crate::server::repair::RETRY_AFTER;
-use crate::snapshot_transfer::{SnapshotDownload, encode_page};
+use crate::snapshot_transfer::{BUSY_PATIENCE, SnapshotDownload, encode_page};
 
 /// How long to wait for the next part of a snapshot before asking another server for its own.
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
@@ -108,11 +108,14 @@ impl Server {
     /// Asks the next server for its snapshot if nobody has answered, or the one that sends its
     /// snapshot is silent.
     pub(in super::super) fn poll_replacement(&mut self, now: Time) {
+        let source = self.snapshots.fetching.as_ref().and_then(|fetching| fetching.source);
+        let is_busy = source.is_some_and(|source| self.is_receiving(source));
         let Some(replacement) = &mut self.snapshots.replacement else { return };
         let timeout = match &self.snapshots.fetching {
             None => RETRY_AFTER,
             // It waits until the log has caught up.
             Some(fetching) if fetching.fetch.is_complete() => return,
+            Some(_) if is_busy => BUSY_PATIENCE,
             Some(_) => PART_TIMEOUT,
         };
         if now.since(replacement.active_at) < timeout {

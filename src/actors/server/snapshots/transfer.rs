@@ -13,8 +13,14 @@ impl Server {
     /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or
     /// replaces the latest snapshot.
     pub(super) fn poll_fetching(&mut self, now: Time) {
+        let Some(fetching) = &self.snapshots.fetching else { return };
+        let is_busy =
+            fetching.source.or(self.node.leader()).is_some_and(|it| self.is_receiving(it));
         let Some(fetching) = &mut self.snapshots.fetching else { return };
         let local = self.local.at(now);
+        if is_busy {
+            fetching.fetch.note_busy_link(local);
+        }
         let (last_included, source) = (fetching.fetch.last_included(), fetching.source);
         if source.is_none() && last_included.index <= self.node.commit_index() {
             return self.abort();

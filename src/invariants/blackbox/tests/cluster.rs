@@ -92,7 +92,8 @@ impl TestCluster {
         let mut draw = || rng.next_u64();
         let mut options = Options::default();
         options.limits.kept_entries = 20;
-        let node = Node::new(id, options, persistent, self.now, &mut draw);
+        let mut node = Node::new(id, options, persistent, self.now, &mut draw);
+        node.set_links_watched();
         black_box.begin(self.now, &node, &behind.to_vec().into());
         self.servers.insert(id, Server { node, black_box, log, vote, writes: 0 });
     }

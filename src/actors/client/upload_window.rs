@@ -1,0 +1,169 @@
+//! How much of all uploads may be on its way, and in which chunks.
+//!
+//! The log is one queue: every write waits for the chunks before it. So the window follows the time
+//! that chunks take, as in FAST TCP: it grows until they wait for each other a little, and shrinks if
+//! they wait longer. That keeps a long link full, and the queue of a narrow one short. Only answers
+//! are measured, so it does not matter whether a link, a disk or the processor is the limit.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use jangada_files::CHUNK_BYTES;
+use jangada_net::lock;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The window after a first, small chunk: less than a second on a link of 1.5 Mbit/s.
+const FIRST_BYTES: usize = 128 << 10;
+/// The largest window. A full disk must have space for the deletion that comes after its chunks.
+const MAX_BYTES: usize = 16 * CHUNK_BYTES;
+/// The smallest chunk: the file store would copy a smaller one.
+const MIN_CHUNK_BYTES: usize = 16 << 10;
+/// The smallest window: one chunk is sent while the answer to another is on its way.
+const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
+/// How long chunks may wait behind each other: the first, and as long as one takes alone, because
+/// TCP's pauses grow with the round trip; but no more than the second.
+const QUEUEING: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
+/// An unused window halves in this time, because the link may have changed.
+const HALF_LIFE: Duration = Duration::from_millis(500);
+/// After so long without an upload, everything is measured anew.
+const MEMORY: Duration = Duration::from_secs(10);
+
+/// The window that the uploads of a client share, or those of a process.
+#[derive(Default)]
+pub(crate) struct UploadWindow {
+    state: Mutex<State>,
+    /// Held by the chunk that is next, so that all are sent in the order in which they came.
+    turn: tokio::sync::Mutex<()>,
+    room: Notify,
+}
+
+struct State {
+    bytes: usize,
+    chunk_bytes: usize,
+    in_flight: usize,
+    /// The shortest time that a chunk took.
+    alone: Option<Duration>,
+    /// When the chunk that was confirmed last had been sent, and when it was confirmed.
+    latest: Option<(Instant, Instant)>,
+    /// Since when nothing has been in flight.
+    idle_since: Option<Instant>,
+}
+
+/// The place of one chunk in the window.
+pub(crate) struct Permit<'a> {
+    window: &'a UploadWindow,
+    pub(super) bytes: usize,
+    sent: Instant,
+    /// The bytes in flight when it was sent, including its own.
+    in_flight: usize,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            bytes: FIRST_BYTES,
+            chunk_bytes: MIN_CHUNK_BYTES,
+            in_flight: 0,
+            alone: None,
+            latest: None,
+            idle_since: None,
+        }
+    }
+}
+
+impl State {
+    /// Forgets what was measured before a pause.
+    fn age(&mut self) {
+        let Some(idle) = self.idle_since.map(|since| since.elapsed()) else { return };
+        if idle >= MEMORY {
+            *self = Self::default();
+        } else if idle >= HALF_LIFE {
+            let halved = self.bytes >> (idle.div_duration_f64(HALF_LIFE) as u32);
+            self.bytes = halved.max(self.bytes.min(FIRST_BYTES));
+            self.chunk_bytes = self.chunk_bytes.min(self.bytes / 2);
+            self.idle_since = Some(Instant::now());
+        }
+    }
+
+    /// The bytes that may be in flight. The first chunk goes alone: with others, it would be logged
+    /// and confirmed together, and its time would be that of all.
+    fn limit(&self) -> usize {
+        if self.alone.is_some() { self.bytes } else { 0 }
+    }
+}
+
+impl UploadWindow {
+    /// Returns the size of the next chunk, if so many bytes are at hand, and that of the window.
+    pub(super) fn sizes(&self, at_hand: usize) -> (usize, usize) {
+        let state = &mut *lock(&self.state);
+        state.age();
+        // Equal parts, so that no tiny one is left.
+        let parts = (at_hand + state.chunk_bytes / 2) / state.chunk_bytes;
+        (at_hand.div_ceil(parts.max(1)), state.limit())
+    }
+
+    /// Waits until a chunk fits. One that is larger than the window is sent alone.
+    pub(super) async fn admit(&self, bytes: usize) -> Permit<'_> {
+        let _turn = self.turn.lock().await;
+        loop {
+            if let Some(permit) = self.try_admit(bytes) {
+                return permit;
+            }
+            self.room.notified().await;
+        }
+    }
+
+    fn try_admit(&self, bytes: usize) -> Option<Permit<'_>> {
+        let state = &mut *lock(&self.state);
+        if state.in_flight > 0 && state.in_flight + bytes > state.limit() {
+            return None;
+        }
+        (state.in_flight, state.idle_since) = (state.in_flight + bytes, None);
+        Some(Permit { window: self, bytes, sent: Instant::now(), in_flight: state.in_flight })
+    }
+
+    /// Returns when the last chunk was confirmed.
+    pub(super) fn confirmed_at(&self) -> Option<Instant> {
+        lock(&self.state).latest.map(|(_, confirmed)| confirmed)
+    }
+}
+
+impl Permit<'_> {
+    /// Returns when the last chunk was confirmed, if this one was waiting behind it.
+    pub(super) fn advanced_at(&self) -> Option<Instant> {
+        let latest = lock(&self.window.state).latest;
+        latest.filter(|(sent, _)| *sent <= self.sent).map(|(_, confirmed)| confirmed)
+    }
+
+    /// Records that the cluster has the chunk, and adjusts the window.
+    pub(super) fn confirm(self) {
+        let (now, state) = (Instant::now(), &mut *lock(&self.window.state));
+        let took = now - self.sent;
+        state.latest = Some((self.sent, now));
+        // What takes long even in the smallest window does not wait in a queue of these uploads:
+        // the way has become longer.
+        let is_alone = state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes);
+        let alone = state.alone.filter(|_| !is_alone).map_or(took, |alone| alone.min(took));
+        state.alone = Some(alone);
+        let allowed = alone + (QUEUEING.0 + alone).min(QUEUEING.1);
+        let scale = allowed.div_duration_f64(took);
+        // In one round trip, the whole window is scaled. It doubles at most, because a link may let
+        // a first burst pass at any speed, and not at all while the source is the limit.
+        let is_used = 2 * self.in_flight >= state.bytes;
+        let scaled = (self.bytes as f64 * scale.min(if is_used { 2.0 } else { 1.0 })) as usize;
+        state.bytes = (state.bytes + scaled).saturating_sub(self.bytes).clamp(MIN_BYTES, MAX_BYTES);
+        // A quarter of the window that is to come, so that each hop has something to do.
+        let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
+        state.chunk_bytes = quarter.min(state.bytes / 2).clamp(MIN_CHUNK_BYTES, CHUNK_BYTES);
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let state = &mut *lock(&self.window.state);
+        state.in_flight -= self.bytes;
+        state.idle_since = (state.in_flight == 0).then(Instant::now);
+        self.window.room.notify_one();
+    }
+}

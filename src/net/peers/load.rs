@@ -1,0 +1,91 @@
+//! Whether data is moving between this process and a server, although no message arrives.
+//!
+//! Only the receiver of a large frame sees it move: the sender has long handed it to the system. So
+//! the receiver tells, with a ping whose number has the highest bit set. Wire version 1 allows any
+//! number, and an end that knows nothing of this just sends it back.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::connection::KEEPALIVE_TIMEOUT;
+use crate::lock;
+
+/// Marks a ping as a notice. The other bits are the nanoseconds for which the link counts as busy.
+const NOTICE: u64 = 1 << 63;
+/// The shortest time between two notices: well below any election timeout.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The load of the link with one server, over all connections with it.
+#[derive(Debug, Default)]
+pub(super) struct LinkLoad {
+    pub(super) incoming: BusyUntil,
+    pub(super) outgoing: BusyUntil,
+}
+
+/// Until when one direction of a link counts as busy.
+#[derive(Debug, Default)]
+pub(super) struct BusyUntil(Mutex<Option<Instant>>);
+
+/// Watches the frames that arrive over one connection.
+#[derive(Default)]
+pub(super) struct FrameWatch {
+    /// When the frame began to arrive that is not complete.
+    began: Option<Instant>,
+    noticed_at: Option<Instant>,
+}
+
+impl LinkLoad {
+    /// Forgets the load, because a connection has ended: what was on its way will not arrive.
+    pub(super) fn clear(&self) {
+        (*lock(&self.incoming.0), *lock(&self.outgoing.0)) = (None, None);
+    }
+
+    /// Takes the number of a ping from the other end. Returns whether it was a notice.
+    pub(super) fn take_notice(&self, number: u64) -> bool {
+        if is_notice(number) {
+            self.outgoing.extend(Instant::now(), Duration::from_nanos(number & !NOTICE));
+        }
+        is_notice(number)
+    }
+}
+
+pub(super) fn is_notice(number: u64) -> bool {
+    number & NOTICE != 0
+}
+
+impl BusyUntil {
+    /// Whether it is busy, or was at most this long ago.
+    pub(super) fn is_within(&self, within: Duration) -> bool {
+        lock(&self.0).is_some_and(|until| until.elapsed() <= within)
+    }
+
+    fn extend(&self, now: Instant, time: Duration) {
+        let until = &mut *lock(&self.0);
+        *until = (*until).max(Some(now + time.min(KEEPALIVE_TIMEOUT)));
+    }
+}
+
+impl FrameWatch {
+    pub(super) fn frame_ended(&mut self) {
+        self.began = None;
+    }
+
+    /// Records that bytes have arrived which complete no frame. Returns the number of a notice, if
+    /// one is due.
+    pub(super) fn frame_continues(&mut self, load: &LinkLoad, round_trip: Duration) -> Option<u64> {
+        let now = Instant::now();
+        // TCP delivers nothing while it repairs a loss, which takes some round trips, and this frame
+        // may have made them as long as it has taken itself. On a fast link this is no time at all,
+        // and delays no failover.
+        let taken = now - *self.began.get_or_insert(now);
+        let pause = (2 * taken + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
+        load.incoming.extend(now, pause);
+        if self.noticed_at.is_some_and(|at| now - at < NOTICE_INTERVAL) {
+            return None;
+        }
+        self.noticed_at = Some(now);
+        Some(NOTICE | pause.as_nanos() as u64)
+    }
+}

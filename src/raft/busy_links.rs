@@ -1,0 +1,86 @@
+//! Busy links, which are not in the paper: a server that waits for a message behind data that is
+//! still arriving does not time out.
+//!
+//! A heartbeat waits behind the entries that were sent before it, and on a slow link these take
+//! longer than any sensible election timeout. Only the driver sees the bytes of a message that is
+//! not complete yet. So it asks the methods here before it passes on a deadline or a request for a
+//! pre-vote, and restarts the timers or drops the request instead. Neither can harm safety: timers
+//! may fire late, and messages may be lost. Leases still count from when a round began.
+
+use std::time::Duration;
+
+use super::node::Node;
+use super::progress::Progress;
+use super::role::{Follower, Role};
+use super::{Input, Message, ServerId, Time};
+
+impl Node {
+    /// Declares that the driver watches the links, as this module describes. A leader may then keep
+    /// a long link full, because late answers no longer cost its leadership.
+    #[doc(hidden)]
+    pub fn set_links_watched(&mut self) {
+        self.links_watched = true;
+    }
+
+    #[doc(hidden)]
+    pub fn are_links_watched(&self) -> bool {
+        self.links_watched
+    }
+
+    /// Returns the input that restarts the timers, if the one that is due would take a busy link
+    /// for a failure: a follower is receiving from its leader, or a leader still hears a quorum,
+    /// however late. `is_busy` says whether data is moving from one server to another.
+    #[doc(hidden)]
+    pub fn reprieve(
+        &self,
+        now: Time,
+        is_busy: impl Fn(ServerId, ServerId) -> bool,
+    ) -> Option<Input<'static>> {
+        let timing = self.options.timing;
+        let is_excused = match &self.role {
+            Role::Leader(leader) if now >= self.check_quorum_deadline(leader) => {
+                let is_busy =
+                    |peer: &Progress| is_busy(self.id, peer.id) || is_busy(peer.id, self.id);
+                let is_heard = |peer: &Progress| {
+                    peer.counts_for_quorum()
+                        && (peer.is_alive(now, timing.election_timeout_max) || is_busy(peer))
+                };
+                // Data for one peer delays the messages to all, if they share the leader's link.
+                leader.peers.iter().any(is_busy)
+                    && self.log.configuration().reached_by_quorum(|server| {
+                        server == self.id || leader.peer(server).is_some_and(is_heard)
+                    })
+            }
+            _ => now >= self.deadline() && self.is_receiving_from_leader(is_busy),
+        };
+        is_excused.then_some(Input::SetTiming(timing))
+    }
+
+    /// Whether this message asks to replace a leader from which data is still arriving. The server
+    /// would refuse if that were complete (leader stickiness), but may have forgotten its promise.
+    #[doc(hidden)]
+    pub fn disturbs_busy_leader(
+        &self,
+        from: ServerId,
+        message: &Message,
+        is_busy: impl Fn(ServerId, ServerId) -> bool,
+    ) -> bool {
+        matches!(message, Message::RequestVote(it) if it.pre_vote && it.forced.is_none())
+            && self.leader() != Some(from)
+            && self.is_receiving_from_leader(is_busy)
+    }
+
+    fn is_receiving_from_leader(&self, is_busy: impl Fn(ServerId, ServerId) -> bool) -> bool {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
+            return false;
+        };
+        !leader.gone && is_busy(leader.id, self.id)
+    }
+
+    /// How long a quorum may take to answer a round before the windows of the peers stop growing.
+    /// On a link whose round trip is longer than this, they never grow.
+    pub(super) fn window_patience(&self) -> Duration {
+        let shortest = self.options.timing.election_timeout_min;
+        if self.links_watched { shortest } else { shortest / 5 }
+    }
+}
