@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jangada_actors::{Order, Servers};
+use jangada_actors::{
+    Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Order, Rate,
+    Servers,
+};
 use jangada_raft::ServerId;
 use jangada_script::{Statement, Wait};
 use jangada_storage::DiskFault;
@@ -43,6 +46,10 @@ impl ScenarioBuilder {
 
     pub(super) fn add_fault(&mut self, at: Duration, fault: Fault, order: Order) {
         self.timed.insert((at, self.timed.len()), (Statement::Try(order), Some(fault)));
+    }
+
+    fn add_intervention(&mut self, at: Duration, fault: Fault, order: Intervention) {
+        self.timed.insert((at, self.timed.len()), (Statement::TryIntervene(order), Some(fault)));
     }
 
     pub(super) fn order(&mut self, at: Duration, order: Order) {
@@ -111,6 +118,8 @@ impl<'a> FaultInjector<'a> {
             Fault::OneWayCut | Fault::PartialCut | Fault::Partition => {
                 self.cut(fault, at, until);
             }
+            Fault::NarrowLink => self.narrow(at, until),
+            Fault::SingleMessage => self.intercept(at, until),
             Fault::Chain => self.chain(at, until),
             Fault::Constrained => self.constrained(at, until),
             Fault::QuorumLoss => {
@@ -195,6 +204,32 @@ impl<'a> FaultInjector<'a> {
         };
         self.script.add_fault(at, fault, order(probability));
         self.script.order(until, order(0.0));
+    }
+
+    /// Limits the rate of a link: to less than heartbeats need, or so that only uploads notice.
+    fn narrow(&mut self, at: Duration, until: Duration) {
+        let (from, to) = self.link();
+        let links = LinkSet { from, to, both_ways: self.rng.below(2) == 0 };
+        let bits_per_second = 1000 * *self.rng.choose(&[8, 32, 64, 128, 512, 3000]);
+        let queue = *self.rng.choose(&[512, 4 << 10, Rate::QUEUE]);
+        let rate = Rate::new(bits_per_second).map(|rate| Rate { queue, ..rate });
+        self.script.add_intervention(at, Fault::NarrowLink, Intervention::Rate { links, rate });
+        let unlimited = Intervention::Rate { links: LinkSet::ALL, rate: None };
+        self.script.add(until, Statement::TryIntervene(unlimited));
+    }
+
+    /// Drops, duplicates or holds one message. Faults of whole links seldom hit the rare kinds.
+    fn intercept(&mut self, at: Duration, until: Duration) {
+        use MessageAction::{Drop, Duplicate, Hold, Release};
+        let kind = *self.rng.choose(&MESSAGE_KINDS);
+        let filter = MessageFilter { kind, ..MessageFilter::any(LinkSet::ALL) };
+        let (action, choice) =
+            (*self.rng.choose(&[Drop, Duplicate, Hold]), MessageChoice::Next(filter.clone()));
+        let order = Intervention::Messages { action, choice };
+        self.script.add_intervention(at, Fault::SingleMessage, order);
+        let release =
+            Intervention::Messages { action: Release, choice: MessageChoice::Every(filter) };
+        self.script.add(until, Statement::TryIntervene(release));
     }
 
     /// Cuts links, and usually heals them at the end.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_actors::{Consistency, Intervention, LinkSet, Order, Rate, Servers};
 use jangada_raft::ServerId;
 use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait};
 use jangada_storage::DiskFault;
@@ -26,6 +26,8 @@ pub(super) struct LivenessCheck<'a> {
     /// A server that does not exist yet.
     pub(super) stranger: ServerId,
     pub(super) faults: &'a [Fault],
+    /// Whether the servers run Raft as in the paper, which passes fewer of the trials.
+    pub(super) paper: bool,
     pub(super) rng: &'a mut SimRng,
     /// The checks so far.
     pub(super) statements: Vec<Statement>,
@@ -45,7 +47,9 @@ impl LivenessCheck<'_> {
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
-        self.trial();
+        if !self.paper {
+            self.trial();
+        }
         self.statements.push(Statement::Wait(Wait::Jobs));
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(ClusterState::FilesEqual.within(WITHIN));
@@ -103,7 +107,7 @@ impl LivenessCheck<'_> {
     fn trial(&mut self) {
         let voters = self.voters.len();
         let stays = !self.faults.contains(&Fault::Priority);
-        let kind = match self.rng.below(9) {
+        let kind = match self.rng.below(10) {
             // With a single voter, this is the hardest trial.
             _ if voters == 1 => 7,
             kind => kind,
@@ -118,8 +122,27 @@ impl LivenessCheck<'_> {
             6 if voters > 2 => self.remove_leader(),
             7 => self.add_a_stranger(),
             8 if voters > 2 => self.ask_for_the_impossible(),
+            9 if stays => self.fill_the_links(),
             _ => {}
         }
+    }
+
+    /// A leader must not be deposed by its own writes, although its heartbeats wait behind them for
+    /// longer than an election timeout.
+    fn fill_the_links(&mut self) {
+        let (leader, _) = self.two_voters();
+        self.attempt(Order::Transfer(Some(leader)));
+        self.expect(ClusterState::Leader(Some(leader)).within(WITHIN));
+        let narrow = Intervention::Rate { links: LinkSet::ALL, rate: Rate::new(64_000) };
+        self.statements.push(Statement::Intervene(narrow));
+        let reading = Consistency::Linearizable;
+        let clients = Clients { count: 32, time: ms(1500), every: ms(1), at: None, reading };
+        self.statements.push(Statement::Clients(clients));
+        for _ in 0..3 {
+            self.wait(ms(500));
+            self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
+        }
+        self.order(Order::Heal);
     }
 
     /// The cluster must make progress with one server less.

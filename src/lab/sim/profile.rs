@@ -123,6 +123,10 @@ faults! {
     Transfer: "transfer", Operator;
     /// Leadership is transferred, and something interferes.
     BrokenTransfer: "broken-transfer", Operator;
+    /// A link carries little, so that messages wait in its queue, or are dropped if that is short.
+    NarrowLink: "narrow-link", Network;
+    /// The next message of one kind is lost, duplicated, or held back for long.
+    SingleMessage: "single-message", Network;
 }
 
 /// A choice of faults.

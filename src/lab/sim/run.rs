@@ -122,7 +122,15 @@ impl RunObserver {
 
 impl Screen for RunObserver {
     fn step(&self, step: &Step) {
-        self.fault.set(self.faults_by_step.get(&step.number).copied());
+        let fault = self.faults_by_step.get(&step.number).copied();
+        match fault {
+            // These are interventions, which are no events.
+            Some(fault @ (Fault::NarrowLink | Fault::SingleMessage)) => {
+                self.fault.set(None);
+                *self.tally.borrow_mut().faults.entry(fault.name()).or_default() += 1;
+            }
+            _ => self.fault.set(fault),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Order, Servers};
+use jangada_actors::{Consistency, Intervention, Order, Servers};
 use jangada_raft::ServerId;
 use jangada_script::{Clients, Scenario, Setting, Snapshots, Statement};
 use jangada_storage::{DiskFault, DiskKind};
@@ -84,6 +84,11 @@ impl World {
                 script.add(Duration::ZERO, Statement::Order(order));
             }
         }
+        // Without pre-vote and stickiness, a removed server deposes every leader.
+        let paper = rng.below(8) == 0 && !faults.iter().any(|fault| fault.changes_members());
+        if paper {
+            script.add(Duration::ZERO, Statement::Intervene(Intervention::PaperRaft));
+        }
         let mut injector = FaultInjector::new(servers, &faults, rng, script);
         let mut now = begin;
         while now < fault_duration && !faults.is_empty() {
@@ -99,7 +104,7 @@ impl World {
         let stranger = ServerId(injector.servers + 1);
         let FaultInjector { rng, mut script, .. } = injector;
         let check =
-            LivenessCheck { voters, stranger, faults: &faults, rng, statements: Vec::new() };
+            LivenessCheck { voters, stranger, faults: &faults, paper, rng, statements: Vec::new() };
         let checks = check.generate();
         let closing = checks.len();
         if rng.below(2) == 0 {
