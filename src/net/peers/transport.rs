@@ -3,12 +3,13 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV6};
 use std::pin::Pin;
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 
 /// A boxed future.
@@ -64,9 +65,21 @@ impl Transport for Tcp {
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(
-            async move { Ok(Box::new(TcpListener::bind(address).await?) as Box<dyn Listener>) },
-        )
+        Box::pin(async move { Ok(Box::new(bind(address).await?) as Box<dyn Listener>) })
+    }
+}
+
+/// Listens at an address. `[::]` takes IPv4 too, whatever the system's default is.
+async fn bind(address: &str) -> io::Result<TcpListener> {
+    match address.parse::<SocketAddrV6>() {
+        Ok(any) if any.ip().is_unspecified() => {
+            let socket = TcpSocket::new_v6()?;
+            SockRef::from(&socket).set_only_v6(false)?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(any.into())?;
+            socket.listen(1024)
+        }
+        _ => TcpListener::bind(address).await,
     }
 }
 
