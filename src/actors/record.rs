@@ -37,7 +37,7 @@ struct Record {
     /// The latest votes and refusals.
     votes: VecDeque<TraceEvent>,
     /// The first violation of each property, oldest first.
-    violations: Vec<Violation>,
+    violations: Vec<(Time, Violation)>,
     chronicle: Chronicle,
 }
 
@@ -199,13 +199,19 @@ impl Recorder {
     /// Returns the first violation of an invariant.
     #[doc(hidden)]
     pub fn violation(&self) -> Option<Violation> {
-        self.record.borrow().violations.first().cloned()
+        self.record.borrow().violations.first().map(|(_, violation)| violation.clone())
     }
 
     /// Returns the first violation of each property, oldest first. The later ones may follow from
     /// the first.
     #[doc(hidden)]
     pub fn violations(&self) -> Vec<Violation> {
+        self.timed_violations().into_iter().map(|(_, violation)| violation).collect()
+    }
+
+    /// As [`violations`](Self::violations), with the time of each.
+    #[doc(hidden)]
+    pub fn timed_violations(&self) -> Vec<(Time, Violation)> {
         self.record.borrow().violations.clone()
     }
 
@@ -268,10 +274,10 @@ impl Record {
     }
 
     fn add_violation(&mut self, violation: Violation) {
-        if self.violations.iter().any(|known| known.property == violation.property) {
+        if self.violations.iter().any(|(_, known)| known.property == violation.property) {
             return;
         }
-        self.violations.push(violation.clone());
+        self.violations.push((self.clock.now(), violation.clone()));
         if self.violations.len() == 1 {
             self.add(EventKind::Violated(violation));
         }

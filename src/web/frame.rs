@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
-use jangada_raft::{Configuration, Index, PeerStatus, RoleKind, ServerId};
+use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
 use jangada_script::{Inquiry, NORMAL, Question, SLOW, Time};
 use jangada_storage::DiskSpeed;
 
@@ -65,7 +65,7 @@ pub(crate) fn entry_kind(text: &str) -> &'static str {
     match text {
         "no-op" => "no-op",
         _ if text.starts_with("open session") || text.starts_with("close session") => "session",
-        _ if Configuration::parse(text).is_some() => "members",
+        _ if text.starts_with("voters") => "members",
         _ => "command",
     }
 }

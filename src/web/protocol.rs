@@ -172,7 +172,7 @@ pub(crate) struct Hello {
     pub(crate) museum: bool,
     pub(crate) subject: Option<String>,
     pub(crate) examples: Vec<Example>,
-    pub(crate) lessons: Vec<serde_json::Value>,
+    pub(crate) lessons: Vec<jangada_lab::lesson::Lesson>,
     pub(crate) rules: &'static [Rule],
     pub(crate) limits: Limits,
 }

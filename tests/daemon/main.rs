@@ -27,3 +27,4 @@ mod platforms;
 mod process;
 mod script;
 mod torture;
+mod web;

@@ -1,23 +1,27 @@
 //! Looks at a run, without changing it.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_actors::{InFlight, ServerStatus};
+use jangada_actors::{ClusterStatus, InFlight, Intervention, ServerStatus};
 use jangada_files::{Answer, FileInfo, Query};
+use jangada_invariants::Violation;
 use jangada_lab::replay::{Debugger, Watcher};
 use jangada_lab::run::{Screen, ShownCall};
-use jangada_raft::{Index, ServerId};
+use jangada_raft::{Index, ServerId, Time};
 use jangada_script::{CompletionContext, FileCall, Inquiry, OneServer};
 use jangada_storage::DiskKind;
 
 use super::run::{Run, text};
 use super::{rescue, tick_before};
-use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES};
+use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES, Violated};
 use crate::frame;
 use crate::message::Sent;
 use crate::protocol::{
-    Asked, Call, Cause, Dated, File, Files, Frame, Message, Moment, Script, Why,
+    Asked, Attempt, Call, Cause, Dated, File, Files, Frame, Goal, Message, Moment, Script, Verdict,
+    Why,
 };
+use jangada_lab::lesson;
 
 /// The most characters of a call's line that a frame has.
 const MAX_CALL: usize = 200;
@@ -25,7 +29,8 @@ const MAX_CALL: usize = 200;
 impl Run {
     pub(super) fn frame(&self) -> Result<Frame, String> {
         let (debugger, present) = (self.debugger(), self.debugger().present());
-        let status = present.status().ok_or("the cluster has ended")?;
+        let mut status = present.status().ok_or("the cluster has ended")?;
+        add_latency(&mut status, &present.sandbox().interventions());
         let entries = |server: &ServerStatus| {
             let last = server.last_log.index;
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
@@ -39,7 +44,9 @@ impl Run {
         let frame = frame::frame(&status, chronicle, |_| logs.next().unwrap_or_default());
         let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
         let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
-        let mut violations = chronicle.violations.clone();
+        // The trace has only the first.
+        let violations = present.sandbox().events().timed_violations().into_iter();
+        let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
         let (fingerprint, (begun, busy)) = (present.fingerprint(), debugger.progress());
         Ok(Frame {
@@ -48,6 +55,7 @@ impl Run {
             begun,
             busy,
             messages,
+            lesson: self.session.attempt.as_ref().map(attempt),
             calls: present.latest_calls().into_iter().map(call).collect(),
             lamps: frame::lamps(&violations),
             questions: frame::questions(&status, chronicle),
@@ -129,6 +137,38 @@ impl Run {
         // Lines may fail now, such as the recovery of a server that has not crashed.
         other.goto(self.now()).map_err(text)?;
         Ok(Some(Script { text: other.script().map_err(text)?, at }))
+    }
+}
+
+/// Adds the latency that all links have to the rule of each.
+fn add_latency(status: &mut ClusterStatus, interventions: &[Intervention]) {
+    let ids: Vec<_> = status.servers.iter().map(|server| server.id).collect();
+    for intervention in interventions {
+        let Intervention::Latency(latency) = *intervention else { continue };
+        for server in &mut status.servers {
+            let mut rules: BTreeMap<_, _> = server.links.drain(..).collect();
+            for to in ids.iter().filter(|to| **to != server.id) {
+                rules.entry(*to).or_default().latency += latency;
+            }
+            server.links = rules.into_iter().filter(|(_, rule)| !rule.is_clear()).collect();
+        }
+    }
+}
+
+fn violated((at, Violation { property, text }): (Time, Violation)) -> Violated {
+    Violated { at: Moment(at), property: property.name().to_owned(), text }
+}
+
+fn attempt(attempt: &lesson::Attempt) -> Attempt {
+    let goal = |(line, unmet)| Goal { line, unmet };
+    let verdict = |it: &lesson::Verdict| Verdict {
+        passed: it.passed,
+        goals: it.goals.iter().cloned().map(goal).collect(),
+    };
+    Attempt {
+        name: attempt.lesson().name.clone(),
+        hints_shown: attempt.hints_shown(),
+        verdict: attempt.verdict().map(verdict),
     }
 }
 

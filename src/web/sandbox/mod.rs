@@ -7,6 +7,8 @@ mod inspect;
 mod rescue;
 mod run;
 mod tape;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -90,6 +92,7 @@ impl SandboxEngine {
         Hello {
             museum: cfg!(feature = "museum"),
             examples: examples::list(),
+            lessons: jangada_lab::lesson::Lesson::all(),
             limits: self.budget.limits,
             ..Hello::new("sandbox", self.given.as_ref().map(|given| given.name.clone()))
         }
@@ -99,7 +102,13 @@ impl SandboxEngine {
         let (title, text) = match (text, example, lesson, &self.given) {
             (Some(text), ..) => (None, text),
             (_, Some(name), ..) => (Some(name.clone()), examples::named(&name)?.to_owned()),
-            (_, _, Some(name), _) => return Err(format!("there is no lesson `{name}`")),
+            (_, _, Some(name), _) => {
+                let run = Run::lesson(&name, self.budget.clone())?;
+                let run = self.run.insert(run);
+                return at
+                    .map_or(Ok(()), |at| run.goto(at.0).map(drop))
+                    .and_then(|()| run.show_all());
+            }
             (.., Some(given)) if seed.is_none() => (Some(given.name.clone()), given.text.clone()),
             _ => (None, playground(seed.unwrap_or(jangada_script::Scenario::SEED))),
         };
@@ -115,10 +124,12 @@ impl SandboxEngine {
         self.run = None;
         self.budget.renew();
         let reopen = |script: Script| {
+            // A line that leads to the panic at once is left out, and then nothing is in the way.
+            let wall = wall.filter(|wall| line.is_none() || wall.at > script.at);
             let run = Run::open(title, &script, wall.clone(), self.budget.clone())?;
             let run = self.run.insert(run);
             if let Some(wall) = wall {
-                if let Some(line) = line.filter(|_| wall.at > script.at) {
+                if let Some(line) = line {
                     run.carry_out(&line, false)?;
                 }
                 run.meet(wall)?;

@@ -5,11 +5,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_actors::Intervention;
 use jangada_console::{LineKind, Session, Transcript};
+use jangada_lab::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{Debugger, StopReason, Timeline, Until};
 use jangada_lab::run::Failure;
 use jangada_raft::Time;
-use jangada_script::Scenario;
+use jangada_script::{Scenario, Statement, Variables};
 
 use super::rescue::{self, Budget};
 use super::{tick, tick_before};
@@ -60,13 +62,66 @@ impl Run {
         let name = title.as_deref().unwrap_or("scenario");
         let scenario = Scenario::parse(script.text.as_bytes());
         let scenario = scenario.map_err(|error| error.report(name).trim_end().to_owned())?;
+        let timeline = Timeline::new(&scenario, Path::new(name));
+        let mut run =
+            Self { title, wall, text: script.text.clone(), ..Self::new(timeline, budget)? };
+        if is_hand_in(&script.text) {
+            let attempt = Attempt::resume(&script.text, &mut run.session.debugger).map_err(text)?;
+            run.title = Some(attempt.lesson().name.clone());
+            (run.session.attempt, run.changed) = (Some(attempt), true);
+        } else {
+            run.source.clone_from(&script.text);
+        }
+        rescue::note(|it| it.moves = true);
+        let (last, mut failed) = (run.last_moment(), None);
+        while run.debugger().has_steps() && run.now() < last {
+            run.check_lines()?;
+            let time = last.min(run.now() + SLICE);
+            let until = Until { time, finished: true, seen: None };
+            if let StopReason::Failed { step, failure } = run.session.debugger.go(until) {
+                let line = run.debugger().timeline().steps().get(step).map(|step| &step.text);
+                let statement = line.map(|line| jangada_script::parse(line, &Variables::new()));
+                // Without its bug it would be another run.
+                if let Some(Ok(Some(Statement::Intervene(Intervention::Bug(_))))) = statement {
+                    return Err(format!("{failure}. The page of `scripts/page` has the bugs, too"));
+                }
+                // A violation is left for the lamps to show.
+                if !matches!(failure, Failure::Violated { .. }) {
+                    failed.get_or_insert((step, failure));
+                }
+            }
+        }
+        if run.debugger().has_steps() && run.wall.is_none() {
+            return Err(run.budget.at_limit());
+        }
+        run.source_end = run.now();
+        run.jump(script.at.0)?;
+        run.transcript.take();
+        failed.into_iter().for_each(|(step, failure)| run.report(step, failure));
+        Ok(run)
+    }
+
+    /// Sets a lesson up, and stays at the end of that.
+    pub(super) fn lesson(name: &str, budget: Rc<Budget>) -> Result<Self, String> {
+        let lesson = Lesson::named(name)?;
+        let run = Self::new(Timeline::new(&Scenario::default(), Path::new("")), budget)?;
+        let mut run = Self { title: Some(lesson.name.clone()), changed: true, ..run };
+        run.session.attempt =
+            Some(Attempt::begin(lesson, &mut run.session.debugger).map_err(text)?);
+        run.complete_moment();
+        run.transcript.take();
+        run.chronicle.borrow_mut().take_happenings();
+        run.keep_text();
+        Ok(run)
+    }
+
+    fn new(timeline: Timeline, budget: Rc<Budget>) -> Result<Self, String> {
         let chronicle = Rc::<RefCell<Chronicle>>::default();
         let (seen, limits) = (chronicle.clone(), budget.limits);
         let transcript = Rc::new(Transcript::new(move || {
             let track = &seen.borrow().track;
             track.lines > limits.lines || track.end >= limits.end()
         }));
-        let timeline = Timeline::new(&scenario, Path::new(name));
         let session = Session::transcribed(timeline, transcript.clone()).map_err(text)?;
         let mut run = Self {
             session,
@@ -74,28 +129,15 @@ impl Run {
             chronicle,
             ahead: Rc::default(),
             budget,
-            title,
-            source: script.text.clone(),
+            title: None,
+            source: String::new(),
             source_end: Time::default(),
             changed: false,
-            text: script.text.clone(),
-            wall,
+            text: String::new(),
+            wall: None,
             sent_tape: None,
         };
         run.observe()?;
-        rescue::note(|it| it.moves = true);
-        let last = run.last_moment();
-        while run.debugger().has_steps() && run.now() < last {
-            run.check_lines()?;
-            let time = last.min(run.now() + SLICE);
-            run.session.debugger.go(Until { time, finished: true, seen: None });
-        }
-        if run.debugger().has_steps() && run.wall.is_none() {
-            return Err(run.budget.at_limit());
-        }
-        run.transcript.take();
-        run.source_end = run.now();
-        run.jump(script.at.0)?;
         Ok(run)
     }
 
@@ -249,7 +291,10 @@ impl Run {
                 self.budget.limits.script_bytes
             ));
         }
-        rescue::note(|it| (it.line, it.moves) = (Some(line.to_owned()), true));
+        // The words of a lesson are no statements, and start sandboxes of their own.
+        let statement = jangada_script::parse(line, self.debugger().variables());
+        let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
+        rescue::note(|it| (it.line, it.moves) = (is_step.then(|| line.into()), statement.is_ok()));
         let steps = self.debugger().timeline().steps().to_vec();
         self.session.waits = waits;
         let done = self.session.carry_out(line).map_err(text)?;
@@ -283,7 +328,10 @@ impl Run {
     }
 
     fn write_text(&self) -> Result<String, Failure> {
-        self.debugger().script()
+        match &self.session.attempt {
+            Some(attempt) => attempt.hand_in(self.debugger()),
+            None => self.debugger().script(),
+        }
     }
 
     pub(super) fn script(&mut self) -> Result<Script, String> {
@@ -319,6 +367,12 @@ impl Run {
             ..Answer::default()
         })
     }
+}
+
+/// Whether a scenario is the work on a lesson, which its first line names.
+fn is_hand_in(text: &str) -> bool {
+    let first = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
+    first.strip_prefix("# lesson ").is_some_and(|name| Lesson::named(name.trim()).is_ok())
 }
 
 pub(super) fn text(error: impl ToString) -> String {
