@@ -67,7 +67,8 @@ for (const engine of ENGINES) {
     await user.reads(".file pre", /^note/);
     await call("Read", "& at 5 cat notes.txt stale", { at: "S5 only", reading: "stale" });
     await user.tell(2, "Call it…");
-    await user.reads(".calls li", /stale.*done note/);
+    await user.reads(".calls li", /stale.*done.*as of entry 3/);
+    await user.reads(".transcript .result", /^note 1/);
     await user.press("Delete", "#card");
     assert.equal(await user.lastLine(), "& at 2 delete notes.txt");
     await user.type("play 200ms");
@@ -110,7 +111,7 @@ for (const engine of ENGINES) {
     await user.reads(".latency", "40 ms");
     await user.press("Cut it off");
     assert.equal(await user.count(".link.cut"), 4);
-    await user.press("On by one message");
+    await user.type("play 35ms");
     await user.reads(".message.dead", "cut");
   });
 

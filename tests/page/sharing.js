@@ -18,7 +18,7 @@ for (const engine of ENGINES) {
     const moment = await user.moment();
     await user.page.waitForURL(new RegExp(`&at=${moment.now}$`));
     await user.page.reload();
-    await user.sees(3, "leader");
+    await user.sees(3, "candidate");
     assert.deepEqual(await user.moment(), moment);
 
     await user.page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
@@ -39,7 +39,7 @@ for (const engine of ENGINES) {
     await user.press("Runs");
     await user.page.getByLabel("Link", { exact: true }).fill(` ${link} `);
     await user.press("Open the link");
-    await user.sees(3, "leader");
+    await user.sees(3, "candidate");
     assert.deepEqual(await user.moment(), moment);
 
     await user.press("Runs");

@@ -93,6 +93,8 @@ export async function visit(t, url, options = {}) {
     await (browser ??= launch())
   ).newContext({ viewport: { width: 1440, height: 900 }, reducedMotion: "reduce", ...options });
   context.setDefaultTimeout(PATIENCE_MS);
+  // The page draws the seed of a new run from this.
+  await context.addInitScript(() => (Math.random = () => 0.000011));
   const page = await context.newPage();
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.stack));

@@ -25,7 +25,9 @@ export async function askWhy(question, at) {
 
 /** Asks the first question that there is now, or else was last. */
 export async function askAnything() {
-  const question = state.doubts?.questions[0];
+  const questions = state.doubts?.questions ?? [];
+  // On the tour, one has just crashed the leader.
+  const question = questions.find(({ about }) => state.tour && about === "server") ?? questions[0];
   if (question) await askWhy(question.line, state.doubts?.at);
   else changed({ tab: "why", why: null });
 }

@@ -3,8 +3,8 @@
 /** @import { Frame, ServerId } from "../protocol.js" */
 import { h } from "../dom.js";
 import { decide } from "../selection.js";
-import { allows, notify } from "../state.js";
-import { fileName, quoted } from "../words.js";
+import { allows, changed, notify } from "../state.js";
+import { fileName, inline, quoted } from "../words.js";
 import { field, fileButton, submits } from "./controls.js";
 import { OUTCOMES } from "./ring-client.js";
 
@@ -56,7 +56,7 @@ export function clientCard(asked, frame) {
         "li",
         { key: id },
         h("code", {}, line),
-        h("span", {}, h(`b.${outcome}`, {}, OUTCOMES[outcome]), " ", text),
+        h("span", {}, h(`b.${outcome}`, {}, OUTCOMES[outcome]), " ", inline(text)),
       ),
     );
   return { title: "Client", body: [verbs.length > 0 && form, h("ul.calls", {}, calls.reverse())] };
@@ -77,6 +77,8 @@ export function latestFile({ calls }) {
  */
 function call(value, verb) {
   const rest = { cat: value("reading"), delete: "" }[verb] ?? ` ${quoted(`${value("text")}\n`)}`;
+  // What was read is printed at the prompt.
+  if (verb === "cat") changed({ transcriptOpen: true });
   void decide(`& ${value("at")}${verb} ${fileName(value("file"))}${rest}`);
 }
 

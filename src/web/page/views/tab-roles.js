@@ -32,7 +32,7 @@ const ARROWS = [
   ["candidate", "leader", "M423 104H528", "wins", 474, 97],
   ["leader", "follower", "M534 124C470 192 260 192 200 124", "steps down", 366, 193],
   ["any", "down", "M138 112H64", "crashes", 101, 128],
-  ["down", "follower", "M62 99H138", "recovers", 101, 93],
+  ["down", "follower", "M62 99H138", "starts", 101, 93],
 ];
 
 /** @param {Frame} frame */
