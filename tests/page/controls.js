@@ -146,6 +146,7 @@ for (const engine of ENGINES) {
     const text = `${CALM}write a.txt one\nwait 100ms\npartition 1\n& expect unknown at 1 write a.txt two\n`;
     const user = await visitRun(t, engine, text, 400);
     const entry = (label) => user.count(`.logs [aria-label="${label}"]`);
+    assert.equal(await user.page.locator("#logs .scrolls").evaluate((box) => box.scrollLeft), 0);
     assert.equal(await entry("3@1, committed"), 5);
     assert.equal(await entry("4@1, on disk"), 1);
     assert.equal(await user.count(".logs .match"), 4);

@@ -30,9 +30,9 @@ let revealed = "";
 export function revealFrontier() {
   const column = document.querySelector(".frontier");
   const box = column?.closest(".scrolls");
-  if (!(column instanceof HTMLElement) || !box || column.textContent === revealed) return;
+  if (!column || !box || column.textContent === revealed) return;
   revealed = column.textContent;
-  box.scrollLeft = column.offsetLeft + column.offsetWidth - box.clientWidth;
+  box.scrollLeft += column.getBoundingClientRect().right - box.getBoundingClientRect().right;
 }
 
 /** @param {Frame["members"]} members */
