@@ -1,4 +1,4 @@
-// All tests of the page, in one process: they share one browser and one `jangada web`.
+// All tests in the browser, in one process: they share one browser and one `jangada web`.
 
 import { after } from "node:test";
 import { stop } from "./support.js";
