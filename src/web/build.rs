@@ -6,7 +6,8 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
     fs::write(out.join("page.rs"), table("page", &["html", "css", "js", "svg"])?)?;
-    fs::write(out.join("examples.rs"), table("../../examples", &["jangada", "txt"])?)
+    // A link to the examples of the project, so that a package of this crate has them, too.
+    fs::write(out.join("examples.rs"), table("scenarios", &["jangada", "txt"])?)
 }
 
 /// Returns an array of the names and the contents of the files with these extensions.
