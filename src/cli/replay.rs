@@ -95,9 +95,9 @@ fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
         print_error(&format_args!("the trace is not complete: {error}"));
     }
     if piped {
-        print_error(&report)
+        print_error(&report);
     } else {
-        print(format_args!("{report}\n"))
+        print(format_args!("{report}\n"));
     }
     Ok(if report.is_equal() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

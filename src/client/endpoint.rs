@@ -66,7 +66,7 @@ impl FromStr for Endpoint {
         if authority.contains('@') || rest.contains(['?', '#']) {
             return Err(wrong("it must be `http://HOST[:PORT][/PATH]`, without a user or a query"));
         }
-        if !path.is_empty() && !(path.is_ascii() && path.parse::<PathAndQuery>().is_ok()) {
+        if !path.is_empty() && (!path.is_ascii() || path.parse::<PathAndQuery>().is_err()) {
             return Err(wrong("its path has characters that must be percent-encoded"));
         }
         let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {

@@ -203,9 +203,8 @@ impl Session {
             let time = self.debugger.now() + if self.waits { SLICE } else { Duration::ZERO };
             match self.debugger.go(Until { time, finished: true, seen: None }) {
                 StopReason::Failed { failure, .. } => return Err(failure),
-                StopReason::Finished | StopReason::Seen => return Ok(()),
                 StopReason::Reached if self.waits => {}
-                StopReason::Reached => return Ok(()),
+                StopReason::Reached | StopReason::Finished | StopReason::Seen => return Ok(()),
             }
             if self.wall_clock.take_interrupt() {
                 self.debugger.cancel_step();

@@ -62,7 +62,8 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
             for path in paths_read_by(statement) {
                 let path = plain(&jangada_text::resolve(&inner, Path::new(&path)));
                 let host = folder.join(&path);
-                let size = host.metadata().ok().filter(|it| it.is_file()).map(|it| it.len());
+                let size =
+                    host.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
                 let Some(size) = size.filter(|_| !files.contains_key(&path)) else { continue };
                 left = left.checked_sub(size.max(MIN_BYTES)).ok_or_else(|| {
                     let (host, most) = (host.display(), ByteSize(MAX_BYTES));

@@ -143,7 +143,9 @@ impl ClusterEngine {
 
     /// Returns the connections between servers that answer, with half of their round trips.
     fn links(&self) -> Vec<Link> {
-        let is_up = |id: u64| self.status.server(ServerId(id)).is_some_and(|server| server.is_up());
+        let is_up = |id: u64| {
+            self.status.server(ServerId(id)).is_some_and(jangada_actors::ServerStatus::is_up)
+        };
         let statuses = self.servers.values().flatten().map(|(_, status)| status);
         let mut links = Vec::new();
         for status in statuses.filter(|status| is_up(status.id)) {
@@ -213,7 +215,7 @@ impl ClusterEngine {
             Some(Statement::Members) => transcript.table(&Table::Members(self.status.clone())),
             Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
             Some(Statement::Why(inquiry)) => {
-                transcript.print(&answer.why.insert(self.why(&inquiry)?).text)
+                transcript.print(&answer.why.insert(self.why(&inquiry)?).text);
             }
             Some(_) => return Err(ONLY_LOOKS.to_owned()),
         }

@@ -338,7 +338,7 @@ impl Requester {
         {
             return;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     fn target(&self, preferred: Option<ServerId>) -> ServerId {

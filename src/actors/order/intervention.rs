@@ -204,7 +204,7 @@ impl MessageFilter {
         };
         let is_of_kind = match self.kind {
             "message" => true,
-            "heartbeat" => entries.as_ref().is_some_and(|entries| entries.is_empty()),
+            "heartbeat" => entries.as_ref().is_some_and(std::ops::RangeInclusive::is_empty),
             "entries" => entries.as_ref().is_some_and(|entries| !entries.is_empty()),
             kind => kind == kind_of(message),
         };

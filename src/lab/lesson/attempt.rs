@@ -202,6 +202,6 @@ fn goal_line((line, unmet): &(String, Option<String>)) -> String {
     }
 }
 
-fn other(error: impl ToString) -> Failure {
-    Failure::Other(error.to_string())
+fn other(error: impl std::fmt::Display) -> Failure {
+    Failure::Other(format!("{error}"))
 }

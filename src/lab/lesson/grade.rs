@@ -48,7 +48,7 @@ impl<'a> HandIn<'a> {
             let words: Vec<&str> = jangada_text::words(line.trim_start_matches('#')).collect();
             match words[..] {
                 [word, name] if word.eq_ignore_ascii_case("lesson") => {
-                    lesson = lesson.or(Some(name))
+                    lesson = lesson.or(Some(name));
                 }
                 [word, choice] if word.eq_ignore_ascii_case("predict") => prediction = Some(choice),
                 _ => rest.push_str(line),

@@ -116,10 +116,6 @@ impl Debugger {
         self.goto(now).map(drop)
     }
 
-    pub fn is_observed(&self) -> bool {
-        self.observer.is_some()
-    }
-
     /// Returns the live sandbox, to look at it.
     pub fn present(&self) -> &Replayer {
         &self.replayer

@@ -439,9 +439,9 @@ fn ensure_unused(path: &Path) -> Result<(), DataDirError> {
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
         let harmless = match name.to_str() {
-            Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE) => true,
+            Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE)
             // A new volume of ext4, NetApp or ZFS has these.
-            Some("lost+found" | ".snapshot" | ".zfs") => true,
+            | Some("lost+found" | ".snapshot" | ".zfs") => true,
             Some(identity_file::IDENTITY_FILE) => cut_short,
             _ => false,
         };

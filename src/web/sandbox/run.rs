@@ -375,6 +375,6 @@ fn is_hand_in(text: &str) -> bool {
     first.strip_prefix("# lesson ").is_some_and(|name| Lesson::named(name.trim()).is_ok())
 }
 
-pub(super) fn text(error: impl ToString) -> String {
-    error.to_string()
+pub(super) fn text(error: impl std::fmt::Display) -> String {
+    format!("{error}")
 }

@@ -30,7 +30,7 @@ impl PeerTransport for Around {
 
 /// Runs a test with the followers of a leader, and a function that makes it vanish and returns
 /// when the next is elected.
-fn with_followers(test: impl AsyncFn(&[Replica], &dyn Fn() -> JoinHandle<Instant>)) {
+fn with_followers(test: impl AsyncFn(&[Replica], &dyn Fn() -> JoinHandle<Instant>) + Copy) {
     for seed in 0..8 {
         with_hub(async |hub| {
             let vanished = Arc::<OnceLock<_>>::default();
@@ -74,7 +74,9 @@ fn requests_at_followers_go_on_as_soon_as_another_leads() {
             other.load_bytes("upload", upload),
             one.read_bytes("idle"),
         );
-        (small.unwrap(), large.unwrap(), read.unwrap());
+        small.unwrap();
+        large.unwrap();
+        read.unwrap();
         // It has not seen a request fail.
         idle.append_bytes("idle", "later").await.unwrap();
         let waited = elected.await.unwrap().elapsed();
