@@ -557,7 +557,7 @@ fn answers_and_replays_are_bounded() {
     let options =
         WorldOptions { fault_duration: Some(Duration::from_secs(2)), ..WorldOptions::default() };
     let mut named = 0;
-    for seed in [1, 10, 20, 22, 24, 26, 28, 30, 32, 34, 36, 38, 40, 42] {
+    for seed in [1, 10, 20, 22, 24, 26, 28, 30, 32, 34, 36, 38, 40, 42, 46, 50] {
         let world = World::expand(seed, options);
         let timeline = Timeline::new(&world.scenario, Path::new("world.jangada"));
         let now = Time::default() + Duration::from_secs(2);
