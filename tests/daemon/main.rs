@@ -22,6 +22,7 @@ mod faults;
 mod lifecycle;
 mod load;
 mod manual;
+mod monitoring;
 mod platforms;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod process;

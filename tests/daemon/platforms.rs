@@ -8,7 +8,6 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
@@ -192,18 +191,4 @@ fn a_member_that_was_never_reached_has_its_metrics() {
     assert_eq!(of_it("sent_bytes_total"), Some(0));
     let (_, metrics) = cluster.get(1, "/metrics").unwrap();
     assert!(metrics.contains("\njangada_peer_connected{peer=\"7\"} 0"), "{metrics}");
-}
-
-#[test]
-fn promtool_accepts_the_metrics() {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        return println!("skipped: `scripts/need promtool` installs what this needs");
-    }
-    let cluster = Cluster::start(2);
-    cluster.leader();
-    for id in [1, 2] {
-        let curl = format!("curl -fsS --noproxy '*' http://{}", cluster.http(id));
-        let script = format!("{curl}/v1/files; {curl}/metrics | promtool check metrics 2>&1");
-        output_of(shell(&script, Path::new("/")));
-    }
 }

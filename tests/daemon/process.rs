@@ -459,7 +459,7 @@ pub(crate) fn send_signal(process: u32, signal: &str) {
 }
 
 /// Sends an HTTP request and returns the status and the body, or `None` if there is no answer.
-fn request(
+pub(crate) fn request(
     address: &str,
     method: &str,
     path: &str,

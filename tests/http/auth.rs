@@ -160,7 +160,7 @@ fn token_roles_limit_what_is_allowed() {
     crate::process::until("it is ready", || {
         (request(None, "GET", "/readyz", "").status == 200).then_some(())
     });
-    for open in ["/livez", "/version", "/openapi.json"] {
+    for open in ["/livez", "/version", "/openapi.json", "/"] {
         request(None, "GET", open, "").good();
     }
     let refused = crate::process::until("one is too many", || {

@@ -25,6 +25,7 @@ mod expect_continue;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
+mod home;
 mod idempotency;
 mod metrics;
 mod openapi;

@@ -31,6 +31,7 @@ pub(crate) enum Route {
     Metrics,
     Version,
     OpenApi,
+    Home,
 }
 
 impl Route {
@@ -56,6 +57,7 @@ impl Route {
             "/metrics" => (Route::Metrics, Method::GET),
             "/version" => (Route::Version, Method::GET),
             "/openapi.json" => (Route::OpenApi, Method::GET),
+            "/" => (Route::Home, Method::GET),
             _ => {
                 let detail = "there is nothing at this path; /openapi.json lists the paths";
                 return Err(Problem::new(Code::NoSuchRoute, detail));
@@ -88,7 +90,7 @@ impl Route {
     /// The role that it requires; `None` if anyone may use it.
     pub(super) fn role(&self) -> Option<Role> {
         match self {
-            Route::Live | Route::Ready | Route::Version | Route::OpenApi => None,
+            Route::Live | Route::Ready | Route::Version | Route::OpenApi | Route::Home => None,
             Route::Get(_)
             | Route::Stat(_)
             | Route::List
@@ -137,6 +139,7 @@ impl Route {
             Route::Metrics => "metrics",
             Route::Version => "version",
             Route::OpenApi => "openapi",
+            Route::Home => "home",
         }
     }
 }
@@ -249,7 +252,7 @@ mod tests {
     fn paths_match_literally() {
         assert_eq!(parse("GET", "/v1/files"), Ok(Route::List));
         assert_eq!(parse("POST", "/v1/files"), Err(Code::MethodNotAllowed));
-        for path in ["/", "/v1", "/v2/files/a", "/v1/%66iles/a", "//v1/files", "/V1/files", "*"] {
+        for path in ["/v1", "/v2/files/a", "/v1/%66iles/a", "//v1/files", "/V1/files", "*"] {
             assert_eq!(parse("GET", path), Err(Code::NoSuchRoute), "{path}");
         }
     }

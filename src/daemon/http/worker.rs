@@ -132,6 +132,7 @@ impl Worker {
             Route::Why => self.why(request).await,
             Route::Chaos => self.chaos(request, payload).await,
             Route::OpenApi => Ok(super::openapi::response()),
+            Route::Home => Ok(super::home::response()),
             Route::Live | Route::Ready | Route::Metrics | Route::Version => {
                 self.health(request, &route)
             }

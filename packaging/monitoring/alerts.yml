@@ -1,0 +1,83 @@
+# Alert rules for Prometheus. They take each job whose name contains `jangada` for one cluster.
+groups:
+  - name: jangada
+    rules:
+      - alert: JangadaServerDown
+        expr: up{job=~".*jangada.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          description: Start it, or replace it. One more failure may stop the cluster.
+
+      # Also holds when no server answers at all.
+      - alert: JangadaNoLeader
+        expr: max by (job) (up{job=~".*jangada.*"}) unless on (job) jangada_raft_is_leader == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader, so nothing is written."
+          description: Too few servers run, or reach each other. `jangada status` says which.
+
+      - alert: JangadaPeerDisconnected
+        expr: jangada_peer_connected == 0
+        # A server that was removed is forgotten after a minute.
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to server {{ $labels.peer }}."
+          description: It is down or cut off. The logs of both say why.
+
+      - alert: JangadaPeerLags
+        expr: jangada_peer_lag_entries > 100000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.peer }} of {{ $labels.job }} does not keep up."
+          description: Check its disk, its machine and its network.
+
+      - alert: JangadaFrequentElections
+        expr: sum by (job) (increase(jangada_elections_total[1h])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "The leaders of {{ $labels.job }} do not last."
+          description: Disks or links are slow, or `election-timeout` is too short for them.
+
+      - alert: JangadaDiskFull
+        expr: jangada_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: The server acknowledges nothing until there is space. Enlarge the disk, or delete files.
+
+      - alert: JangadaDiskLosesData
+        expr: increase(jangada_chunks_repaired_total[7d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has lost data."
+          description: The other servers still had it. Replace the disk.
+
+      - alert: JangadaStoreNearlyFull
+        expr: >-
+          max by (job) (jangada_store_bytes / jangada_store_max_bytes) > 0.8
+          or max by (job) (jangada_store_files / jangada_store_max_files) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit of bytes or files."
+          description: A full store refuses writes, however much space the disks have. Delete files.
+
+      - alert: JangadaCertificateExpires
+        expr: jangada_certificate_valid_until_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }}, or of its authority, expires within 30 days."
+          description: Renew it with `jangada cert`. The server needs no restart.
+
+      - alert: JangadaSetupWarning
+        expr: jangada_setup_warnings > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Others may refuse {{ $labels.instance }} or fail to reach it, or it did not load a changed file."
+          description: Its log says why, and so does `jangada serve --check`.

@@ -1,0 +1,94 @@
+# For `promtool test rules`: each alert fires in its case, no sooner than it should, and for no other series.
+# A sample is a minute.
+rule_files: [../../../packaging/monitoring/alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: a server is down, and then the leader too
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jangada", instance="a"}', values: 1 0 0 0 0 0 0}
+      - {series: 'up{job="jangada", instance="b"}', values: 1 1 1 1 0 0 0}
+      - {series: 'up{job="node", instance="c"}', values: 0x6}
+      - {series: 'jangada_raft_is_leader{job="jangada", instance="b"}', values: 1 1 1 1 stale}
+      - {series: 'jangada_raft_is_leader{job="other-jangada", instance="d"}', values: 1x6}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 90s}
+    alert_rule_test:
+      - alertname: JangadaServerDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: jangada, instance: a, severity: warning}
+            exp_annotations:
+              summary: a does not answer.
+              description: Start it, or replace it. One more failure may stop the cluster.
+      - {alertname: JangadaNoLeader, eval_time: 4m}
+      - alertname: JangadaNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: jangada, severity: critical}
+            exp_annotations:
+              summary: jangada has no leader, so nothing is written.
+              description: Too few servers run, or reach each other. `jangada status` says which.
+
+  - name: servers answer, but none leads
+    interval: 1m
+    input_series:
+      - {series: 'up{job="jangada", instance="a"}', values: 1x2}
+      - {series: 'jangada_raft_is_leader{job="jangada", instance="a"}', values: 0x2}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="JangadaNoLeader"}', value: 1}]
+
+  - name: peers
+    interval: 1m
+    input_series:
+      - {series: 'jangada_peer_connected{peer="2"}', values: 0x12}
+      - {series: 'jangada_peer_connected{peer="3"}', values: 0 0 1x10}
+      - {series: 'jangada_peer_lag_entries{peer="2"}', values: 100001x12}
+      - {series: 'jangada_peer_lag_entries{peer="3"}', values: 100000x12}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 90s}
+      - expr: count by (alertname, peer) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{labels: '{alertname="JangadaPeerDisconnected", peer="2"}', value: 1}]
+      - expr: count by (alertname, peer) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="JangadaPeerDisconnected", peer="2"}', value: 1}
+          - {labels: '{alertname="JangadaPeerLags", peer="2"}', value: 1}
+
+  - name: a job that is ill, and one that is just within the limits
+    interval: 1m
+    input_series:
+      - {series: 'jangada_elections_total{job="ill", instance="a"}', values: 0+1x6}
+      - {series: 'jangada_elections_total{job="ill", instance="b"}', values: 0+1x6}
+      - {series: 'jangada_elections_total{job="well"}', values: 100+1x6}
+      - {series: 'jangada_disk_full{job="ill"}', values: 1x6}
+      - {series: 'jangada_disk_full{job="well"}', values: 0x6}
+      - {series: 'jangada_chunks_repaired_total{job="ill"}', values: 0 1x5}
+      - {series: 'jangada_chunks_repaired_total{job="well"}', values: 3x6}
+      - {series: 'jangada_store_bytes{job="ill"}', values: 81x6}
+      - {series: 'jangada_store_max_bytes{job="ill"}', values: 100x6}
+      - {series: 'jangada_store_bytes{job="well"}', values: 80x6}
+      - {series: 'jangada_store_max_bytes{job="well"}', values: 100x6}
+      - {series: 'jangada_store_files{job="crowded"}', values: 81x6}
+      - {series: 'jangada_store_max_files{job="crowded"}', values: 100x6}
+      - {series: 'jangada_store_files{job="well"}', values: 80x6}
+      - {series: 'jangada_store_max_files{job="well"}', values: 100x6}
+      # 30 days are 2,592,000 s, and the clock of this test starts at 0.
+      - {series: 'jangada_certificate_valid_until_seconds{job="ill"}', values: 2592300x6}
+      - {series: 'jangada_certificate_valid_until_seconds{job="well"}', values: 2592400x6}
+      - {series: 'jangada_setup_warnings{job="ill"}', values: 1x6}
+      - {series: 'jangada_setup_warnings{job="well"}', values: 0 0 1x4}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="JangadaFrequentElections", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaDiskFull", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaDiskLosesData", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaStoreNearlyFull", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaStoreNearlyFull", job="crowded"}', value: 1}
+          - {labels: '{alertname="JangadaCertificateExpires", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaSetupWarning", job="ill"}', value: 1}
