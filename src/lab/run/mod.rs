@@ -17,18 +17,20 @@ mod jobs;
 mod known_names;
 mod record;
 mod references;
+mod saving;
 mod scenario_file;
 mod screen;
 mod shown_calls;
 mod stale_reads;
+mod submit;
 #[cfg(test)]
 mod tests;
 mod twins;
+mod waiting;
 mod watch_files;
 mod workload;
 
 use std::cell::{Cell, RefCell};
-use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,7 +49,6 @@ use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
 use self::caller::Caller;
 use self::expectations::followed_leader;
-use self::host::{AtomicFile, HostError};
 use self::jobs::Jobs;
 use self::record::{CommandOutcome, Recording};
 use self::references::{Reference, for_each_reference};
@@ -57,13 +58,11 @@ use jangada_actors::{
     ServerStatus, Servers,
 };
 use jangada_invariants::History;
-use jangada_raft::{Index, ServerId, Time, majority};
-use jangada_script::Time as Text;
+use jangada_raft::{Index, ServerId, Time};
 use jangada_script::{
-    Binding, ClusterState, FileCall, FileCommand, LineError, OneServer, Scenario, Setting,
-    Snapshots, Statement, Value, Variables, Wait, help, help_for, parse, pluralize,
+    Binding, FileCall, FileCommand, LineError, OneServer, Scenario, Statement, Value, Variables,
+    Wait, help, help_for, parse,
 };
-use jangada_storage::DiskKind;
 
 /// Executes statements on one cluster, one after the other.
 pub struct Runner<C = Sandbox> {
@@ -109,14 +108,8 @@ pub enum Flow {
 
 /// How long `wait leader` waits by default, and a scenario line that needs a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long `wait members` waits by default.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long `wait jobs` waits after the last client stops.
-const JOBS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time between two checks of what is waited for.
 const POLL: Duration = Duration::from_millis(1);
-/// How deeply scenarios may submit one another.
-const MAX_DEPTH: usize = 8;
 /// How many events `events` shows by default, and how many entries `log` shows.
 const SHOWN_EVENTS: usize = 20;
 const SHOWN_ENTRIES: u64 = 50;
@@ -620,69 +613,6 @@ impl<C: Cluster> Runner<C> {
         self.founders
     }
 
-    /// Timers count whole milliseconds. What one wait takes too much, the next ones take less.
-    async fn wait_time(&mut self, time: Duration) {
-        let owed = time.saturating_sub(self.overslept);
-        let slept = Duration::from_millis(owed.as_nanos().div_ceil(1_000_000) as u64);
-        self.overslept = self.overslept + slept - time;
-        self.cluster.clock().sleep(slept).await;
-    }
-
-    async fn wait_leader(&self, within: Option<Duration>) -> Result<(), Failure> {
-        let clock = self.cluster.clock();
-        let within = within.unwrap_or(LEADER_TIMEOUT);
-        let deadline = clock.now() + within;
-        loop {
-            let status = self.cluster.status().await?;
-            if let Some(leader) = followed_leader(&status) {
-                self.screen.info(&format!("{leader} leads"));
-                return Ok(());
-            }
-            if clock.now() >= deadline {
-                let (voters, up, _) = status.voters();
-                return Err(Failure::Other(format!(
-                    "no server leads after {}: {up} of {voters} servers are up, {} are needed; \
-                     `status` shows them and their links",
-                    Text(within),
-                    majority(voters)
-                )));
-            }
-            clock.sleep(POLL).await;
-        }
-    }
-
-    async fn wait_members(
-        &self,
-        voters: &[ServerId],
-        within: Option<Duration>,
-    ) -> Result<(), Failure> {
-        let within = within.unwrap_or(MEMBERS_TIMEOUT);
-        match self.expect(&ClusterState::Members(voters.to_vec()).within(within)).await {
-            Err(Failure::UnmetExpectation(unmet)) => Err(Failure::Other(format!(
-                "these are not the voters after {}: {}; `members` shows how far the change is",
-                Text(within),
-                unmet.found
-            ))),
-            done => done,
-        }
-    }
-
-    async fn wait_jobs(&self) -> Result<(), Failure> {
-        let clock = self.cluster.clock();
-        let deadline = self.jobs.clients_end().max(clock.now()) + JOBS_TIMEOUT;
-        while self.jobs.running() > 0 {
-            if clock.now() >= deadline {
-                let running = pluralize(self.jobs.running(), "command");
-                return Err(Failure::Other(format!(
-                    "no answer for {} to {running} in the background",
-                    Text(JOBS_TIMEOUT)
-                )));
-            }
-            clock.sleep(POLL).await;
-        }
-        self.jobs.check_failures()
-    }
-
     async fn show_logs(&self, servers: &Servers) -> Result<(), Failure> {
         let meant = self.cluster.resolve(servers)?;
         let status = self.cluster.status().await?;
@@ -697,105 +627,6 @@ impl<C: Cluster> Runner<C> {
         }
         self.screen.table(&Table::Logs(after, logs));
         Ok(())
-    }
-
-    async fn submit(&mut self, path: &str) -> Result<(), Failure> {
-        let path = self.host_path(path);
-        let real = path.canonicalize().unwrap_or_else(|_| path.clone());
-        if self.submitted.contains(&real) {
-            let message = format!("{} submits itself, which would never end", path.display());
-            return Err(Failure::Other(message));
-        }
-        if self.scenario_dirs.len() == MAX_DEPTH {
-            return Err(Failure::Other(format!(
-                "{} is nested in {MAX_DEPTH} other scenarios, which is the limit",
-                path.display()
-            )));
-        }
-        let scenario = scenario_file::read_regular(&path)?;
-        let settings = self.settings();
-        for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
-            let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
-            let own = own.map_or("no fast failover".to_owned(), |own| format!("`{own}`"));
-            if let Setting::Seed(_) = wanted {
-                self.screen.info(&format!("its seed is not used: this cluster has {own}"));
-                continue;
-            }
-            return Err(Failure::Other(format!(
-                "{} needs `{wanted}`, but this cluster has {own}; `jangada run {0}` makes a \
-                 cluster for it",
-                path.display()
-            )));
-        }
-        self.submitted.push(real);
-        let done = Box::pin(self.run_scenario(&scenario, &path)).await;
-        self.submitted.pop();
-        done
-    }
-
-    fn settings(&self) -> Vec<Setting> {
-        let mut settings = vec![
-            Setting::Servers(self.founders),
-            Setting::Seed(self.cluster.seed()),
-            Setting::Disks(self.cluster.disks()),
-            Setting::Snapshots(self.cluster.snapshots()),
-        ];
-        settings.extend(self.cluster.announces_exits().then_some(Setting::FastFailover));
-        settings
-    }
-
-    /// Returns the statements so far as a scenario for this folder.
-    #[doc(hidden)]
-    pub fn recorded_scenario(&self, folder: &Path) -> Result<String, Failure> {
-        let defaults =
-            [Setting::Disks(DiskKind::default()), Setting::Snapshots(Snapshots::default())];
-        let mut settings = self.settings();
-        settings.retain(|setting| !defaults.contains(setting));
-        let (now, running) = (self.cluster.clock().now(), self.jobs.running() > 0);
-        self.recording.borrow().scenario(settings, folder, now, running)
-    }
-
-    /// Writes a new scenario file. `text` is called with its folder.
-    #[doc(hidden)]
-    pub fn save_with(
-        &self,
-        path: &str,
-        text: impl FnOnce(&Path) -> Result<String, Failure>,
-    ) -> Result<(), Failure> {
-        let path = self.new_file(path)?;
-        let text = text(path.parent().unwrap_or(Path::new("")))?;
-        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
-        output.write(text.as_bytes()).map_err(|error| HostError::io("write", &path, &error))?;
-        output.persist()?;
-        self.screen.info(&format!("saved as {}: `jangada run` runs it", path.display()));
-        Ok(())
-    }
-
-    fn write_history(&self, path: &str) -> Result<(), Failure> {
-        let path = self.new_file(path)?;
-        let (history, gaps) = self.history();
-        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
-        let written = output.write_with(|out| history.write_lines(out));
-        written.map_err(|error| HostError::io("write", &path, &error))?;
-        output.persist()?;
-        let (calls, path) = (pluralize(history.calls().len(), "call"), path.display());
-        self.screen
-            .info(&format!("{calls} written to {path}: `jangada check-history` checks them"));
-        if let Some(gaps) = gaps {
-            self.screen.print(&gaps);
-        }
-        Ok(())
-    }
-
-    /// Returns the path of a new file on the host. Fails if it exists.
-    fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
-        let path = self.host_path(path);
-        crate::confinement::check_write(&path).map_err(Failure::Host)?;
-        if path.exists() {
-            let message = format!("{} exists; choose another name, or remove it", path.display());
-            return Err(Failure::Other(message));
-        }
-        Ok(path)
     }
 }
 

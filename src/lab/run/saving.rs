@@ -1,0 +1,65 @@
+//! `save` and `history`: write what has happened so far to a new file on the host.
+
+use std::path::{Path, PathBuf};
+
+use jangada_script::{Setting, Snapshots, pluralize};
+use jangada_storage::DiskKind;
+
+use super::host::{AtomicFile, HostError};
+use super::{Cluster, Failure, Runner};
+
+impl<C: Cluster> Runner<C> {
+    /// Returns the statements so far as a scenario for this folder.
+    #[doc(hidden)]
+    pub fn recorded_scenario(&self, folder: &Path) -> Result<String, Failure> {
+        let defaults =
+            [Setting::Disks(DiskKind::default()), Setting::Snapshots(Snapshots::default())];
+        let mut settings = self.settings();
+        settings.retain(|setting| !defaults.contains(setting));
+        let (now, running) = (self.cluster.clock().now(), self.jobs.running() > 0);
+        self.recording.borrow().scenario(settings, folder, now, running)
+    }
+
+    /// Writes a new scenario file. `text` is called with its folder.
+    #[doc(hidden)]
+    pub fn save_with(
+        &self,
+        path: &str,
+        text: impl FnOnce(&Path) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        let path = self.new_file(path)?;
+        let text = text(path.parent().unwrap_or(Path::new("")))?;
+        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
+        output.write(text.as_bytes()).map_err(|error| HostError::io("write", &path, &error))?;
+        output.persist()?;
+        self.screen.info(&format!("saved as {}: `jangada run` runs it", path.display()));
+        Ok(())
+    }
+
+    pub(super) fn write_history(&self, path: &str) -> Result<(), Failure> {
+        let path = self.new_file(path)?;
+        let (history, gaps) = self.history();
+        let mut output = AtomicFile::create(&path, self.scenario_dir())?;
+        let written = output.write_with(|out| history.write_lines(out));
+        written.map_err(|error| HostError::io("write", &path, &error))?;
+        output.persist()?;
+        let (calls, path) = (pluralize(history.calls().len(), "call"), path.display());
+        self.screen
+            .info(&format!("{calls} written to {path}: `jangada check-history` checks them"));
+        if let Some(gaps) = gaps {
+            self.screen.print(&gaps);
+        }
+        Ok(())
+    }
+
+    /// Returns the path of a new file on the host. Fails if it exists.
+    fn new_file(&self, path: &str) -> Result<PathBuf, Failure> {
+        let path = self.host_path(path);
+        crate::confinement::check_write(&path).map_err(Failure::Host)?;
+        if path.exists() {
+            let message = format!("{} exists; choose another name, or remove it", path.display());
+            return Err(Failure::Other(message));
+        }
+        Ok(path)
+    }
+}

@@ -1,0 +1,57 @@
+//! `submit`: runs a scenario on the cluster that is there, if that has the settings for it.
+
+use std::mem::discriminant;
+
+use jangada_script::Setting;
+
+use super::{Cluster, Failure, Runner, scenario_file};
+
+/// How deeply scenarios may submit one another.
+const MAX_DEPTH: usize = 8;
+
+impl<C: Cluster> Runner<C> {
+    pub(super) async fn submit(&mut self, path: &str) -> Result<(), Failure> {
+        let path = self.host_path(path);
+        let real = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if self.submitted.contains(&real) {
+            let message = format!("{} submits itself, which would never end", path.display());
+            return Err(Failure::Other(message));
+        }
+        if self.scenario_dirs.len() == MAX_DEPTH {
+            return Err(Failure::Other(format!(
+                "{} is nested in {MAX_DEPTH} other scenarios, which is the limit",
+                path.display()
+            )));
+        }
+        let scenario = scenario_file::read_regular(&path)?;
+        let settings = self.settings();
+        for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
+            let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
+            let own = own.map_or("no fast failover".to_owned(), |own| format!("`{own}`"));
+            if let Setting::Seed(_) = wanted {
+                self.screen.info(&format!("its seed is not used: this cluster has {own}"));
+                continue;
+            }
+            return Err(Failure::Other(format!(
+                "{} needs `{wanted}`, but this cluster has {own}; `jangada run {0}` makes a \
+                 cluster for it",
+                path.display()
+            )));
+        }
+        self.submitted.push(real);
+        let done = Box::pin(self.run_scenario(&scenario, &path)).await;
+        self.submitted.pop();
+        done
+    }
+
+    pub(super) fn settings(&self) -> Vec<Setting> {
+        let mut settings = vec![
+            Setting::Servers(self.founders),
+            Setting::Seed(self.cluster.seed()),
+            Setting::Disks(self.cluster.disks()),
+            Setting::Snapshots(self.cluster.snapshots()),
+        ];
+        settings.extend(self.cluster.announces_exits().then_some(Setting::FastFailover));
+        settings
+    }
+}
