@@ -92,7 +92,7 @@ pub mod actors {
     pub use jangada_actors::{
         CallError, Client, ClientError, ClientResponse, Clock, ClockKind, ClockSkew, ClusterStatus,
         ClusterView, Condition, Connection, Consistency, DisturbError, Event, EventKind, InFlight,
-        LogLine, Meant, Membership, MetricsSink, NotDone, Observation, Order, OrderError,
+        LogLine, Loss, Meant, Membership, MetricsSink, NotDone, Observation, Order, OrderError,
         ParseTraceError, PeerTransport, Proposer, Recorder, Replica, ReplicaHandle, ReplicaOptions,
         RequestError, Response, Sandbox, SandboxOptions, ServerStatus, Servers, SnapshotPolicy,
         Source, StartError, StateMachine, StateMachineClient, StateMachineFactory, StateRestorer,

@@ -5,6 +5,7 @@
 mod connection;
 mod files;
 mod state_machine;
+mod tenure;
 mod transport;
 mod upload_window;
 
@@ -24,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 pub use connection::Connection;
 pub use files::{Client, ClientError, ClientResponse, Source};
 pub use state_machine::StateMachineClient;
+pub use tenure::{Loss, Renewal, Tenure};
 pub(crate) use transport::ClientTransport;
 use upload_window::Permit;
 pub(crate) use upload_window::UploadWindow;

@@ -1,0 +1,164 @@
+//! When the holder of a lock renews it, and when it must take it for lost. The guards of all
+//! clients follow this rule.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// The longest time between two renewals. A refused renewal is how a holder learns that somebody
+/// has deleted its lock.
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time from one attempt at a renewal to the next.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a lock is certain to be held, by the clock of its holder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct Tenure {
+    ttl: Duration,
+    /// When the last confirmed request was first sent. No server began to count earlier, whereas
+    /// the answer may have been on its way for any length of time.
+    sent: Instant,
+}
+
+/// The outcome of an attempt at a renewal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Renewal {
+    Confirmed,
+    /// The cluster says that the lock is gone.
+    Refused,
+    /// It says neither.
+    Failed,
+}
+
+/// Why a lock is no longer held.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Loss {
+    /// The cluster no longer has it: it has expired, or somebody has deleted, replaced or renamed
+    /// its file.
+    #[error("it has expired, or was deleted")]
+    Gone,
+    /// No renewal was confirmed in time, so it has expired, or may at any moment.
+    #[error("no renewal was confirmed in time")]
+    Unconfirmed,
+}
+
+impl Tenure {
+    /// Begins with a request for the lock, whose first attempt was `sent` then.
+    pub fn new(ttl: Duration, sent: Instant) -> Self {
+        Self { ttl, sent }
+    }
+
+    /// Counts from a renewal that the cluster has confirmed.
+    pub fn confirm(&mut self, sent: Instant) {
+        self.sent = self.sent.max(sent);
+    }
+
+    /// Returns when to renew: early enough for an election and another attempt.
+    pub fn renew_at(&self) -> Instant {
+        self.sent + (self.ttl / 3).min(MAX_INTERVAL)
+    }
+
+    /// Returns when the holder must have stopped. That is a tenth of the time to live before the
+    /// lock can expire, because the clock of a server may run faster than this one.
+    pub fn deadline(&self) -> Instant {
+        self.expiry() - self.ttl / 10
+    }
+
+    /// Returns when the lock can expire at the earliest, if all clocks are right.
+    pub fn expiry(&self) -> Instant {
+        self.sent + self.ttl
+    }
+
+    /// Whether no renewal is due. A lock that is not fresh when it is granted must be renewed
+    /// before anybody uses it: its time may be over.
+    pub fn is_fresh(&self) -> bool {
+        Instant::now() < self.renew_at()
+    }
+
+    /// Renews the lock until it is lost, and tells `confirmed` of each new tenure. A loss is final:
+    /// an answer after the deadline does not count, because the holder has been told to stop.
+    pub async fn keep<F: Future<Output = Renewal>>(
+        mut self,
+        mut renew: impl FnMut() -> F,
+        mut confirmed: impl FnMut(Self),
+    ) -> Loss {
+        let mut next = self.renew_at();
+        loop {
+            let deadline = self.deadline();
+            let attempt = async {
+                sleep_until(next).await;
+                (Instant::now(), renew().await)
+            };
+            let (sent, renewal) = tokio::select! {
+                biased;
+                () = sleep_until(deadline) => return Loss::Unconfirmed,
+                outcome = attempt => outcome,
+            };
+            match renewal {
+                Renewal::Refused => return Loss::Gone,
+                // A process that was suspended may see the answer before its timers have fired.
+                _ if Instant::now() >= deadline => return Loss::Unconfirmed,
+                Renewal::Failed => next = sent + RETRY_INTERVAL,
+                Renewal::Confirmed => {
+                    self.confirm(sent);
+                    confirmed(self);
+                    next = self.renew_at();
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::{ClockKind, run};
+
+    /// Keeps a lock whose renewals take these milliseconds and end so; later ones never end.
+    /// Returns when each was sent, and when and why the lock was lost.
+    fn kept(ttl: u64, renewals: &[(u64, Renewal)]) -> (Vec<u128>, u128, Loss) {
+        run(ClockKind::Virtual, async {
+            let (began, mut renewals, mut sent) = (Instant::now(), renewals.iter(), Vec::new());
+            let renew = || {
+                sent.push(began.elapsed().as_millis());
+                let next = renewals.next();
+                async move {
+                    let Some(&(takes, renewal)) = next else { return std::future::pending().await };
+                    sleep(Duration::from_millis(takes)).await;
+                    renewal
+                }
+            };
+            let loss = Tenure::new(Duration::from_millis(ttl), began).keep(renew, drop).await;
+            (sent, began.elapsed().as_millis(), loss)
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn time_counts_from_when_the_renewal_was_sent() {
+        let slow = [(1500, Renewal::Confirmed)];
+        assert_eq!(kept(3000, &slow), (vec![1000, 2500], 1000 + 2700, Loss::Unconfirmed));
+    }
+
+    #[test]
+    fn confirmation_after_the_deadline_does_not_count() {
+        let late = [(1800, Renewal::Confirmed)];
+        assert_eq!(kept(3000, &late), (vec![1000], 2700, Loss::Unconfirmed));
+    }
+
+    #[test]
+    fn failed_renewal_is_repeated_after_a_pause() {
+        let renewals = [(0, Renewal::Failed), (0, Renewal::Confirmed), (0, Renewal::Refused)];
+        assert_eq!(kept(3000, &renewals), (vec![1000, 1050, 2050], 2050, Loss::Gone));
+    }
+
+    #[test]
+    fn deletion_is_noticed_soon_however_long_the_time_to_live() {
+        assert_eq!(kept(3_600_000, &[(0, Renewal::Refused)]), (vec![5000], 5000, Loss::Gone));
+    }
+}
