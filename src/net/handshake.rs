@@ -5,7 +5,9 @@
 //! the latest wire version that its sender speaks, two bytes each, little-endian. Up to here it is
 //! the same in every version. The rest is a [`Hello`], and a reply is a [`Reply`], in postcard's
 //! wire format. The `Hello` of a server is followed by the founders of its cluster, if it knows
-//! them. Later versions may append more, which this one ignores.
+//! them. Then comes the newest feature level that it understands (`peers/level.rs`), after an empty
+//! list if there are no founders, and a welcome is followed by that of the other server. Later
+//! versions may append more, which this one ignores.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,6 +22,8 @@ use super::packet::WIRE_VERSION;
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.
 pub(super) const OLDEST_VERSION: u16 = 1;
+/// The feature level that a server understands if it names none, as those of release 0.1.0.
+pub(super) const FIRST_LEVEL: u32 = 1;
 
 /// The greeting, sent by the end that connects.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -168,13 +172,18 @@ impl AdvertisedAddresses {
 impl Hello {
     /// Appends the encoded greeting to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with_level(None, out);
+    }
+
+    pub(super) fn encode_with_level(&self, level: Option<u32>, out: &mut Vec<u8>) {
         out.extend(MAGIC);
         out.extend(OLDEST_VERSION.to_le_bytes());
         out.extend(WIRE_VERSION.to_le_bytes());
         out.extend(to_postcard(self));
-        if !self.founders.is_empty() {
+        if !self.founders.is_empty() || level.is_some() {
             out.extend(to_postcard(&self.founders));
         }
+        encode_level(level, out);
     }
 
     /// Decodes a greeting, and chooses the latest wire version that both ends speak.
@@ -182,6 +191,10 @@ impl Hello {
     /// # Errors
     /// If `bytes` is no greeting, or the ends have no version in common.
     pub fn decode(bytes: &Bytes) -> Result<(Self, u16), HandshakeError> {
+        Self::decode_with_level(bytes).map(|(hello, version, _)| (hello, version))
+    }
+
+    pub(super) fn decode_with_level(bytes: &Bytes) -> Result<(Self, u16, u32), HandshakeError> {
         let rest = bytes.strip_prefix(&MAGIC).ok_or(HandshakeError::UnknownProtocol)?;
         let (oldest, rest) = read_u16(rest)?;
         let (latest, rest) = read_u16(rest)?;
@@ -190,11 +203,9 @@ impl Hello {
             return Err(HandshakeError::Version { oldest, latest });
         }
         let hello = postcard::take_from_bytes::<Self>(rest);
-        let (mut hello, behind) = hello.map_err(|_| HandshakeError::Malformed)?;
-        if let Ok((founders, _)) = postcard::take_from_bytes(behind) {
-            hello.founders = founders;
-        }
-        Ok((hello, version))
+        let (hello, rest) = hello.map_err(|_| HandshakeError::Malformed)?;
+        let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Ok((Self { founders, ..hello }, version, decode_level(rest)))
     }
 }
 
@@ -209,9 +220,21 @@ pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
 /// # Errors
 /// If `bytes` is no reply.
 pub fn decode_reply(bytes: &Bytes) -> Result<Reply, HandshakeError> {
+    decode_reply_with_level(bytes).map(|(reply, _)| reply)
+}
+
+pub(super) fn decode_reply_with_level(bytes: &Bytes) -> Result<(Reply, u32), HandshakeError> {
     let rest = bytes.strip_prefix(&MAGIC).ok_or(HandshakeError::UnknownProtocol)?;
-    let (reply, _) = postcard::take_from_bytes(rest).map_err(|_| HandshakeError::Malformed)?;
-    Ok(reply)
+    let (reply, rest) = postcard::take_from_bytes(rest).map_err(|_| HandshakeError::Malformed)?;
+    Ok((reply, decode_level(rest)))
+}
+
+pub(super) fn encode_level(level: Option<u32>, out: &mut Vec<u8>) {
+    out.extend(level.iter().flat_map(to_postcard));
+}
+
+fn decode_level(bytes: &[u8]) -> u32 {
+    postcard::from_bytes(bytes).unwrap_or(FIRST_LEVEL)
 }
 
 fn read_u16(bytes: &[u8]) -> Result<(u16, &[u8]), HandshakeError> {

@@ -37,6 +37,8 @@ pub use peers::{
 #[cfg(feature = "tcp")]
 pub use hosts::host_of;
 pub use link_rule::LinkOutcome;
+#[cfg(feature = "tcp")]
+pub use peers::{Levels, NEWEST_LEVEL};
 
 /// Locks a mutex. Its value is valid even if a holder has panicked: every change is complete before
 /// anything can panic.

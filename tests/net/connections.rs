@@ -19,7 +19,7 @@ use crate::support::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn simulation(capacity: usize) -> Sim<'static> {
+pub(crate) fn simulation(capacity: usize) -> Sim<'static> {
     Builder::new()
         .rng_seed(1)
         .simulation_duration(Duration::from_secs(60))
@@ -32,7 +32,7 @@ fn server(sim: &mut Sim<'static>, id: u64, log: &EventLog) {
 }
 
 /// Returns the handshake that greets server 1.
-fn greeting(from: Role, lane: Lane) -> Vec<u8> {
+pub(crate) fn greeting(from: Role, lane: Lane) -> Vec<u8> {
     let hello = Hello {
         from,
         to: ServerId(1),
@@ -48,7 +48,7 @@ fn greeting(from: Role, lane: Lane) -> Vec<u8> {
 }
 
 /// Connects to server 1 and sends only this greeting. Returns the connection and the reply.
-async fn say(greeting: &[u8]) -> (Box<dyn jangada::net::ByteStream>, Vec<u8>) {
+pub(crate) async fn say(greeting: &[u8]) -> (Box<dyn jangada::net::ByteStream>, Vec<u8>) {
     let mut stream = SimTransport::default().connect("s1:4000", SECOND).await.expect("it listens");
     stream.write_all(greeting).await.expect("it reads");
     let length = stream.read_u32().await.expect("it answers");
@@ -65,7 +65,10 @@ async fn greet(from: Role, lane: Lane) -> Box<dyn jangada::net::ByteStream> {
 }
 
 /// Whether the other end closes the connection within `time`.
-async fn closes(stream: &mut (impl tokio::io::AsyncRead + Unpin), time: Duration) -> bool {
+pub(crate) async fn closes(
+    stream: &mut (impl tokio::io::AsyncRead + Unpin),
+    time: Duration,
+) -> bool {
     let read = async {
         let mut buffer = [0; 4096];
         while !matches!(stream.read(&mut buffer).await, Ok(0) | Err(_)) {}

@@ -2,6 +2,7 @@
 
 mod connections;
 mod golden;
+mod levels;
 mod network_faults;
 mod properties;
 mod support;

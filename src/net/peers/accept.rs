@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jangada_raft::ServerId;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -14,13 +15,14 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
+use super::level::{Behind, LinkLevel, NEWEST_LEVEL};
 use super::outbox::Outbox;
 use super::transport::{ByteStream, Listener};
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
-    ConnectionRefused, HandshakeError, Hello, Lane, OLDEST_VERSION, Reply, Role, Welcome,
-    encode_reply,
+    ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION, Reply, Role,
+    Welcome, encode_level, encode_reply,
 };
 use crate::host_of;
 use crate::packet::{Packet, WIRE_VERSION};
@@ -57,6 +59,8 @@ enum AcceptError {
     Handshake(#[from] HandshakeError),
     #[error("{from} was refused: {why}")]
     Refused { from: Role, why: ConnectionRefused },
+    #[error("{from} was refused: {why}")]
+    Behind { from: ServerId, why: Behind },
 }
 
 /// An accepted connection: who made it, and what for.
@@ -64,6 +68,7 @@ struct Admission {
     hello: Hello,
     /// The server that connected.
     peer: Option<Arc<Peer>>,
+    level: Option<LinkLevel>,
     /// Counts the client that connected towards the limit.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -204,32 +209,48 @@ async fn handshake(
         }
         greeting => greeting?.ok_or(AcceptError::Closed)?,
     };
-    let (hello, version) = match Hello::decode(&greeting) {
+    let (hello, version, understands) = match Hello::decode_with_level(&greeting) {
         Ok(hello) => hello,
         Err(error) => {
             // An end that speaks another protocol would not understand a reply.
             if let HandshakeError::Version { .. } = error {
                 let (oldest, latest) = (OLDEST_VERSION, WIRE_VERSION);
-                reply(&mut stream, &Err(ConnectionRefused::Version { oldest, latest })).await?;
+                refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
             }
             return Err(error.into());
         }
     };
-    match admit(shared, hello, address, certificate.as_ref()) {
-        Ok(admission) => {
-            reply(&mut stream, &Ok(Welcome { version })).await?;
-            Ok((admission, stream, frames))
+    let admission = admit(shared, hello, understands, address, certificate.as_ref());
+    match &admission {
+        Ok(Admission { peer, .. }) => {
+            let level = (peer.is_some() && understands > FIRST_LEVEL).then_some(NEWEST_LEVEL);
+            reply(&mut stream, &Ok(Welcome { version }), level).await?;
         }
-        Err((from, why)) => {
-            reply(&mut stream, &Err(why.clone())).await?;
-            Err(AcceptError::Refused { from, why })
+        // Of the refusals that release 0.1.0 can decode, this one tells it what to do.
+        Err(AcceptError::Behind { why, .. }) => {
+            let (oldest, latest) = (why.current as u16, NEWEST_LEVEL as u16);
+            refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
         }
+        Err(AcceptError::Refused { why, .. }) => refuse(&mut stream, why.clone()).await?,
+        Err(_) => {}
     }
+    Ok((admission?, stream, frames))
 }
 
-async fn reply(stream: &mut Box<dyn ByteStream>, reply: &Reply) -> io::Result<()> {
+async fn refuse(stream: &mut Box<dyn ByteStream>, why: ConnectionRefused) -> io::Result<()> {
+    reply(stream, &Err(why), None).await
+}
+
+async fn reply(
+    stream: &mut Box<dyn ByteStream>,
+    reply: &Reply,
+    level: Option<u32>,
+) -> io::Result<()> {
     let mut bytes = Vec::new();
-    write_frame(&mut bytes, |out| encode_reply(reply, out));
+    write_frame(&mut bytes, |out| {
+        encode_reply(reply, out);
+        encode_level(level, out);
+    });
     stream.write_all(&bytes).await?;
     stream.flush().await
 }
@@ -259,11 +280,12 @@ async fn answer_http(stream: &mut Box<dyn ByteStream>) -> io::Result<()> {
 fn admit(
     shared: &Arc<Shared>,
     hello: Hello,
+    understands: u32,
     address: SocketAddr,
     certificate: Option<&CertificateDer<'_>>,
-) -> Result<Admission, (Role, ConnectionRefused)> {
+) -> Result<Admission, AcceptError> {
     let config = &shared.config;
-    let refused = |why| Err((hello.from.clone(), why));
+    let refused = |why| Err(AcceptError::Refused { from: hello.from.clone(), why });
     if hello.cluster != config.cluster {
         return refused(ConnectionRefused::Cluster(config.cluster));
     }
@@ -287,12 +309,15 @@ fn admit(
             if !own.is_empty() && !others.is_empty() && own != others {
                 return refused(ConnectionRefused::Founders(own.clone(), others.clone()));
             }
+            let level = shared.levels.admit(understands);
+            let level = level.map_err(|why| AcceptError::Behind { from: id, why })?;
             let Some(peer) = shared.peer_or_insert(id) else {
                 return refused(ConnectionRefused::Full);
             };
+            shared.levels.remember(id, understands);
             let advertise = hello.advertise.clone().resolve_unspecified(address);
             shared.update_advertised(&peer, advertise);
-            Ok(Admission { hello, peer: Some(peer), permit: None })
+            Ok(Admission { hello, peer: Some(peer), level: Some(level), permit: None })
         }
         Role::Client(_) => {
             if hello.lane != Lane::Bulk {
@@ -311,7 +336,7 @@ fn admit(
             let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
                 return refused(ConnectionRefused::Full);
             };
-            Ok(Admission { hello, peer: None, permit: Some(permit) })
+            Ok(Admission { hello, peer: None, level: None, permit: Some(permit) })
         }
     }
 }
@@ -324,7 +349,7 @@ async fn run_connection(
     stream: Box<dyn ByteStream>,
     frames: FrameReader,
 ) -> ConnectionError {
-    let Admission { hello: Hello { from, lane, .. }, peer, permit: _permit } = admission;
+    let Admission { hello: Hello { from, lane, .. }, peer, level, permit: _permit } = admission;
     let outbox = Arc::new(match &peer {
         Some(_) => Outbox::default(),
         None => Outbox::of_client(shared.answer_memory.clone()),
@@ -343,7 +368,7 @@ async fn run_connection(
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
     let connection =
-        Connection { stream, frames, outbox: outbox.clone(), counters, load, large_frames };
+        Connection { stream, frames, outbox: outbox.clone(), counters, load, level, large_frames };
     let from = Arc::new(from);
     let take = |packet| handle_packet(shared, &from, &outbox, packet);
     let began = Instant::now();

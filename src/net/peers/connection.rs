@@ -9,6 +9,7 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
+use super::level::{Behind, LinkLevel};
 use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
@@ -42,6 +43,10 @@ pub(super) enum ConnectionError {
     Superseded,
     #[error("the server has another address now")]
     Moved,
+    #[error(transparent)]
+    Behind(#[from] Behind),
+    #[error("its feature level cannot be taken over: {0}")]
+    Unrecorded(String),
 }
 
 impl From<io::Error> for ConnectionError {
@@ -63,6 +68,8 @@ pub(super) struct Connection {
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     pub(super) load: Arc<LinkLoad>,
+    /// If both ends are servers.
+    pub(super) level: Option<LinkLevel>,
     /// If the other end is a client, it needs one of these slots for the rest of a large frame.
     pub(super) large_frames: Option<Arc<Semaphore>>,
 }
@@ -88,10 +95,11 @@ struct Activity {
     /// The latest round trip, in nanoseconds, with the time in all queues.
     round_trip: AtomicU64,
     load: Arc<LinkLoad>,
+    level: Option<LinkLevel>,
 }
 
 impl Activity {
-    fn begin(load: Arc<LinkLoad>) -> Self {
+    fn begin(load: Arc<LinkLoad>, level: Option<LinkLevel>) -> Self {
         Self {
             start: Instant::now(),
             received: AtomicU64::new(0),
@@ -99,6 +107,7 @@ impl Activity {
             paused: AtomicBool::new(false),
             round_trip: AtomicU64::new(0),
             load,
+            level,
         }
     }
 
@@ -128,9 +137,9 @@ impl Connection {
         timeout: Duration,
         take: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
-        let Self { stream, frames, outbox, counters, load, large_frames } = self;
+        let Self { stream, frames, outbox, counters, load, level, large_frames } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let (activity, slots) = (Activity::begin(load), large_frames.as_deref());
+        let (activity, slots) = (Activity::begin(load, level), large_frames.as_deref());
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
             biased;
@@ -168,7 +177,10 @@ async fn read_loop(
             }
             match Frame::decode(&bytes)? {
                 Frame::Ping(number) if activity.load.take_notice(number) => {}
-                Frame::Ping(number) => outbox.pong(number),
+                Frame::Ping(number) => match &activity.level {
+                    Some(level) if level.take_notice(number)? => {}
+                    _ => outbox.pong(number),
+                },
                 Frame::Pong(number) if is_notice(number) => {}
                 Frame::Pong(sent) => {
                     let round_trip = activity.nanos().saturating_sub(sent);
@@ -223,7 +235,9 @@ async fn write_loop(
     let (mut batch, mut buffer) = (Vec::new(), Vec::new());
     loop {
         outbox.next_batch(&mut batch).await;
-        for frame in batch.drain(..) {
+        // Only now: the level may have risen just before the last of these was queued.
+        let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
+        for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {
             write_frame(&mut buffer, |out| frame.encode(out));
         }
         let mut rest = &buffer[..];
@@ -290,6 +304,7 @@ mod tests {
             outbox: Arc::default(),
             counters: Arc::default(),
             load: Arc::default(),
+            level: None,
             large_frames: Some(large_frames.clone()),
         };
         let calls = calls.clone();

@@ -8,11 +8,12 @@ use tokio::time::{Instant, timeout};
 
 use super::backoff::{Backoff, TRIGGERED_DELAY};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
+use super::level::{Behind, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
 use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
-use crate::handshake::{ConnectionRefused, HandshakeError, Lane, decode_reply};
+use crate::handshake::{ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_level};
 use crate::packet::Packet;
 use crate::tls::explain;
 
@@ -40,6 +41,8 @@ enum DialError {
     Handshake(#[from] HandshakeError),
     #[error("it refuses: {0}")]
     Refused(ConnectionRefused),
+    #[error(transparent)]
+    Behind(#[from] Behind),
 }
 
 impl From<io::Error> for DialError {
@@ -150,7 +153,8 @@ async fn handshake(
         Security::Insecure => stream,
     };
     let mut greeting = Vec::new();
-    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode(out));
+    let own_level = matches!(shared.config.role, Role::Server(_)).then_some(NEWEST_LEVEL);
+    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with_level(own_level, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
     let mut frames = FrameReader::new(MAX_HANDSHAKE_FRAME);
@@ -160,10 +164,14 @@ async fn handshake(
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
-    decode_reply(&reply)?.map_err(DialError::Refused)?;
+    let (reply, understands) = decode_reply_with_level(&reply)?;
+    reply.map_err(DialError::Refused)?;
+    shared.levels.remember(peer.id, understands);
+    let level = own_level.map(|_| shared.levels.admit(understands)).transpose()?;
     let outgoing = peer.lane(lane);
     let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
-    Ok(Connection { stream, frames, outbox, counters, load: peer.load.clone(), large_frames: None })
+    let load = peer.load.clone();
+    Ok(Connection { stream, frames, outbox, counters, load, level, large_frames: None })
 }
 
 /// Uses a connection until it breaks, or until the server's address changes.

@@ -27,6 +27,7 @@ mod backoff;
 mod caller;
 mod connection;
 mod dial;
+mod level;
 mod load;
 mod log_limiter;
 mod outbox;
@@ -47,6 +48,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use caller::Caller;
+pub use level::{Levels, NEWEST_LEVEL};
 pub use stats::PeerStats;
 pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
 
@@ -57,7 +59,7 @@ use self::load::LinkLoad;
 use self::log_limiter::LogLimiter;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::stats::Counters;
-use super::handshake::{AdvertisedAddresses, Hello, Lane, Role};
+use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
 use super::packet::Packet;
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response, lock};
@@ -184,6 +186,7 @@ pub struct Peers {
 
 struct Shared {
     config: PeersConfig,
+    levels: Arc<Levels>,
     runtime: Handle,
     local: Option<SocketAddr>,
     peers: Mutex<BTreeMap<ServerId, Arc<Peer>>>,
@@ -271,7 +274,17 @@ impl Peers {
     /// # Errors
     /// If the configured address cannot be listened on.
     pub async fn start(
+        config: PeersConfig,
+        inbound: impl Fn(Delivery) + Send + Sync + 'static,
+    ) -> Result<Self, PeersError> {
+        Self::start_with_levels(config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
+    }
+
+    /// Does the same for a server that keeps its feature level on a disk.
+    #[doc(hidden)]
+    pub async fn start_with_levels(
         mut config: PeersConfig,
+        levels: Arc<Levels>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
         let mut listener = None;
@@ -287,6 +300,7 @@ impl Peers {
         let shared = Arc::new(Shared {
             clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
             config,
+            levels,
             runtime: Handle::current(),
             local,
             peers: Mutex::default(),
@@ -316,6 +330,11 @@ impl Peers {
             let _ = listener.await;
         }
         self.known().into_iter().for_each(|id| self.remove(id));
+    }
+
+    #[doc(hidden)]
+    pub fn levels(&self) -> &Levels {
+        &self.shared.levels
     }
 
     /// The address it listens on.
@@ -364,6 +383,7 @@ impl Peers {
         let peer = self.shared.peers().remove(&id);
         if let Some(peer) = peer {
             peer.disconnect();
+            self.shared.levels.forget(id);
             for (number, error) in peer.lanes.iter().flat_map(|lane| lane.outbox.close()) {
                 (self.shared.inbound)(Delivery::Answer { from: id, number, answer: Err(error) });
             }

@@ -1,0 +1,126 @@
+//! Keeps data of a feature level away from servers that do not understand it.
+//!
+//! Servers say in the handshake which level they understand. Each also has a *current* level, above
+//! which it holds nothing. Before it sends another server anything, it tells it that level, or ends
+//! the connection if the other does not understand it. The receiver records the level on its disk
+//! before it reads on. So the level spreads ahead of the entries and snapshots that need it, and
+//! whoever has one of them refuses older servers, also after a crash.
+//!
+//! The level is told by a ping whose number has the second highest bit set.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use jangada_raft::ServerId;
+
+use super::connection::ConnectionError;
+use crate::handshake::FIRST_LEVEL;
+use crate::lock;
+
+/// The newest feature level that this program understands.
+#[doc(hidden)]
+pub const NEWEST_LEVEL: u32 = 2;
+/// The upper half of the number of a ping that tells a level, which is the lower half.
+const NOTICE: u64 = 1 << 30;
+
+/// Durably records a level, or says why it cannot.
+type Record = Box<dyn FnMut(u32) -> Result<(), String> + Send>;
+
+/// The current feature level of a server, and the levels that others understand.
+#[doc(hidden)]
+pub struct Levels {
+    current: AtomicU32,
+    record: Mutex<Record>,
+    /// As of the latest handshake with each known server.
+    understood: Mutex<BTreeMap<ServerId, u32>>,
+}
+
+/// A server is too old for its cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("it understands feature level {understands}, but the cluster is at {current}: upgrade it")]
+pub(super) struct Behind {
+    understands: u32,
+    pub(super) current: u32,
+}
+
+/// What one connection between servers knows of levels.
+pub(super) struct LinkLevel {
+    levels: Arc<Levels>,
+    /// The level that the other end understands.
+    understands: u32,
+    /// The level that it has been told.
+    told: AtomicU32,
+}
+
+impl Levels {
+    /// Begins at the level that `record` has last been called with.
+    pub fn new(
+        current: u32,
+        record: impl FnMut(u32) -> Result<(), String> + Send + 'static,
+    ) -> Arc<Self> {
+        let record = Mutex::new(Box::new(record) as Record);
+        Arc::new(Self { current: current.into(), record, understood: Mutex::default() })
+    }
+
+    /// The level that other servers must understand.
+    pub fn current(&self) -> u32 {
+        self.current.load(Ordering::SeqCst)
+    }
+
+    /// Raises the current level, unless it is as high already. Blocks until that is recorded.
+    pub fn raise(&self, level: u32) -> Result<(), String> {
+        let record = &mut *lock(&self.record);
+        if level > NEWEST_LEVEL {
+            return Err(format!("this server understands only feature level {NEWEST_LEVEL}"));
+        }
+        if level > self.current() {
+            record(level)?;
+            self.current.store(level, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    /// The level that a server understood when it was last reached.
+    pub fn understood_by(&self, id: ServerId) -> Option<u32> {
+        lock(&self.understood).get(&id).copied()
+    }
+
+    pub(super) fn remember(&self, id: ServerId, understands: u32) {
+        lock(&self.understood).insert(id, understands);
+    }
+
+    pub(super) fn forget(&self, id: ServerId) {
+        lock(&self.understood).remove(&id);
+    }
+
+    /// Returns the current level, unless a server that `understands` only this one is behind it.
+    fn check(&self, understands: u32) -> Result<u32, Behind> {
+        let current = self.current();
+        if understands < current { Err(Behind { understands, current }) } else { Ok(current) }
+    }
+
+    /// Admits a connection with a server that understands this level.
+    pub(super) fn admit(self: &Arc<Self>, understands: u32) -> Result<LinkLevel, Behind> {
+        self.check(understands)?;
+        Ok(LinkLevel { levels: self.clone(), understands, told: FIRST_LEVEL.into() })
+    }
+}
+
+impl LinkLevel {
+    /// Returns the number of a ping that has to precede whatever has been queued so far, if any.
+    pub(super) fn notice(&self) -> Result<Option<u64>, Behind> {
+        let current = self.levels.check(self.understands)?;
+        let is_news = self.told.swap(current, Ordering::Relaxed) < current;
+        Ok(is_news.then_some(NOTICE << 32 | u64::from(current)))
+    }
+
+    /// Takes the number of a ping from the other end. Returns whether it told a level.
+    pub(super) fn take_notice(&self, number: u64) -> Result<bool, ConnectionError> {
+        let is_notice = number >> 32 == NOTICE && self.understands > FIRST_LEVEL;
+        if is_notice {
+            self.levels.raise(number as u32).map_err(ConnectionError::Unrecorded)?;
+        }
+        Ok(is_notice)
+    }
+}
