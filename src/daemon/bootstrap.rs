@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use jangada_actors::recover_files;
 use jangada_files::FileName;
 use jangada_raft::{Configuration, PersistentState, ServerId};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, Salvage};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT, Salvage};
 use uuid::Uuid;
 
 /// Why a data directory was not created. Nothing was changed.
@@ -41,7 +41,7 @@ pub fn bootstrap(
         recovering: true,
         ..PersistentState::founding(Configuration::new(voters.iter().copied()))
     };
-    Ok(DataDir::create(data, identity, &founding)?)
+    Ok(DataDir::create_founder(data, identity, &founding, NEWEST_FORMAT)?)
 }
 
 /// Creates the data directory of a server that joins a cluster, or rejoins it after it has lost its

@@ -73,6 +73,8 @@ pub use server_disk::DiskUsage;
 pub use snapshots::Snapshot;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+#[cfg(feature = "disk")]
+pub use directory::NEWEST_FORMAT;
 pub use salvage::SalvageError;
 pub use server_disk::{ServerDisk, ServerDiskError};
 

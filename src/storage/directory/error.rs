@@ -62,7 +62,7 @@ pub enum DataDirError {
     /// The file that identifies it is not valid.
     #[error(
         "{path} has no valid {what}: it is damaged, or not a file of jangada. Its lines must be \
-         `format 1`, `cluster UUID` and `server NUMBER`"
+         `format NUMBER`, `cluster UUID` and `server NUMBER`"
     )]
     Unreadable {
         /// The file.
@@ -71,13 +71,13 @@ pub enum DataDirError {
         what: &'static str,
     },
     /// It has the format of another version.
-    #[error("{path} has format {found}; this version of jangada reads format {reads}")]
+    #[error("{path} has format {found}; this version of jangada reads formats up to {reads}")]
     Format {
         /// The directory.
         path: PathBuf,
         /// Its format.
         found: u32,
-        /// The format that can be read.
+        /// The newest format that can be read.
         reads: u32,
     },
     /// It belongs to another server.

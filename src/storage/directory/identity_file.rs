@@ -15,17 +15,34 @@ use super::{ExpectedIdentity, Identity};
 pub(super) const IDENTITY_FILE: &str = "identity";
 /// Its name until it is complete.
 pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
-/// The format of a data directory; the files of the log have a format of their own.
-const FORMAT: u32 = 1;
+/// The newest format of a data directory; the files of the log have a format of their own. The
+/// format is the feature level that a program must understand, so that older ones refuse it.
+#[doc(hidden)]
+pub const NEWEST_FORMAT: u32 = 2;
+
+/// What the file says about feature levels.
+#[derive(Clone, Copy)]
+pub(super) struct Levels {
+    /// Nothing in the directory is of a higher level.
+    pub(super) format: u32,
+    /// The level at which the cluster begins if this server takes part in founding it. That is not
+    /// known in advance: the directory may replace a lost one.
+    pub(super) founding: Option<u32>,
+}
+
+impl Levels {
+    pub(super) const FIRST: Self = Self { format: 1, founding: None };
+}
 
 /// Returns the text of the file: a name and its value in each line.
-fn text(identity: &Identity, founders: &[ServerId]) -> String {
+fn text(identity: &Identity, founders: &[ServerId], levels: Levels) -> String {
     let Identity { cluster, server } = identity;
-    let mut text = format!("format {FORMAT}\ncluster {cluster}\nserver {}\n", server.0);
+    let mut text = format!("format {}\ncluster {cluster}\nserver {}\n", levels.format, server.0);
     if !founders.is_empty() {
         let founders: Vec<_> = founders.iter().map(|id| id.0.to_string()).collect();
         text += &format!("founders {}\n", founders.join(","));
     }
+    text.extend(levels.founding.map(|level| format!("founding-level {level}\n")));
     text
 }
 
@@ -35,13 +52,25 @@ pub(super) fn write(
     directory: &Path,
     identity: &Identity,
     founders: &[ServerId],
+    levels: Levels,
 ) -> Result<(), DataDirError> {
+    replace(directory, &text(identity, founders, levels))
+}
+
+/// Durably changes the format, and nothing else.
+pub(super) fn set_format(directory: &Path, format: u32) -> Result<(), DataDirError> {
+    let text = load(directory)?;
+    let others = text.split_inclusive('\n').filter(|line| !line.starts_with("format "));
+    replace(directory, &format!("format {format}\n{}", others.collect::<String>()))
+}
+
+fn replace(directory: &Path, text: &str) -> Result<(), DataDirError> {
     let path = directory.join(IDENTITY_FILE);
     let new = directory.join(NEW_IDENTITY_FILE);
     let written = (|| {
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text(identity, founders).as_bytes())?;
+        file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&new, &path)?;
         File::open(directory)?.sync_all()
@@ -72,15 +101,25 @@ pub(super) fn founders(directory: &Path) -> Result<Vec<ServerId>, DataDirError> 
     founders.map_err(|_| DataDirError::Unreadable { path, what: "founders" })
 }
 
+pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {
+    let text = load(directory)?;
+    let unreadable = |what| DataDirError::Unreadable { path: directory.join(IDENTITY_FILE), what };
+    let number = |name| value(&text, name).map(|it| it.parse().map_err(|_| unreadable(name)));
+    let format = number("format").ok_or_else(|| unreadable("format"))??;
+    if !(1..=NEWEST_FORMAT).contains(&format) {
+        let path = directory.to_owned();
+        return Err(DataDirError::Format { path, found: format, reads: NEWEST_FORMAT });
+    }
+    Ok(Levels { format, founding: number("founding-level").transpose()? })
+}
+
 /// Reads the identity, and compares it with the expected one.
 pub(super) fn read(directory: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
     let (path, text) = (directory.join(IDENTITY_FILE), load(directory)?);
     let value = |name| value(&text, name);
     let unreadable = |what| DataDirError::Unreadable { path: path.clone(), what };
-    let format: u32 = value("format").and_then(|it| it.parse().ok()).ok_or(unreadable("format"))?;
-    if format != FORMAT {
-        return Err(DataDirError::Format { path: directory.into(), found: format, reads: FORMAT });
-    }
+    // First, because the rest may be different in another format.
+    levels(directory)?;
     let cluster = value("cluster").and_then(|it| it.parse().ok()).ok_or(unreadable("cluster"))?;
     let server = value("server").and_then(|it| it.parse().ok()).ok_or(unreadable("server"))?;
     let found = Identity { cluster, server: ServerId(server) };

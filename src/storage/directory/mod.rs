@@ -41,11 +41,13 @@ use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salv
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
 use disk::{FileDisk, InlineDisk};
+use identity_file::Levels;
 use lock::{LOCK, Lock};
 use reader::Reader;
 use writer::RESERVE;
 
 pub use error::DataDirError;
+pub use identity_file::NEWEST_FORMAT;
 pub use inspect::{Inspection, inspect};
 pub use metrics::DiskMetrics;
 
@@ -74,6 +76,7 @@ pub struct DataDir {
     path: PathBuf,
     identity: Identity,
     founders: Vec<ServerId>,
+    levels: Levels,
     log: Rc<RefCell<SegmentLog<FileDisk>>>,
     metrics: DiskMetrics,
     wake: Arc<OnceLock<Wake>>,
@@ -112,6 +115,21 @@ impl DataDir {
         Self::create_with(path, identity, founding, FILE_OPTIONS)
     }
 
+    /// Does the same for a founding member of a cluster that begins at this feature level.
+    #[doc(hidden)]
+    pub fn create_founder(
+        path: &Path,
+        identity: &Identity,
+        founding: &PersistentState,
+        level: u32,
+    ) -> Result<(), DataDirError> {
+        let founders = founding.snapshot.configuration.voters();
+        let levels = Levels { founding: Some(level), ..Levels::FIRST };
+        create_directory(path, identity, &founders, levels, || {
+            create_log(path, identity, founding, FILE_OPTIONS)
+        })
+    }
+
     fn create_with(
         path: &Path,
         identity: &Identity,
@@ -119,7 +137,7 @@ impl DataDir {
         options: Options,
     ) -> Result<(), DataDirError> {
         let founders = founding.snapshot.configuration.voters();
-        create_directory(path, identity, &founders, || {
+        create_directory(path, identity, &founders, Levels::FIRST, || {
             create_log(path, identity, founding, options)
         })
     }
@@ -159,7 +177,8 @@ impl DataDir {
         }
         let (old_identity, mut storage) = (directory.identity, directory.storage());
         let identity = Identity { cluster, ..old_identity };
-        create_directory(path, &identity, &[old_identity.server], || {
+        let levels = Levels { founding: None, ..directory.levels };
+        create_directory(path, &identity, &[old_identity.server], levels, || {
             create_log(path, &identity, &salvaged_state(&*storage), FILE_OPTIONS)?;
             let folder = path.join(NEW_LOG);
             let copied = copy_log(&folder, &mut *storage, &old_identity, cluster, mend);
@@ -186,7 +205,7 @@ impl DataDir {
         options: Options,
     ) -> Result<Self, DataDirError> {
         let (lock, identity) = lock_existing(path, expected)?;
-        let founders = identity_file::founders(path)?;
+        let (founders, levels) = (identity_file::founders(path)?, identity_file::levels(path)?);
         let folder = path.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
@@ -203,7 +222,7 @@ impl DataDir {
         let disk = disk.map_err(|error| failed(error.into()))?;
         let log = SegmentLog::open(disk, identity, options).map_err(failed)?;
         let (path, log) = (path.to_owned(), Rc::new(RefCell::new(log)));
-        Ok(Self { path, identity, founders, log, metrics, wake })
+        Ok(Self { path, identity, founders, levels, log, metrics, wake })
     }
 
     /// Has the thread of the disk call `wake` whenever a batch has ended: [`Storage::durable`] has
@@ -277,6 +296,26 @@ impl DataDir {
         self.founders.clone()
     }
 
+    /// Returns the feature level that a program had to understand to open it.
+    #[doc(hidden)]
+    pub fn level(&self) -> u32 {
+        self.levels.format
+    }
+
+    /// Returns the level that [`create_founder`](Self::create_founder) was given.
+    #[doc(hidden)]
+    pub fn founding_level(&self) -> Option<u32> {
+        self.levels.founding
+    }
+
+    /// Returns a function, for any thread, that durably closes the directory to programs that do
+    /// not understand a feature level.
+    #[doc(hidden)]
+    pub fn level_writer(&self) -> impl Fn(u32) -> Result<(), DataDirError> + Send + use<> {
+        let path = self.path.clone();
+        move |level| identity_file::set_format(&path, level)
+    }
+
     /// Returns how much space it takes.
     pub fn sizes(&self) -> DiskUsage {
         self.log.borrow().sizes()
@@ -330,6 +369,7 @@ fn create_directory<T>(
     path: &Path,
     identity: &Identity,
     founders: &[ServerId],
+    levels: Levels,
     log: impl FnOnce() -> Result<T, DataDirError>,
 ) -> Result<T, DataDirError> {
     let made = create_dir_durably(path, |above| File::open(above)?.sync_all());
@@ -345,7 +385,7 @@ fn create_directory<T>(
     // closed to others all the same.
     let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
     let made = log()?;
-    identity_file::write(path, identity, founders)?;
+    identity_file::write(path, identity, founders, levels)?;
     rename(path, NEW_LOG, LOG)?;
     Ok(made)
 }

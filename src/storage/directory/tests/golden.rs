@@ -208,3 +208,21 @@ fn golden_files_of_format_1_are_read() {
         directory.close().unwrap();
     }
 }
+
+/// Format 2 differs from format 1 only in this file.
+#[test]
+fn golden_identity_of_format_2_is_written_read_and_salvaged() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    DataDir::create_founder(&path, &identity(), &founding(), 2).unwrap();
+    let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
+    assert_eq!((directory.level(), directory.founding_level()), (1, Some(2)));
+    directory.level_writer()(2).unwrap();
+    directory.close().unwrap();
+    let written = fs::read_to_string(path.join(identity_file::IDENTITY_FILE)).unwrap();
+    assert_eq!(written, fs::read_to_string(golden("v2.identity")).unwrap());
+    DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
+    for path in [path, new] {
+        assert_eq!(DataDir::open(&path, ExpectedIdentity::default()).unwrap().level(), 2);
+    }
+}
