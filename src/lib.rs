@@ -166,10 +166,11 @@ pub mod files {
     pub use jangada_files::snapshot;
     pub use jangada_files::{
         Answer, BatchPart, ByteSize, CHUNK_BYTES, Change, ChangeKind, ChunkStore, Command,
-        ContentHash, FileInfo, FileName, FileStore, FrozenStore, HistoryLimits, IdempotencyKey,
-        KEY_WINDOW, Limits, MAX_BATCH, MAX_DATA, MAX_FOLDER, MAX_PAGE, MAX_READ, MAX_VERSIONS,
-        NameError, PendingUploads, Query, Refusal, Reply, Request, Restore, RestoreError,
-        VersionInfo, close_session, escape_control, makes_room, open_session,
+        ContentHash, FeatureLevel, FileInfo, FileName, FileStore, FrozenStore, HistoryLimits,
+        IdempotencyKey, KEY_WINDOW, Limits, LockInfo, LockToken, MAX_BATCH, MAX_DATA, MAX_FOLDER,
+        MAX_LOCKS, MAX_PAGE, MAX_READ, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, NameError,
+        PendingUploads, Query, Refusal, Reply, Request, Restore, RestoreError, TokenError,
+        VersionInfo, close_session, escape_control, makes_room, open_session, renew,
     };
 }
 

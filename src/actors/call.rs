@@ -105,6 +105,17 @@ impl From<ReplySender> for Reply {
     }
 }
 
+impl Reply {
+    /// Whether the caller is known to have given up waiting.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        match self {
+            Self::SameThread(waiting) | Self::OtherThread(waiting, _) => waiting.is_closed(),
+            #[cfg(feature = "tcp")]
+            Self::Remote(_) => false,
+        }
+    }
+}
+
 impl Call {
     pub(crate) fn refuse(self, refusal: Refusal) {
         answer(self.reply, Err(CallError::Refused(refusal)));

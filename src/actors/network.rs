@@ -187,6 +187,11 @@ impl Network {
         inner.update_fast_path();
     }
 
+    /// Returns the cluster that a server was assigned to.
+    pub(crate) fn cluster(&self, id: ServerId) -> Uuid {
+        self.0.borrow().cluster(id).unwrap_or_default()
+    }
+
     /// Assigns a server to a new cluster, as its only member.
     pub(crate) fn found_cluster(&self, id: ServerId, cluster: Uuid) {
         self.set_cluster(id, cluster);

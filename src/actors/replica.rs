@@ -162,6 +162,7 @@ impl Replica {
         network.set_cluster(id, options.cluster);
         let running = launch(Launch {
             id,
+            cluster: options.cluster,
             options: raft,
             policy: options.snapshots,
             scrub_period: options.scrub_period,

@@ -77,6 +77,7 @@ impl Files {
         if stands {
             self.catalogue.undo_log.end();
             self.uploads.undo_log.end();
+            self.locks.undo_log.end();
         } else {
             self.rollback();
         }
@@ -100,11 +101,13 @@ impl Files {
     fn begin(&mut self) {
         self.catalogue.undo_log.begin();
         self.uploads.undo_log.begin();
+        self.locks.undo_log.begin();
     }
 
     fn rollback(&mut self) {
         self.catalogue.rollback();
         self.uploads.rollback();
+        self.locks.rollback();
         self.changes.clear();
     }
 

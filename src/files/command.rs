@@ -1,19 +1,19 @@
-//! The payloads of log entries: commands, the sessions they belong to, and their data.
+//! Commands, and the requests of which they are part.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::limits::{ByteSize, MAX_BATCH, MAX_DATA};
-
+use super::limits::ByteSize;
 #[cfg(doc)]
-use super::limits::{KEY_WINDOW, MAX_FOLDER, MAX_VERSIONS};
+use super::limits::{KEY_WINDOW, MAX_BATCH, MAX_FOLDER, MAX_TTL, MAX_VERSIONS, MIN_TTL};
+use super::lock_token::LockToken;
 use super::name::printable;
 use super::nested;
+#[cfg(doc)]
 use super::refusal::Refusal;
-
-/// The maximum size of a payload's header, which is everything before the data, for each command.
-const MAX_HEADER: usize = 8 * 1024;
 
 const MAX_DESCRIBED: usize = 3;
 
@@ -127,6 +127,36 @@ pub enum Command {
         /// Its new name, which other files may begin with already.
         name: String,
     },
+    /// Creates a lock from the data: a file that is deleted unless it is [renewed](super::renew) in
+    /// time. Answered with [`Answer::Acquired`](super::Answer::Acquired). A batch can have one.
+    ///
+    /// It is a file like any other. Whoever deletes or replaces it ends the lock. Once it is
+    /// renamed, its token is refused, and it expires.
+    Acquire {
+        /// Its uuid, which no file may have.
+        uuid: Uuid,
+        /// Its name: a [`FileName`](super::FileName).
+        name: String,
+        /// How long it lives after each renewal, from [`MIN_TTL`] to [`MAX_TTL`].
+        ttl: Duration,
+        /// Whether a file that has the name is deleted, instead of the command being refused.
+        replace: bool,
+    },
+    /// Deletes a lock if it is still held; otherwise refused with [`Refusal::LockLost`].
+    Release {
+        /// Which lock.
+        token: LockToken,
+    },
+    /// Executes a command, with the data of this one, only if a lock is still held; otherwise
+    /// refused with [`Refusal::LockLost`]. The answer is that of the command. Up to 3 of these may
+    /// be nested, in addition to other conditions and batches.
+    IfLock {
+        /// Which lock.
+        token: LockToken,
+        /// The command to execute.
+        #[serde(deserialize_with = "nested::deserialize_fenced")]
+        command: Box<Command>,
+    },
 }
 
 /// A command of a batch.
@@ -173,48 +203,6 @@ impl IdempotencyKey {
     pub const ONE_SHOT: u64 = 1 << 63;
 }
 
-/// Everything that a log entry can be: the header of its payload. New variants are only ever added
-/// at the end.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Operation<R = Request> {
-    OpenSession,
-    CloseSession { session: u64 },
-    Request(R),
-    Keyed(IdempotencyKey, R),
-}
-
-/// Returns the payload that opens a session; answered with `SessionOpened`. If it is logged twice,
-/// it opens two sessions, and the unused one eventually expires.
-pub fn open_session() -> Bytes {
-    Operation::<()>::OpenSession.encode(&[])
-}
-
-/// Returns the payload that closes a session, drops its uploads and forgets its answers; answered
-/// with `SessionClosed`.
-pub fn close_session(session: u64) -> Bytes {
-    Operation::<()>::CloseSession { session }.encode(&[])
-}
-
-/// Describes a payload in one line, for people: `append notes.txt +5 B`. Accepts any bytes.
-pub(super) fn describe(payload: &Bytes) -> String {
-    match Operation::decode(payload) {
-        Ok((Operation::OpenSession, _)) => "open session".to_owned(),
-        Ok((Operation::CloseSession { session }, _)) => format!("close session {session}"),
-        Ok((Operation::Request(request) | Operation::Keyed(_, request), data)) => {
-            request.command.describe(data.len())
-        }
-        Err(_) => format!("not a file command ({})", ByteSize(payload.len() as u64)),
-    }
-}
-
-/// Returns whether a payload frees space, or is what a client needs before it can do that: it
-/// deletes a file, drops an upload, or opens or closes a session. Accepts any bytes.
-pub fn makes_room(payload: &Bytes) -> bool {
-    Operation::decode(payload).is_ok_and(|(operation, _)| {
-        operation.request().is_none_or(|request| request.command.makes_room())
-    })
-}
-
 impl Command {
     /// Makes this command depend on `file` having this revision; 0 if it must not exist.
     pub fn if_revision(self, file: impl Into<String>, revision: u64) -> Self {
@@ -227,10 +215,17 @@ impl Command {
         Self::IfVersion { file: file.into(), versions, is, command: Box::new(self) }
     }
 
+    /// Makes this command depend on a lock still being held.
+    pub fn if_lock(self, token: LockToken) -> Self {
+        Self::IfLock { token, command: Box::new(self) }
+    }
+
     /// Returns the command without its conditions.
-    fn innermost(&self) -> &Self {
+    pub(super) fn innermost(&self) -> &Self {
         match self {
-            Self::If { command, .. } | Self::IfVersion { command, .. } => command.innermost(),
+            Self::If { command, .. }
+            | Self::IfVersion { command, .. }
+            | Self::IfLock { command, .. } => command.innermost(),
             _ => self,
         }
     }
@@ -265,17 +260,20 @@ impl Command {
         matches!(command, Self::Batch { .. } | Self::RenameFolder { .. } | Self::Stage { .. })
     }
 
-    fn makes_room(&self) -> bool {
+    pub(super) fn makes_room(&self) -> bool {
         match self.innermost() {
-            Self::Delete { .. } | Self::Discard { .. } => true,
+            Self::Delete { .. } | Self::Discard { .. } | Self::Release { .. } => true,
             Self::Batch { parts } => parts.iter().all(|part| part.command.makes_room()),
             _ => false,
         }
     }
 
-    fn takes_data(&self) -> bool {
+    pub(super) fn takes_data(&self) -> bool {
         match self.innermost() {
-            Self::Stage { .. } | Self::Create { upload: None, .. } | Self::Append { .. } => true,
+            Self::Stage { .. }
+            | Self::Create { upload: None, .. }
+            | Self::Append { .. }
+            | Self::Acquire { .. } => true,
             Self::Batch { parts } => {
                 parts.iter().all(|part| part.bytes == 0 || part.command.takes_data())
             }
@@ -283,7 +281,7 @@ impl Command {
         }
     }
 
-    fn describe(&self, data: usize) -> String {
+    pub(super) fn describe(&self, data: usize) -> String {
         let added = ByteSize(data as u64);
         match self {
             Self::Stage { upload, offset, .. } => {
@@ -327,6 +325,14 @@ impl Command {
             Self::RenameFolder { folder, name } => {
                 format!("rename {}/ {}/", printable(folder), printable(name))
             }
+            Self::Acquire { name, ttl, replace, .. } => {
+                let word = if *replace { "announce" } else { "lock" };
+                format!("{word} {} for {} s", printable(name), ttl.as_secs_f64())
+            }
+            Self::Release { token } => format!("release lock {}", token.index()),
+            Self::IfLock { token, command } => {
+                format!("if lock {} is held: {}", token.index(), command.describe(data))
+            }
         }
     }
 }
@@ -334,241 +340,4 @@ impl Command {
 fn short_uuid(uuid: Uuid) -> String {
     let (first, ..) = uuid.as_fields();
     format!("{:04x}…", first >> 16)
-}
-
-impl Request {
-    /// Encodes the request as the payload of a log entry: a postcard header, then `data` as it is.
-    pub fn encode(&self, data: &[u8]) -> Bytes {
-        Operation::Request(self).encode(data)
-    }
-
-    /// Does the same, with a key.
-    pub fn encode_keyed(&self, key: IdempotencyKey, data: &[u8]) -> Bytes {
-        Operation::Keyed(key, self).encode(data)
-    }
-}
-
-impl<R: Serialize> Operation<R> {
-    fn encode(&self, data: &[u8]) -> Bytes {
-        /// The size in which most headers fit.
-        const TYPICAL_HEADER: usize = 128;
-        let mut buffer = [0; TYPICAL_HEADER];
-        if let Ok(header) = postcard::to_slice(self, &mut buffer) {
-            return [header, data].concat().into();
-        }
-        let mut payload =
-            postcard::to_extend(self, Vec::with_capacity(2 * TYPICAL_HEADER + data.len()))
-                .expect("invariant: a vector grows, and operations serialize");
-        payload.reserve_exact(data.len());
-        payload.extend_from_slice(data);
-        payload.into()
-    }
-}
-
-impl Operation {
-    /// Decodes a payload; the data is a slice of it.
-    pub(super) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
-        let malformed = || Refusal::Malformed { bytes: payload.len() as u64 };
-        let front = &payload[..payload.len().min(MAX_HEADER * MAX_BATCH)];
-        let (operation, rest) =
-            postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
-        let header = front.len() - rest.len();
-        if header > MAX_HEADER * operation.commands() {
-            return Err(malformed());
-        }
-        let data = payload.slice(header..);
-        if data.len() > MAX_DATA {
-            let (bytes, limit) = (data.len() as u64, MAX_DATA as u64);
-            return Err(Refusal::DataTooLarge { bytes, limit });
-        }
-        if data.is_empty() || operation.takes_data() {
-            Ok((operation, data))
-        } else {
-            Err(malformed())
-        }
-    }
-
-    fn takes_data(&self) -> bool {
-        self.request().is_some_and(|request| request.command.takes_data())
-    }
-
-    fn request(&self) -> Option<&Request> {
-        match self {
-            Self::Request(request) | Self::Keyed(_, request) => Some(request),
-            Self::OpenSession | Self::CloseSession { .. } => None,
-        }
-    }
-
-    /// Returns how many commands it consists of.
-    fn commands(&self) -> usize {
-        match self.request().map(|request| request.command.innermost()) {
-            Some(Command::Batch { parts }) => parts.len().max(1),
-            _ => 1,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::super::testing::cases;
-    use super::*;
-
-    const UPLOAD: Uuid = Uuid::from_u128(0x0f3a_1111 << 96);
-
-    fn request(command: Command) -> Request {
-        Request { session: 300, serial: 2, acknowledged: 1, command }
-    }
-
-    fn append(file: &str) -> Request {
-        request(Command::Append { file: file.into() })
-    }
-
-    #[test]
-    fn the_data_is_a_slice_of_the_payload() {
-        let payload = append("notes.txt").encode(b"hello");
-        match Operation::decode(&payload) {
-            Ok((Operation::Request(decoded), data)) => {
-                assert_eq!(decoded, append("notes.txt"));
-                assert_eq!(data, &b"hello"[..]);
-                assert_eq!(data.as_ptr_range().end, payload.as_ptr_range().end);
-            }
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn makes_room_only_for_commands_that_free_space() {
-        let delete = || Command::Delete { file: "old".into() };
-        let makes = |command| makes_room(&request(command).encode(b""));
-        assert!(makes(delete()) && makes(Command::Discard { upload: UPLOAD }));
-        assert!(makes(delete().if_revision("old", 3)) && makes_room(&open_session()));
-        assert!(makes(Command::batch([(delete(), &b""[..]), (delete(), b"")]).0));
-        let rename = Command::Rename { file: "old".into(), name: "new".into() };
-        assert!(!makes(Command::batch([(delete(), &b""[..]), (rename, b"")]).0));
-        assert!(!makes_room(&append("old").encode(b"")) && !makes_room(&Bytes::new()));
-    }
-
-    #[test]
-    fn rejects_data_for_commands_that_take_none() {
-        let from_upload = Command::Create {
-            uuid: UPLOAD,
-            name: "a".into(),
-            size: 1,
-            upload: Some(UPLOAD),
-            replace: false,
-        };
-        let delete = Command::Delete { file: "a".into() };
-        let (batch, _) = Command::batch([(delete.clone(), &b"x"[..])]);
-        for command in [from_upload, delete, batch] {
-            let payload = request(command).encode(b"x");
-            let bytes = payload.len() as u64;
-            assert_eq!(Operation::decode(&payload).unwrap_err(), Refusal::Malformed { bytes });
-        }
-    }
-
-    #[test]
-    fn data_and_header_sizes_are_limited() {
-        assert!(Operation::decode(&append("a").encode(&vec![0; MAX_DATA])).is_ok());
-        let (bytes, limit) = (MAX_DATA as u64 + 1, MAX_DATA as u64);
-        let too_much = Operation::decode(&append("a").encode(&vec![0; MAX_DATA + 1]));
-        assert_eq!(too_much.unwrap_err(), Refusal::DataTooLarge { bytes, limit });
-        let long_name = Operation::decode(&append(&"x".repeat(MAX_HEADER)).encode(b""));
-        assert!(matches!(long_name, Err(Refusal::Malformed { .. })));
-    }
-
-    fn batch_of(count: usize) -> Bytes {
-        let part = (Command::Append { file: "a".into() }, &b"x"[..]);
-        let (command, data) = Command::batch(vec![part; count]);
-        request(command).encode(&data)
-    }
-
-    #[test]
-    fn header_limit_grows_with_batch_length() {
-        let name = "x".repeat(6000);
-        let long = |count| {
-            let part = (Command::Append { file: name.clone() }, &b""[..]);
-            request(Command::batch(vec![part; count]).0).encode(b"")
-        };
-        assert!(Operation::decode(&long(1)).is_ok());
-        assert!(Operation::decode(&long(MAX_BATCH)).is_ok());
-        // A single command with as many bytes is refused.
-        let two = format!("{name}{name}");
-        assert!(Operation::decode(&append(&two).encode(b"")).is_err());
-    }
-
-    /// With unlimited nesting, a command of 8 KiB would overflow the stack of every server.
-    #[test]
-    fn rejects_commands_nested_too_deep() {
-        let innermost = request(Command::Discard { upload: UPLOAD }).encode(b"");
-        let one = request(Command::Discard { upload: UPLOAD }.if_revision("", 0)).encode(b"");
-        let (before, command) = innermost.split_at(innermost.len() - 18);
-        let condition = &one[before.len()..one.len() - command.len()];
-        let nested = |depth: usize| {
-            let payload = [before, &condition.repeat(depth), command].concat();
-            Operation::decode(&payload.into()).map(|_| ())
-        };
-        assert_eq!(nested(nested::MAX_DEPTH), Ok(()));
-        for depth in [nested::MAX_DEPTH + 1, 2500] {
-            assert!(matches!(nested(depth), Err(Refusal::Malformed { .. })));
-        }
-        assert_eq!(nested(nested::MAX_DEPTH), Ok(()), "the depth is counted anew each time");
-    }
-
-    #[test]
-    fn payloads_are_described_in_one_line() {
-        let create = |upload, replace| {
-            let name = "notes.txt".into();
-            request(Command::Create { uuid: UPLOAD, name, size: 5, upload, replace })
-        };
-        let file = || "notes.txt".to_owned();
-        let stage = Command::Stage { upload: UPLOAD, offset: 262_144, onto: None };
-        let append_staged = Command::AppendStaged { file: file(), upload: UPLOAD, size: 1 << 20 };
-        let cases = [
-            (open_session(), "open session"),
-            (close_session(7), "close session 7"),
-            (append("notes.txt").encode(b"hello"), "append notes.txt +5 B"),
-            (append("two\nlines").encode(b""), "append two\\nlines +0 B"),
-            (request(stage).encode(&[0; 262_144]), "stage 0f3a… @262144 +256 KiB"),
-            (create(None, false).encode(b"hello"), "create notes.txt 5 B"),
-            (create(Some(UPLOAD), true).encode(b""), "replace notes.txt 5 B from 0f3a…"),
-            (request(append_staged).encode(b""), "append notes.txt +1 MiB from 0f3a…"),
-            (request(Command::Delete { file: file() }).encode(b""), "delete notes.txt"),
-            (
-                request(Command::Rename { file: file(), name: "b".into() }).encode(b""),
-                "rename notes.txt b",
-            ),
-            (
-                request(Command::RenameFolder { folder: "a".into(), name: "b".into() }).encode(b""),
-                "rename a/ b/",
-            ),
-            (request(Command::Discard { upload: UPLOAD }).encode(b""), "discard 0f3a…"),
-            (
-                request(Command::Append { file: file() }.if_revision("a", 3)).encode(b"hello"),
-                "if a is at revision 3: append notes.txt +5 B",
-            ),
-            (
-                request(Command::Discard { upload: UPLOAD }.if_revision("a", 0)).encode(b""),
-                "unless a exists: discard 0f3a…",
-            ),
-            (batch_of(2), "batch of 2: append a +1 B; append a +1 B"),
-            (batch_of(4), "batch of 4: append a +1 B; append a +1 B; append a +1 B; …"),
-            (Bytes::from_static(b"\xff\xff"), "not a file command (2 B)"),
-            (Bytes::new(), "not a file command (0 B)"),
-        ];
-        for (payload, line) in cases {
-            assert_eq!(describe(&payload), line);
-        }
-    }
-
-    proptest! {
-        #![proptest_config(cases(256))]
-
-        #[test]
-        fn any_bytes_are_described_in_one_line(payload: Vec<u8>) {
-            let line = describe(&payload.into());
-            prop_assert!(!line.is_empty() && !line.contains(char::is_control));
-        }
-    }
 }

@@ -10,9 +10,10 @@ use super::catalogue::Catalogue;
 use super::chunk_cache::ChunkCache;
 use super::command::Command;
 use super::content::Content;
-use super::file::File;
+use super::file::{File, FileInfo};
 use super::history::{Before, ChangeKind, ChangeRecord};
 use super::limits::{Limits, MAX_FOLDER};
+use super::locks::Locks;
 use super::name::{FileName, truncated_name};
 use super::refusal::Refusal;
 use super::reply::{Answer, Reply};
@@ -24,6 +25,7 @@ pub(super) struct Files {
     pub(super) limits: Limits,
     pub(super) catalogue: Catalogue,
     pub(super) uploads: Uploads,
+    pub(super) locks: Locks,
     pub(super) cache: ChunkCache,
     /// What the entry that is being applied has changed so far.
     pub(super) changes: Vec<ChangeRecord>,
@@ -35,6 +37,8 @@ pub(super) struct Files {
 pub(super) struct Entry<'a> {
     pub(super) index: u64,
     pub(super) session: u64,
+    /// The cluster that has logged it, if it concerns locks.
+    pub(super) cluster: Uuid,
     pub(super) data: &'a Bytes,
 }
 
@@ -43,13 +47,14 @@ impl Files {
         match command {
             Command::Stage { upload, offset, onto } => self.stage(entry, upload, offset, onto),
             Command::Create { uuid, name, size, upload, replace } => {
-                self.create(entry, uuid, &name, size, upload, replace)
+                let (file, replaced) = self.create(entry, uuid, &name, size, upload, replace)?;
+                Ok(Answer::Created { file, replaced })
             }
             Command::Append { file } => self.append(entry, &file),
             Command::AppendStaged { file, upload, size } => {
                 self.append_staged(entry, &file, upload, size)
             }
-            Command::Delete { file } => self.delete(entry, &file),
+            Command::Delete { file } => self.remove(entry.index, self.catalogue.resolve(&file)?.0),
             Command::Rename { file, name } => self.rename(entry, &file, &name),
             Command::Discard { upload } => {
                 let bytes = self.uploads.discard(entry.session, upload)?;
@@ -65,6 +70,16 @@ impl Files {
                 self.execute(entry, *command)
             }
             Command::RenameFolder { folder, name } => self.rename_folder(entry, &folder, &name),
+            Command::Acquire { uuid, name, ttl, replace } => {
+                self.acquire(entry, uuid, &name, ttl, replace)
+            }
+            Command::Release { token } => {
+                self.remove(entry.index, self.held(token, entry.cluster)?.uuid)
+            }
+            Command::IfLock { token, command } => {
+                self.held(token, entry.cluster)?;
+                self.execute(entry, *command)
+            }
         }
     }
 
@@ -101,7 +116,8 @@ impl Files {
         Ok(Answer::Staged { upload, received })
     }
 
-    fn create(
+    /// Returns the new file, and the one that it has replaced.
+    pub(super) fn create(
         &mut self,
         entry: Entry<'_>,
         uuid: Uuid,
@@ -109,7 +125,7 @@ impl Files {
         size: u64,
         upload: Option<Uuid>,
         replace: bool,
-    ) -> Reply {
+    ) -> Result<(FileInfo, Option<Uuid>), Refusal> {
         let name = file_name(name)?;
         self.check_file_size(&name, size)?;
         if let Some(file) = self.catalogue.get(uuid) {
@@ -148,8 +164,9 @@ impl Files {
         if let Some(removed) = self.catalogue.insert(uuid, file) {
             record.before = Before::Removed(removed);
         }
+        record.ended_lock = replaced.and_then(|uuid| self.locks.remove(uuid)).map(Box::new);
         self.changes.push(record);
-        Ok(Answer::Created { file: info, replaced })
+        Ok((info, replaced))
     }
 
     fn append(&mut self, entry: Entry<'_>, file: &str) -> Reply {
@@ -185,13 +202,13 @@ impl Files {
         Ok(Answer::Appended { uuid, name: file.name.clone(), size, revision, added })
     }
 
-    fn delete(&mut self, entry: Entry<'_>, file: &str) -> Reply {
-        let (uuid, _) = self.catalogue.resolve(file)?;
+    pub(super) fn remove(&mut self, index: u64, uuid: Uuid) -> Reply {
         let file = self.catalogue.remove(uuid).ok_or(Refusal::Gone { uuid })?;
         let (name, size) = (file.name.clone(), file.size());
         let kind = ChangeKind::Deleted { size };
-        let record =
-            ChangeRecord::new(entry.index, uuid, &file, kind, Before::Removed(Rc::clone(&file)));
+        let mut record =
+            ChangeRecord::new(index, uuid, &file, kind, Before::Removed(Rc::clone(&file)));
+        record.ended_lock = self.locks.remove(uuid).map(Box::new);
         self.changes.push(record);
         Ok(Answer::Deleted { uuid, size, name })
     }
@@ -229,6 +246,7 @@ impl Files {
         let file = self.catalogue.rename(uuid, name.clone(), index)?;
         let (revision, kind) = (file.revision(), ChangeKind::Renamed { from: from.clone() });
         self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
+        self.locks.revoke(uuid);
         Ok(Answer::Renamed { uuid, from, name, revision })
     }
 
@@ -261,14 +279,14 @@ impl Files {
     }
 }
 
-fn file_name(name: &str) -> Result<FileName, Refusal> {
+pub(super) fn file_name(name: &str) -> Result<FileName, Refusal> {
     FileName::new(name).map_err(|reason| Refusal::BadName { name: truncated_name(name), reason })
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::testing::{Harness, create, create_from, delete, rename, replace, uuid};
-    use super::super::{FileInfo, MAX_DATA, Query};
+    use super::super::{MAX_DATA, Query};
     use super::*;
 
     fn created(reply: Reply) -> (FileInfo, Option<Uuid>) {

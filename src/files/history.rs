@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::file::File;
 use super::limits::HistoryLimits;
+use super::locks::LockInfo;
 use super::name::FileName;
 use super::refusal::Refusal;
 
@@ -61,6 +62,8 @@ pub enum ChangeKind {
 pub(super) struct ChangeRecord {
     pub(super) change: Change,
     pub(super) before: Before,
+    /// The lock that the deleted or replaced file was.
+    pub(super) ended_lock: Option<Box<LockInfo>>,
 }
 
 #[derive(Debug)]
@@ -107,7 +110,7 @@ impl ChangeRecord {
         before: Before,
     ) -> Self {
         let (name, revision) = (file.name.clone(), file.revision());
-        Self { change: Change { index, uuid, name, revision, kind }, before }
+        Self { change: Change { index, uuid, name, revision, kind }, before, ended_lock: None }
     }
 
     /// Returns the file that was deleted or replaced, if it is still stored, and its uuid.
@@ -164,6 +167,12 @@ impl History {
             removals.filter_map(|number| self.records.get((number - self.forgotten) as usize));
         let mut removed = records.filter_map(ChangeRecord::removed);
         removed.find_map(|(removed, file)| (removed == uuid).then_some(file))
+    }
+
+    /// Returns the lock that a removed file was, if it was one.
+    pub(super) fn ended_lock(&self, uuid: Uuid) -> Option<LockInfo> {
+        let mut locks = self.records.iter().rev().filter_map(|it| it.ended_lock.as_deref());
+        locks.find(|lock| lock.uuid == uuid).copied()
     }
 
     /// Adds the changes of an entry, and forgets what exceeds the limits.

@@ -20,6 +20,10 @@
 //!   the revision that the client saw, and [several](Command::Batch) may be executed atomically.
 //! - **Folders** are only the beginnings of names. One [command](Command::RenameFolder) renames all
 //!   files in a folder.
+//! - **Locks** are files with a time to live. They are [acquired](Command::Acquire),
+//!   [renewed](renew) and expired by entries of the log, and any command can [depend on
+//!   one](Command::IfLock).
+//! - The **[feature level](FeatureLevel)** says which commands all servers understand.
 //! - **Queries** change nothing. When they may be answered (read index, lease, stale) is up to the
 //!   caller.
 //! - **History**: the latest changes are kept for clients that [follow](Query::Changes) them, and
@@ -57,9 +61,13 @@ mod execute;
 mod file;
 mod history;
 mod idempotency;
+mod level;
 mod limits;
+mod lock_token;
+mod locks;
 mod name;
 mod nested;
+mod operation;
 mod query;
 mod refusal;
 mod reply;
@@ -80,17 +88,19 @@ mod testing;
 mod traps;
 
 pub use chunk_cache::ChunkStore;
-pub use command::{
-    BatchPart, Command, IdempotencyKey, Request, close_session, makes_room, open_session,
-};
+pub use command::{BatchPart, Command, IdempotencyKey, Request};
 pub use escape::escape_control;
 pub use file::{ContentHash, FileInfo};
 pub use history::{Change, ChangeKind};
+pub use level::FeatureLevel;
 pub use limits::{
     ByteSize, CHUNK_BYTES, HistoryLimits, KEY_WINDOW, Limits, MAX_BATCH, MAX_DATA, MAX_FOLDER,
-    MAX_PAGE, MAX_READ, MAX_VERSIONS,
+    MAX_LOCKS, MAX_PAGE, MAX_READ, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL,
 };
+pub use lock_token::{LockToken, TokenError};
+pub use locks::LockInfo;
 pub use name::{FileName, NameError};
+pub use operation::{close_session, makes_room, open_session, renew};
 pub use query::Query;
 pub use refusal::Refusal;
 pub use reply::{Answer, PendingUploads, Reply};
@@ -103,3 +113,10 @@ pub use versions::VersionInfo;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use escape::is_control;
+pub use limits::{MAX_AGES, MAX_EXPIRED};
+pub use operation::{
+    expire_locks, expired_locks, open_session_at, raise_level, raised_level, report_ages,
+    reports_ages, stamp,
+};
+pub use query::awaited_turn;
+pub use reply::encode as encode_reply;

@@ -1,6 +1,7 @@
 //! The limits of the store, and byte counts for people.
 
 use std::fmt;
+use std::time::Duration;
 
 /// The recommended size of a chunk of a staged upload, in bytes.
 pub const CHUNK_BYTES: usize = 256 * 1024;
@@ -28,6 +29,27 @@ pub const MAX_VERSIONS: usize = 16;
 /// How many serial numbers of a client are remembered, counted from the highest one in its
 /// [keys](super::IdempotencyKey), with the answers to them.
 pub const KEY_WINDOW: u64 = 128;
+
+/// The shortest time to live of a [lock](super::Command::Acquire). A holder could not renew a
+/// shorter one across an election.
+pub const MIN_TTL: Duration = Duration::from_secs(1);
+
+/// The longest time to live of a [lock](super::Command::Acquire).
+pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The most files with a time to live.
+pub const MAX_LOCKS: usize = 65_536;
+
+/// The most clients that wait for [their turn](super::Query::Turn) at one server.
+pub const MAX_WAITERS: usize = 16_384;
+
+/// The most locks that one entry expires: one answer holds all of these changes.
+#[doc(hidden)]
+pub const MAX_EXPIRED: usize = MAX_FOLDER;
+
+/// The most ages that one entry reports.
+#[doc(hidden)]
+pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the
 /// replicated history.

@@ -1,9 +1,12 @@
 //! Queries to the store, which change nothing.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::nested;
 use super::refusal::Refusal;
 
 /// A query to [`FileStore::query`](super::FileStore::query). `file` is a reference as in
@@ -92,9 +95,47 @@ pub enum Query {
     },
     /// The sessions that have uploads which were not used yet; answered with `Uploads`.
     Uploads,
+    /// The feature level; answered with `Level`.
+    Level,
+    /// A `Stat`, `StatAt`, `List` or `Fetch`, and which of the files in its answer are locks;
+    /// answered with `WithLocks`, or refused as that query is.
+    WithLocks {
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
+    },
+    /// Whether to try to [acquire](super::Command::Acquire) a name now; answered with `Turn`. A
+    /// server holds the answer back until no file has the name and nobody has waited longer, so a
+    /// release wakes only one client. If that does not take the name at once, the next is woken.
+    Turn {
+        /// The exact name.
+        name: String,
+        /// The client's place in the queue, from the previous answer; `None` at first.
+        place: Option<u64>,
+        /// How long the answer may be held back. A server does so for a second at most.
+        wait: Duration,
+    },
+}
+
+/// The first byte of an encoded [`Query::Turn`].
+const TURN: u8 = 12;
+
+/// Returns the name and the time of an encoded [`Query::Turn`]; `None` for any other bytes.
+#[doc(hidden)]
+pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
+    query.first().filter(|first| **first == TURN)?;
+    match Query::decode(query) {
+        Ok(Query::Turn { name, wait, .. }) => Some((name, wait)),
+        _ => None,
+    }
 }
 
 impl Query {
+    /// Makes this query also ask which of the files in its answer are locks.
+    pub fn with_locks(self) -> Self {
+        Self::WithLocks { query: Box::new(self) }
+    }
+
     /// Encodes the query.
     pub fn encode(&self) -> Bytes {
         postcard::to_stdvec(self).expect("invariant: a vector grows, and queries serialize").into()

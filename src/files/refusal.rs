@@ -1,11 +1,15 @@
 //! Why a command or a query was refused.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
 use super::file::ContentHash;
-use super::limits::ByteSize;
+use super::level::FeatureLevel;
+use super::limits::{ByteSize, MAX_TTL, MIN_TTL};
+use super::lock_token::LockToken;
 use super::name::{FileName, NameError, printable};
 use super::nested;
 
@@ -291,6 +295,60 @@ pub enum Refusal {
         /// The folder.
         folder: String,
         /// The maximum number of files.
+        limit: u64,
+    },
+    /// The cluster's feature level is too low for this request.
+    #[error(
+        "this needs feature level {needed}, and the cluster is at level {level}: upgrade all \
+         servers, then run `jangada upgrade`"
+    )]
+    NeedsLevel {
+        /// The level that brings the feature.
+        needed: FeatureLevel,
+        /// The level of the cluster.
+        level: FeatureLevel,
+    },
+    /// The feature level is one of a later version.
+    #[error("this server knows feature levels up to {newest}, not {level}: upgrade it first")]
+    UnknownLevel {
+        /// The level that was asked for.
+        level: FeatureLevel,
+        /// The highest level that the server knows.
+        newest: FeatureLevel,
+    },
+    /// No lock is held with this token.
+    #[error(
+        "lock {token} is not held: it has expired, was released, deleted or renamed, or is of \
+         another cluster; stop the work that it guards, and acquire it again"
+    )]
+    LockLost {
+        /// The token.
+        token: LockToken,
+    },
+    /// The time to live is too short or too long.
+    #[error(
+        "a time to live of {} s is not possible: choose one from {} s to {} h",
+        ttl.as_secs_f64(),
+        MIN_TTL.as_secs(),
+        MAX_TTL.as_secs() / 3600
+    )]
+    BadTtl {
+        /// The time that was asked for.
+        ttl: Duration,
+    },
+    /// There are too many files with a time to live.
+    #[error("{limit} files have a time to live, which is the limit: release some")]
+    TooManyLocks {
+        /// The maximum number of such files.
+        limit: u64,
+    },
+    /// A batch acquires more than one lock.
+    #[error("a batch can acquire only one lock: send this one on its own")]
+    SecondLockInBatch,
+    /// Too many clients wait for locks at the server that was asked.
+    #[error("{limit} clients wait for locks at this server, which is the limit: try again later")]
+    TooManyWaiters {
+        /// The maximum number of waiting clients.
         limit: u64,
     },
 }

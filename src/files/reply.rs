@@ -7,6 +7,8 @@ use uuid::Uuid;
 
 use super::file::FileInfo;
 use super::history::Change;
+use super::level::FeatureLevel;
+use super::locks::LockInfo;
 use super::name::FileName;
 use super::nested;
 use super::refusal::Refusal;
@@ -135,6 +137,40 @@ pub enum Answer {
     Uploads(Vec<PendingUploads>),
     /// All files in the folder were renamed.
     FolderRenamed,
+    /// The feature level.
+    Level(FeatureLevel),
+    /// The lock was created.
+    Acquired {
+        /// The metadata of its file.
+        file: FileInfo,
+        /// Its token and its time to live.
+        lock: LockInfo,
+        /// The file that had the name before, and was deleted.
+        replaced: Option<Uuid>,
+    },
+    /// The lock is still held, and its time to live has begun anew.
+    Renewed(LockInfo),
+    /// An entry of the leader about the ages of locks was applied.
+    Expired {
+        /// How many of them it has deleted.
+        files: u64,
+    },
+    /// The answer to a query, and the locks among its files.
+    WithLocks {
+        /// The answer.
+        #[serde(deserialize_with = "nested::deserialize")]
+        answer: Box<Answer>,
+        /// The locks, in the order of the files.
+        locks: Vec<LockInfo>,
+    },
+    /// Whether it is the client's turn to acquire a name.
+    Turn {
+        /// Whether to try now. Otherwise, ask again.
+        free: bool,
+        /// The client's place in the queue, which holds at any server: the index that was applied
+        /// when it first asked.
+        place: u64,
+    },
 }
 
 /// The uploads of a session that were not used yet.
@@ -184,7 +220,9 @@ pub(super) fn encode_inline(reply: &Reply) -> EncodedReply {
     }
 }
 
-pub(super) fn encode(reply: &Reply) -> Bytes {
+/// Encodes a reply, for [`Answer::decode`].
+#[doc(hidden)]
+pub fn encode(reply: &Reply) -> Bytes {
     let content = match reply {
         Ok(Answer::Content { bytes, .. } | Answer::Fetched { bytes, .. }) => bytes.len(),
         _ => 0,

@@ -10,17 +10,19 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::active_reads::ActiveReads;
-use super::catalogue::Catalogue;
 use super::checksum;
 use super::chunk_cache::{ChunkCache, ChunkStore, LostChunk};
-use super::command::{Command, IdempotencyKey, Operation, Request, describe};
+use super::command::{Command, IdempotencyKey, Request};
 use super::content::{Content, HASH_STEP_BYTES};
-use super::execute::{Entry, Files};
+use super::execute::{Entry, Files, file_name};
 use super::file::{ContentHash, File};
-use super::history::History;
+use super::history::{Change, History};
 use super::idempotency::IdempotencyKeys;
+use super::level::FeatureLevel;
 use super::limits::{HistoryLimits, Limits, MAX_PAGE, MAX_READ};
+use super::locks::LockInfo;
 use super::name::FileName;
+use super::operation::{Operation, describe};
 use super::query::Query;
 use super::refusal::Refusal;
 use super::reply::{Answer, EncodedReply, PendingUploads, Reply, encode, encode_inline};
@@ -32,6 +34,7 @@ use super::versions::{Version, Versions};
 /// The replicated files, and the sessions of the clients that change them.
 #[derive(Debug, Default)]
 pub struct FileStore {
+    pub(super) level: FeatureLevel,
     pub(super) files: Files,
     pub(super) sessions: Sessions,
     pub(super) keys: IdempotencyKeys,
@@ -48,6 +51,21 @@ impl FileStore {
     /// Creates an empty store. `limits` must be equal on all servers.
     pub fn new(limits: Limits) -> Self {
         Self { files: Files { limits, ..Files::default() }, ..Self::default() }
+    }
+
+    /// Lets an empty store begin at this feature level instead of the first, with no entry that
+    /// raises it. It must be the same on all servers, and whenever they start.
+    ///
+    /// # Panics
+    /// If this version does not know the level.
+    pub fn with_level(self, level: FeatureLevel) -> Self {
+        assert!((FeatureLevel::FIRST..=FeatureLevel::NEWEST).contains(&level), "no level {level}");
+        Self { level, ..self }
+    }
+
+    /// Returns the feature level.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
     }
 
     /// Changes the limits of the history, which begins anew.
@@ -73,16 +91,13 @@ impl FileStore {
         if self.files.hash_some() {
             return true;
         }
-        let (key, request, data) = match Operation::decode(command) {
-            Ok((Operation::Request(request), data)) => (None, request, data),
-            Ok((Operation::Keyed(key, request), data)) => (Some(key), request, data),
-            _ => return false,
-        };
+        let Ok((operation, data)) = self.decode(command) else { return false };
+        let Some((request, key, cluster)) = operation.into_request() else { return false };
         let is_tried = !request.command.uploads().is_empty()
             && self.sessions.is_new(&request, &self.files.limits)
             && key.is_none_or(|key| self.keys.lookup(key).is_none());
         let Request { session, command, .. } = request;
-        is_tried && self.files.prepare(Entry { index, session, data: &data }, command)
+        is_tried && self.files.prepare(Entry { index, session, cluster, data: &data }, command)
     }
 
     /// Applies the payload of the log entry at `index`, and returns the answer for
@@ -102,19 +117,47 @@ impl FileStore {
     fn apply_encoded(&mut self, index: u64, command: &Bytes) -> EncodedReply {
         self.last_executed = None;
         self.applied = index;
-        match Operation::decode(command) {
-            Ok((Operation::Request(request), data)) => {
-                self.apply_request(index, None, request, &data)
+        self.files.locks.clear_touched();
+        let (operation, data) = match self.decode(command) {
+            Ok(decoded) => decoded,
+            Err(refusal) => return encode_inline(&Err(refusal)),
+        };
+        let reply = match operation {
+            Operation::Request(request) => {
+                return self.apply_request(index, None, request, Uuid::nil(), &data);
             }
-            Ok((Operation::Keyed(key, request), data)) => {
-                self.apply_request(index, Some(key), request, &data)
+            Operation::Keyed(key, request) => {
+                return self.apply_request(index, Some(key), request, Uuid::nil(), &data);
             }
-            Ok((Operation::OpenSession, _)) => encode_inline(&Ok(self.open_session(index))),
-            Ok((Operation::CloseSession { session }, _)) => {
-                encode_inline(&self.close_session(session))
+            Operation::Stamped { cluster, key, request } => {
+                return self.apply_request(index, key, request, Uuid::from_bytes(cluster), &data);
             }
-            Err(refusal) => encode_inline(&Err(refusal)),
-        }
+            Operation::OpenSession => Ok(self.open_session(index)),
+            Operation::CloseSession { session } => self.close_session(session),
+            Operation::Renew { cluster, token } => {
+                self.files.renew(index, token, Uuid::from_bytes(cluster))
+            }
+            Operation::Expire(due) => {
+                let answer = self.files.expire(index, &due);
+                self.record_changes();
+                Ok(answer)
+            }
+            Operation::Ages(ages) => {
+                self.files.locks.set_ages(ages);
+                Ok(Answer::Expired { files: 0 })
+            }
+            Operation::RaiseLevel { level, opens_session } => match self.raise_level(level) {
+                Ok(_) if opens_session => Ok(self.open_session(index)),
+                reply => reply,
+            },
+        };
+        encode_inline(&reply)
+    }
+
+    fn decode(&self, payload: &Bytes) -> Result<(Operation, Bytes), Refusal> {
+        let (operation, data) = Operation::decode(payload)?;
+        self.level.require(operation.level())?;
+        Ok((operation, data))
     }
 
     /// Records that the entries up to `index` are applied, so that queries about that index can be
@@ -168,11 +211,10 @@ impl FileStore {
         self.active_reads.get_mut().removed_chunks(now)
     }
 
-    /// Returns a checksum of files, sessions, stored answers and uploads. Every entry updates it,
-    /// so servers that have applied the same entries can compare it at no cost.
+    /// Returns a checksum of files, locks, sessions, stored answers and uploads. Every entry
+    /// updates it, so servers that have applied the same entries can compare it at no cost.
     pub fn state_hash(&self) -> u64 {
-        let Files { catalogue, uploads, .. } = &self.files;
-        state_hash(catalogue, uploads, &self.sessions, &self.keys)
+        self.state_hash_with(&self.files.uploads, &self.sessions)
     }
 
     /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
@@ -202,8 +244,8 @@ impl FileStore {
     pub fn describe(&self, payload: &Bytes) -> String {
         let text = describe(payload);
         match Operation::decode(payload) {
-            Ok((Operation::Request(request) | Operation::Keyed(_, request), _))
-                if self.sessions.is_duplicate(&request) =>
+            Ok((operation, _))
+                if operation.request().is_some_and(|it| self.sessions.is_duplicate(it)) =>
             {
                 format!("{text}, already answered")
             }
@@ -235,11 +277,55 @@ impl FileStore {
         found.map(|file| file.name.clone()).collect()
     }
 
+    /// Returns all locks.
+    #[doc(hidden)]
+    pub fn locks(&self) -> impl Iterator<Item = LockInfo> {
+        self.files.locks.iter().map(|lock| lock.info)
+    }
+
+    /// Returns the locks that the last command has changed: the index of each token, and the lock
+    /// if it still exists.
+    #[doc(hidden)]
+    pub fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
+        let locks = &self.files.locks;
+        locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
+    }
+
+    /// Returns the last [report](crate::report_ages) of a leader.
+    #[doc(hidden)]
+    pub fn reported_ages(&self) -> &[(u64, u64)] {
+        self.files.locks.ages()
+    }
+
+    /// Returns the changes of the entries after this index that the history has, the latest first.
+    #[doc(hidden)]
+    pub fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
+        let changes = self.history.records().iter().rev().map(|record| &record.change);
+        changes.take_while(move |change| change.index > index)
+    }
+
+    /// Returns whether no file has this name.
+    #[doc(hidden)]
+    pub fn is_free(&self, name: &str) -> bool {
+        self.files.catalogue.named(name).is_none()
+    }
+
+    /// Returns the state hash that the store would have with these uploads and sessions.
+    pub(super) fn state_hash_with(&self, uploads: &Uploads, sessions: &Sessions) -> u64 {
+        let parts = [self.files.catalogue.checksum(), uploads.checksum(), sessions.checksum()];
+        let hash = checksum::of_words(&parts).wrapping_add(self.keys.checksum());
+        if self.level == FeatureLevel::FIRST {
+            return hash;
+        }
+        checksum::with_words(hash, &[self.level.get().into(), self.files.locks.checksum()])
+    }
+
     fn apply_request(
         &mut self,
         index: u64,
         key: Option<IdempotencyKey>,
         request: Request,
+        cluster: Uuid,
         data: &Bytes,
     ) -> EncodedReply {
         match self.sessions.admit(index, &request, &self.files.limits) {
@@ -257,7 +343,7 @@ impl FileStore {
             answer
         } else {
             self.last_executed = Some((session, serial));
-            self.execute(Entry { index, session, data }, key, command)
+            self.execute(Entry { index, session, cluster, data }, key, command)
         };
         self.sessions.record(session, serial, EncodedReply::from_slice(&answer));
         for expired in self.sessions.expire_largest(session, &self.files.limits) {
@@ -274,12 +360,7 @@ impl FileStore {
         command: Command,
     ) -> EncodedReply {
         let reply = self.files.execute(entry, command);
-        let active_reads = self.active_reads.get_mut();
-        self.history.extend(self.files.changes.drain(..).inspect(|change| {
-            if let Some((uuid, file)) = change.removed() {
-                active_reads.keep_removed(uuid, file);
-            }
-        }));
+        self.record_changes();
         let answer = encode_inline(&reply);
         // The client may stage the upload again, and retry with the same key.
         let lacks_upload = reply.is_err_and(|refusal| refusal.lacks_upload());
@@ -287,6 +368,23 @@ impl FileStore {
             self.keys.record(key, EncodedReply::from_slice(&answer));
         }
         answer
+    }
+
+    fn record_changes(&mut self) {
+        let active_reads = self.active_reads.get_mut();
+        self.history.extend(self.files.changes.drain(..).inspect(|change| {
+            if let Some((uuid, file)) = change.removed() {
+                active_reads.keep_removed(uuid, file);
+            }
+        }));
+    }
+
+    fn raise_level(&mut self, level: FeatureLevel) -> Reply {
+        if level > FeatureLevel::NEWEST {
+            return Err(Refusal::UnknownLevel { level, newest: FeatureLevel::NEWEST });
+        }
+        self.level = self.level.max(level);
+        Ok(Answer::Level(self.level))
     }
 
     fn open_session(&mut self, index: u64) -> Answer {
@@ -354,6 +452,12 @@ impl FileStore {
                 Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
             }
             Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
+            Query::Level => Ok(Answer::Level(self.level)),
+            Query::WithLocks { query } => Ok(self.with_locks(self.answer(*query)?)),
+            Query::Turn { name, place, .. } => {
+                let free = self.is_free(file_name(&name)?.as_str());
+                Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
+            }
         }
     }
 
@@ -399,17 +503,6 @@ impl FileStore {
     fn versions(&self) -> Versions<'_> {
         Versions { catalogue: &self.files.catalogue, history: &self.history }
     }
-}
-
-/// See [`FileStore::state_hash`].
-pub(super) fn state_hash(
-    catalogue: &Catalogue,
-    uploads: &Uploads,
-    sessions: &Sessions,
-    keys: &IdempotencyKeys,
-) -> u64 {
-    checksum::of_words(&[catalogue.checksum(), uploads.checksum(), sessions.checksum()])
-        .wrapping_add(keys.checksum())
 }
 
 impl From<LostChunk> for Refusal {

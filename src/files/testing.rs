@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -10,8 +11,8 @@ use proptest::test_runner::{Config, RngSeed};
 use uuid::Uuid;
 
 use super::{
-    Answer, ChunkStore, Command, ContentHash, FileInfo, FileStore, Limits, Query, Refusal, Reply,
-    Request, RestoreError, open_session,
+    Answer, ChunkStore, Command, ContentHash, FeatureLevel, FileInfo, FileStore, Limits, Query,
+    Refusal, Reply, Request, RestoreError, open_session,
 };
 
 /// A store, its log so far, and a client that has one request in flight at a time.
@@ -32,6 +33,12 @@ impl Harness {
         let mut harness = Self { store, log: Vec::new(), session: 0, serial: 0 };
         harness.session = harness.open();
         harness
+    }
+
+    /// Returns one at the level that has locks.
+    pub(super) fn with_locks() -> Self {
+        let harness = Self::new();
+        Self { store: harness.store.with_level(FeatureLevel::LOCKS), ..harness }
     }
 
     pub(super) fn open(&mut self) -> u64 {
@@ -268,6 +275,12 @@ pub(super) fn replace(number: u128, name: &str, size: usize) -> Command {
 pub(super) fn create_from(number: u128, name: &str, size: u64, upload: u128) -> Command {
     let (upload, name) = (Some(uuid(upload)), name.to_owned());
     Command::Create { uuid: uuid(number), name, size, upload, replace: false }
+}
+
+/// Acquires a lock for ten seconds.
+pub(super) fn acquire(number: u128, name: &str) -> Command {
+    let (name, ttl) = (name.to_owned(), Duration::from_secs(10));
+    Command::Acquire { uuid: uuid(number), name, ttl, replace: false }
 }
 
 pub(super) fn append(file: &str) -> Command {

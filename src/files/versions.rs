@@ -80,7 +80,7 @@ impl<'a> State<'a> {
     }
 
     /// Returns what was known before this change.
-    fn undo(self, uuid: Uuid, ChangeRecord { change, before }: &'a ChangeRecord) -> Self {
+    fn undo(self, uuid: Uuid, ChangeRecord { change, before, .. }: &'a ChangeRecord) -> Self {
         let removed = || match before {
             Before::Removed(file) => Self::Known(Version::of(file)),
             _ => Self::Forgotten { deleted: change.index },

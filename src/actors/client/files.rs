@@ -1,5 +1,6 @@
 //! The client of the replicated file store, which has every change applied exactly once.
 
+mod locks;
 mod read;
 mod session;
 mod upload;
@@ -11,7 +12,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_files::{Answer, Command, IdempotencyKey, Query};
+use jangada_files::{Answer, Command, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, ServerId, Time};
 use rand::Rng;
@@ -44,6 +45,8 @@ pub struct Client {
     consistency: Consistency,
     /// The revision that a file must have for a change to be made.
     condition: Option<(String, u64)>,
+    /// The lock that must be held for a change to be made.
+    fence: Option<LockToken>,
     /// What identifies its change, whoever repeats it.
     key: Option<IdempotencyKey>,
     /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
@@ -123,7 +126,15 @@ impl Client {
 
     fn from_shared(shared: Rc<Shared>) -> Self {
         let (attempts, consistency) = (Attempts::UNLIMITED, Consistency::default());
-        Self { shared, attempts, consistency, condition: None, key: None, chunk_lost: None }
+        Self {
+            shared,
+            attempts,
+            consistency,
+            condition: None,
+            fence: None,
+            key: None,
+            chunk_lost: None,
+        }
     }
 
     /// Returns a client with the same transport and a session of its own.
@@ -209,6 +220,10 @@ impl Client {
     ) -> Result<ClientResponse, ClientError> {
         let command = match &self.condition {
             Some((file, revision)) => command.if_revision(file.clone(), *revision),
+            None => command,
+        };
+        let command = match self.fence {
+            Some(token) => command.if_lock(token),
             None => command,
         };
         self.request(command, data, self.key).await

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::rc::Rc;
 
-use jangada_files::FileStore;
+use jangada_files::{FeatureLevel, FileStore};
 use jangada_raft::{MAX_MEMBERS, TimingError};
 use jangada_storage::DiskKind;
 
@@ -38,7 +38,7 @@ pub struct SandboxOptions {
 }
 
 impl Default for SandboxOptions {
-    /// Five servers with a file store each, and a monitor.
+    /// Five servers with a file store each, at the newest feature level, and a monitor.
     fn default() -> Self {
         Self {
             servers: 5,
@@ -50,7 +50,7 @@ impl Default for SandboxOptions {
             record_commands: true,
             trace: None,
             monitor: true,
-            machine: Rc::new(|| Box::new(FileStore::default())),
+            machine: Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST))),
         }
     }
 }

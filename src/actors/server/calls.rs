@@ -64,7 +64,7 @@ impl Server {
                 }
                 Request::Write(command) => {
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
-                    commands.push(command);
+                    commands.push(self.stamp.into_iter().fold(command, jangada_files::stamp));
                     replies.push(reply);
                 }
                 Request::Read(query, consistency) => self.read(query, consistency, reply, ctx),

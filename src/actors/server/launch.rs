@@ -14,6 +14,7 @@ use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
 use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
+use uuid::Uuid;
 
 use super::{
     AdminCalls, Auditor, CallQueue, DiskSpace, Links, Repairs, Scratch, Server, SnapshotPolicy,
@@ -28,6 +29,7 @@ use crate::state_machine::{Owner, StateMachine, StateMachineActor};
 /// What a server is started with.
 pub(crate) struct Launch {
     pub(crate) id: ServerId,
+    pub(crate) cluster: Uuid,
     pub(crate) options: Options,
     pub(crate) policy: SnapshotPolicy,
     /// The time in which the server reads its whole snapshot once to find damage.
@@ -83,6 +85,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     }
     let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
+    let stamp = launch.machine.file_store().map(|_| launch.cluster);
     let machine = StateMachineActor::new(
         id,
         launch.machine,
@@ -91,6 +94,9 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
             applied: ctx.address().recipient(),
             snapshots: ctx.address().recipient(),
             end: ctx.address().recipient(),
+            calls: call_queue.clone(),
+            clock,
+            local: local.clone(),
         },
         shared.clone(),
         recorder.clone(),
@@ -110,6 +116,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         shared: shared.clone(),
         rng,
         machine: machine.clone(),
+        stamp,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),
         reads: BTreeMap::new(),

@@ -30,6 +30,7 @@ use jangada_storage::{Durable, Storage, StorageError, WriteId};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
+use uuid::Uuid;
 
 use admin::AdminCalls;
 use audit::Auditor;
@@ -76,6 +77,8 @@ pub struct Server {
     shared: SharedStatus,
     rng: ChaCha8Rng,
     machine: Addr<StateMachineActor>,
+    /// The uuid of the cluster, if the state machine is a file store, which needs it for locks.
+    stamp: Option<Uuid>,
     call_queue: Arc<CallQueue>,
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.

@@ -75,6 +75,7 @@ fn start() -> (Addr<Server>, Peer) {
     let disk = ServerDisk::new(DiskKind::default(), identity, founding, rng());
     let running = launch(Launch {
         id: S1,
+        cluster: identity.cluster,
         options: Options::default(),
         policy: SnapshotPolicy::default(),
         scrub_period: None,

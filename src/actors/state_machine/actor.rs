@@ -2,6 +2,7 @@
 //! with its server.
 
 mod apply;
+mod locks;
 mod queries;
 mod snapshots;
 
@@ -18,10 +19,12 @@ use tokio::time::Instant;
 
 use super::chunk_reader::TrackingChunkReader;
 use super::{StateMachine, StateRestorer, StateSnapshot};
+use crate::clock::{Clock, LocalClock};
 use crate::messages::{
     Applied, Apply, End, Inspect, Inspection, Query, SetApplyDelay, SnapshotReply, Wake,
 };
 use crate::record::{PanicGuard, Recorder};
+use crate::server::CallQueue;
 use crate::shared_status::SharedStatus;
 
 /// The actor that owns one server's copy of the [`StateMachine`].
@@ -73,14 +76,25 @@ pub struct StateMachineActor {
     has_read: Rc<Cell<bool>>,
     /// How often a slow state machine has measured its work.
     measured: u32,
+    locks: locks::Locks,
     _panic_guard: PanicGuard,
 }
 
-/// The server of a state machine, as the recipient of each message that it is sent.
+/// The server of a state machine, as the recipient of each message that it is sent, and its clocks.
 pub(crate) struct Owner {
     pub(crate) applied: Recipient<Applied>,
     pub(crate) snapshots: Recipient<SnapshotReply>,
     pub(crate) end: Recipient<End>,
+    pub(crate) calls: Arc<CallQueue>,
+    pub(crate) clock: Clock,
+    pub(crate) local: LocalClock,
+}
+
+impl Owner {
+    /// Returns the time on the server's own clock.
+    fn local_time(&self) -> Time {
+        self.local.at(self.clock.now())
+    }
 }
 
 /// How long the state machine takes a snapshot, restores, releases, prepares, applies or answers
@@ -132,6 +146,7 @@ impl StateMachineActor {
             last_yield: Instant::now(),
             has_read,
             measured: 0,
+            locks: locks::Locks::default(),
         }
     }
 
@@ -203,6 +218,7 @@ impl Handler<Wake> for StateMachineActor {
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
+        self.tend_locks(ctx);
     }
 }
 

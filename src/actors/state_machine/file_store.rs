@@ -86,6 +86,10 @@ impl StateMachine for FileStore {
         let chunks = FileStore::chunks_in_use(self, now.since(Time::default()));
         chunks.into_iter().map(|hash| ChunkId(hash.0)).collect()
     }
+
+    fn file_store(&self) -> Option<&FileStore> {
+        Some(self)
+    }
 }
 
 /// Where a file store reads its contents: the chunks of the server's storage.

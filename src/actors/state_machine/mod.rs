@@ -4,11 +4,13 @@
 mod actor;
 mod chunk_reader;
 mod file_store;
+mod locks;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_files::FileStore;
 use jangada_raft::{ChunkId, Index, Time};
 use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
 
@@ -168,6 +170,12 @@ pub trait StateMachine: 'static {
     /// snapshot contains them: those of deleted data that is still being read.
     fn chunks_in_use(&mut self, _now: Time) -> BTreeSet<ChunkId> {
         BTreeSet::new()
+    }
+
+    /// Returns the file store, if this is one. Its server then expires its locks.
+    #[doc(hidden)]
+    fn file_store(&self) -> Option<&FileStore> {
+        None
     }
 }
 

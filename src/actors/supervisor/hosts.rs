@@ -102,6 +102,7 @@ impl Supervisor {
         let incarnation = self.network.incarnation(id);
         let running = launch(Launch {
             id,
+            cluster: self.network.cluster(id),
             options: self.options.raft.clone(),
             policy: self.options.snapshots,
             scrub_period: None,

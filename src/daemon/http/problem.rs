@@ -407,6 +407,13 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         | Files::TooFarAhead { .. } => Code::Overloaded,
         // Bugs, or an incompatible version: no request of a client causes these.
         Files::Malformed { .. }
+        | Files::NeedsLevel { .. }
+        | Files::UnknownLevel { .. }
+        | Files::LockLost { .. }
+        | Files::BadTtl { .. }
+        | Files::TooManyLocks { .. }
+        | Files::SecondLockInBatch
+        | Files::TooManyWaiters { .. }
         | Files::UnknownAnswer { .. }
         | Files::AlreadyAcknowledged { .. }
         | Files::UuidExists { .. }

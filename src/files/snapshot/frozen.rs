@@ -15,13 +15,15 @@ use super::super::content::{Content, Piece};
 use super::super::execute::Files;
 use super::super::file::{ContentHash, File};
 use super::super::idempotency::IdempotencyKeys;
+use super::super::level::FeatureLevel;
+use super::super::locks::Lock;
 use super::super::session::Sessions;
 use super::super::store::FileStore;
 use super::super::upload::{Base, Upload, Uploads};
 use super::order::FilesInOrder;
 use super::record::{
-    ContentSummary, LIST_PIECES, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION,
-    add_piece_hash, durable_block, is_block_boundary,
+    ContentSummary, LIST_PIECES, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, add_piece_hash,
+    durable_block, is_block_boundary,
 };
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
@@ -35,6 +37,11 @@ pub struct FrozenStore {
     sessions: Sessions,
     uploads: Uploads,
     keys: IdempotencyKeys,
+    locks: VecDeque<Lock>,
+    /// The version of the format.
+    version: u32,
+    /// The record of the feature level, unless that is the first.
+    level: Option<Record<'static>>,
     /// How many records of the first session, or else of the first client, were written: one for
     /// itself, then one for each of its answers.
     records_written: usize,
@@ -127,7 +134,7 @@ impl BlockBuilder {
 impl FrozenStore {
     pub(in super::super) fn new(store: &FileStore) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
-        let Files { catalogue, uploads, cache, .. } = files;
+        let Files { catalogue, uploads, locks, cache, .. } = files;
         let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());
         if enabled(Bug::SnapshotWithoutSessions) {
             sessions = Sessions::default();
@@ -136,12 +143,19 @@ impl FrozenStore {
             uploads = Uploads::default();
         }
         Self {
-            totals: Some(Totals::of(catalogue, &uploads, &sessions, keys)),
+            totals: Some(Totals::of(store, &uploads, &sessions)),
             has_begun: false,
             files: FilesInOrder::new(catalogue.files().clone()),
             sessions,
             uploads,
             keys: keys.clone(),
+            locks: locks.iter().copied().collect(),
+            version: store.level.snapshot_format(),
+            level: (store.level > FeatureLevel::FIRST).then(|| Record::Level {
+                level: store.level,
+                locks: locks.len() as u64,
+                ages: locks.ages().to_vec(),
+            }),
             records_written: 0,
             pending: VecDeque::new(),
             pieces_sent: 0,
@@ -170,12 +184,17 @@ impl FrozenStore {
         }
         let mut block = BlockBuilder::default();
         if !mem::replace(&mut self.has_begun, true) {
-            block.push(&[Record::Header { magic: MAGIC, version: VERSION }]);
+            block.push(&[Record::Header { magic: MAGIC, version: self.version }]);
         } else if let Some(known) = self.reuse_block() {
             return Some((known, None));
         }
-        let sections =
-            [Self::write_files, Self::write_sessions, Self::write_uploads, Self::write_clients];
+        let sections = [
+            Self::write_files,
+            Self::write_sessions,
+            Self::write_uploads,
+            Self::write_clients,
+            Self::write_locks,
+        ];
         for write in sections {
             if block.bytes.is_empty() {
                 write(self, &mut block);
@@ -183,6 +202,7 @@ impl FrozenStore {
         }
         if block.bytes.is_empty() {
             let (checksum, totals) = (self.piece_hashes, self.totals.take()?);
+            block.push(self.level.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
         let BlockBuilder { bytes, files, last_file } = block;
@@ -338,6 +358,17 @@ impl FrozenStore {
             self.records_written = 0;
             self.keys.pop_first();
             if block.ends_at((1, client)) {
+                return;
+            }
+        }
+    }
+
+    fn write_locks(&mut self, block: &mut BlockBuilder) {
+        while let Some(&lock) = self.locks.front()
+            && block.push(&[Record::Lock(lock)])
+        {
+            self.locks.pop_front();
+            if block.ends_at(lock.info.uuid.as_u64_pair()) {
                 return;
             }
         }

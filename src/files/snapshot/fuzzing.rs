@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -10,8 +11,8 @@ use uuid::Uuid;
 use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
 use crate::{
-    ChunkStore, Command, ContentHash, FileStore, IdempotencyKey, Limits, Query, Request,
-    open_session,
+    ChunkStore, Command, ContentHash, FeatureLevel, FileStore, IdempotencyKey, LockToken, Query,
+    Request, expire_locks, open_session, renew, report_ages,
 };
 
 /// Restores a store from chunks: either valid ones with some of their bytes changed, or arbitrary
@@ -46,7 +47,7 @@ const INDEX: u64 = 100;
 
 /// Returns the chunks of a store with some of everything.
 fn valid_chunks() -> Vec<Bytes> {
-    let mut store = FileStore::new(Limits::default());
+    let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
     store.apply(1, &open_session());
     let mut index = 1;
     let mut ask = |command: Command, data: &[u8]| {
@@ -69,6 +70,11 @@ fn valid_chunks() -> Vec<Bytes> {
     for offset in [0, 60] {
         ask(Command::Stage { upload: Uuid::from_u128(3), offset, onto: None }, &[9; 50]);
     }
+    for number in [4, 5] {
+        let (uuid, ttl) = (Uuid::from_u128(number), Duration::from_secs(10));
+        ask(Command::Acquire { uuid, name: format!("lock{number}"), ttl, replace: false }, b"me");
+    }
+    store.apply(INDEX, &report_ages(vec![(9, 2000)]));
     chunks(&store, None)
 }
 
@@ -146,6 +152,8 @@ fn check_usable(mut store: FileStore, disk: Option<&Disk>) {
         let request = Request { session: 1, serial: index, acknowledged: 1, command };
         store.apply(index, &request.encode(b"more"));
     }
+    store.apply(INDEX + 10, &renew(LockToken::new(Uuid::nil(), 8)));
+    store.apply(INDEX + 11, &expire_locks(vec![(Uuid::from_u128(5), 9)]));
     let again = restore_from(&chunks(&store, disk), false, disk).expect("it is a sound snapshot");
     assert_eq!(again.state_hash(), store.state_hash());
 }

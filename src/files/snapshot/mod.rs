@@ -10,7 +10,9 @@
 //! 3. blocks of sessions, with the answers that are stored for them;
 //! 4. blocks of uploads, each followed by their pieces, and by the chunks after a gap;
 //! 5. blocks of clients that use idempotency keys, with the answers that are stored for them;
-//! 6. a block with the totals, the checksum of the state, and that of the hashes of all pieces.
+//! 6. blocks of locks;
+//! 7. a block with the feature level, the totals, the checksum of the state, and that of the hashes
+//!    of all pieces.
 //!
 //! Where a block ends is decided by the uuids in it, not by counting. A file that changes therefore
 //! changes only the block that it leaves, the last one, and perhaps a piece. All other chunks are
@@ -25,6 +27,8 @@
 //! reading the file. A damaged block would not match its own hash, so the hash of a file can only
 //! be wrong if the server that took the snapshot already had the wrong one.
 //!
+//! A store at the first feature level writes version 3 of the format, which has neither locks nor
+//! a level.
 //! In versions 1 and 2 of the format, files are ordered by uuid. In version 1, blocks do not
 //! describe the pieces, and all pieces are read.
 

@@ -3,22 +3,22 @@
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
-use super::super::catalogue::Catalogue;
 use super::super::checksum;
 use super::super::chunk_cache::DurableBlock;
 use super::super::content::{Content, Piece};
 use super::super::file::ContentHash;
-use super::super::idempotency::IdempotencyKeys;
+use super::super::level::FeatureLevel;
 use super::super::limits::MAX_DATA;
+use super::super::locks::Lock;
 use super::super::name::FileName;
 use super::super::session::Sessions;
-use super::super::store::state_hash;
+use super::super::store::FileStore;
 use super::super::upload::Uploads;
 
 pub(super) const MAGIC: &str = "jangada files";
 
-/// The version of the format that this code writes. It also reads the earlier ones.
-pub(super) const VERSION: u32 = 3;
+/// The latest version of the format. Which one is written depends on the feature level.
+pub(super) const VERSION: u32 = 4;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
@@ -98,6 +98,14 @@ pub(in super::super) enum Record<'a> {
     PieceHashes {
         checksum: u64,
     },
+    Lock(Lock),
+    /// What a store above the first level has besides. Comes after the locks.
+    Level {
+        level: FeatureLevel,
+        /// How many locks there are.
+        locks: u64,
+        ages: Vec<(u64, u64)>,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -109,17 +117,12 @@ pub(in super::super) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn of(
-        catalogue: &Catalogue,
-        uploads: &Uploads,
-        sessions: &Sessions,
-        keys: &IdempotencyKeys,
-    ) -> Self {
+    pub(super) fn of(store: &FileStore, uploads: &Uploads, sessions: &Sessions) -> Self {
         Self {
-            files: catalogue.len() as u64,
+            files: store.files.catalogue.len() as u64,
             sessions: sessions.len() as u64,
             uploads: uploads.len() as u64,
-            state_hash: state_hash(catalogue, uploads, sessions, keys),
+            state_hash: store.state_hash_with(uploads, sessions),
         }
     }
 

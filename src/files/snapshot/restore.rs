@@ -13,6 +13,8 @@ use super::super::command::IdempotencyKey;
 use super::super::content::{Content, Piece, TAIL_BYTES};
 use super::super::execute::Files;
 use super::super::file::{ContentHash, File};
+use super::super::level::FeatureLevel;
+use super::super::locks::Lock;
 use super::super::reply::EncodedReply;
 use super::super::session::Session;
 use super::super::store::FileStore;
@@ -42,6 +44,10 @@ pub struct Restore {
     has_unconfirmed: bool,
     /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
     has_lost: bool,
+    /// How many locks were read, including those of files that were lost.
+    locks: u64,
+    /// Whether some were lost. Their files would never expire.
+    lacks_locks: bool,
     /// What the snapshot contains, according to its end.
     end: Option<Totals>,
 }
@@ -58,6 +64,9 @@ enum Position {
     Upload(UploadKey),
     /// A client that uses keys, or an answer that is stored for it.
     Client(u64, Option<u64>),
+    /// A lock, by the index of its token.
+    Lock(u64),
+    Level,
     PieceHashes,
     End,
 }
@@ -152,6 +161,14 @@ impl Position {
             }
             (Record::Reply { .. } | Record::KeyedReply { .. }, _) => {
                 return Err("it has an answer of no client");
+            }
+            (Record::Lock(_) | Record::Level { .. }, _) if version < 4 => {
+                return Err("it has a record of a later format");
+            }
+            (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
+            (Record::Level { .. }, _) => Self::Level,
+            (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
+                return Err("it has locks, and no feature level");
             }
             (Record::Pieces { .. }, _) => return Ok(()),
             (Record::PieceHashes { .. }, _) => Self::PieceHashes,
@@ -292,6 +309,8 @@ impl Restore {
             piece_hashes: 0,
             has_unconfirmed: false,
             has_lost: false,
+            locks: 0,
+            lacks_locks: false,
             end: None,
         }
     }
@@ -329,7 +348,7 @@ impl Restore {
     /// Returns how many files are missing; `None` if something else is, too.
     #[doc(hidden)]
     pub fn accept_losses(&mut self) -> Option<u64> {
-        let missing = self.end?.missing_files(&self.totals());
+        let missing = self.end?.missing_files(&self.totals()).filter(|_| !self.lacks_locks);
         self.set_valid_end();
         missing
     }
@@ -377,8 +396,8 @@ impl Restore {
         self.block = match self.last {
             Position::File(_, last) if only_files && self.store.files.cache.has_store() => {
                 let mut block = durable_block(id, chunk, files, last);
-                // The next snapshot must contain a block in the current format instead.
-                block.is_complete &= self.version == VERSION;
+                // Earlier formats order files differently: the next snapshot needs other blocks.
+                block.is_complete &= self.version >= 3;
                 Some(Rc::new(block))
             }
             _ => None,
@@ -402,6 +421,7 @@ impl Restore {
         }
         let mut store = self.store;
         store.files.catalogue.pack();
+        store.files.locks.clear_touched();
         store.advance_applied(index);
         let limits = store.history.limits().clone();
         Ok(store.with_history(limits))
@@ -410,8 +430,7 @@ impl Restore {
     /// Returns what the end of the snapshot has to state if it contains exactly what was fed so
     /// far.
     fn totals(&self) -> Totals {
-        let FileStore { files, sessions, keys, .. } = &self.store;
-        Totals::of(&files.catalogue, &files.uploads, sessions, keys)
+        Totals::of(&self.store, &self.store.files.uploads, &self.store.sessions)
     }
 
     /// Ends the snapshot with the right totals, whatever was fed.
@@ -475,6 +494,25 @@ impl Restore {
                 return Err("the hashes of the pieces are not those of the snapshot");
             }
             Record::End(totals) => self.end = Some(totals),
+            Record::Lock(lock) => self.take_lock(lock)?,
+            Record::Level { level, locks, ages } => {
+                if !(FeatureLevel::LOCKS..=FeatureLevel::NEWEST).contains(&level) {
+                    return Err("it has an unknown feature level");
+                }
+                (self.store.level, self.lacks_locks) = (level, locks != self.locks);
+                self.store.files.locks.set_ages(ages);
+            }
+        }
+        Ok(())
+    }
+
+    fn take_lock(&mut self, lock: Lock) -> Result<(), Fault> {
+        let Files { catalogue, locks, .. } = &mut self.store.files;
+        self.locks += 1;
+        match catalogue.get(lock.info.uuid) {
+            Some(_) if locks.of_file(lock.info.uuid).is_none() => locks.put(lock),
+            None if self.has_lost => {}
+            _ => return Err("it has a lock without a file of its own"),
         }
         Ok(())
     }

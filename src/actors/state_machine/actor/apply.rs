@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
+use jangada_files::reports_ages;
 use jangada_invariants::{EntryDigest, Fact};
 use jangada_museum::{Bug, enabled};
 use jangada_net::Response;
@@ -106,6 +107,7 @@ impl StateMachineActor {
                 self.report_applied(index, entry, &output);
             }
             self.shared.set_applied(index);
+            self.note_locks(entry);
             if let Some(hash) = self.machine.state_hash() {
                 self.shared.record_state_hash(index, hash);
             }
@@ -128,6 +130,7 @@ impl StateMachineActor {
             metrics.record_applied(done, took);
         }
         self.report_size();
+        self.tend_locks(ctx);
         self.answer_waiting(ctx);
         if done < count {
             let first = Index(batch.first.0 + done as u64);
@@ -172,7 +175,9 @@ impl StateMachineActor {
             return Bytes::new();
         }
         // Described first: once it is applied, every command looks like a duplicate.
-        let description = record_event.then(|| self.machine.describe(command));
+        // Reports of the ages of locks would drown all other events.
+        let is_routine = self.machine.file_store().is_some() && reports_ages(command);
+        let description = (record_event && !is_routine).then(|| self.machine.describe(command));
         let answer = self.machine.apply(index, command);
         // A failed read is not a refusal: the command will be applied again.
         if let Some(mut command) = description.filter(|_| self.lost.get().is_none()) {

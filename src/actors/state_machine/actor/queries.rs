@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, MessageResult};
 use jangada_museum::{Bug, enabled};
-use jangada_net::{CallError, Response};
+use jangada_net::CallError;
 use jangada_raft::Refusal;
 
 use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
@@ -73,11 +73,10 @@ impl StateMachineActor {
                 self.pause_queries(ctx);
             }
             if self.lost.get().is_none() {
-                let result = match output.len() > MAX_ANSWER {
-                    true => Err(CallError::Refused(Refusal::TooLarge)),
-                    false => Ok(Response { index: self.shared.applied(), answer: output }),
+                return match output.len() > MAX_ANSWER {
+                    true => answer(query.reply, Err(CallError::Refused(Refusal::TooLarge))),
+                    false => self.answer_or_hold(query, output, ctx),
                 };
-                return answer(query.reply, result);
             }
         }
         self.waiting.push(Query { index: self.shared.applied(), ..query });

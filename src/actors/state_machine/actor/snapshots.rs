@@ -129,6 +129,8 @@ impl StateMachineActor {
         }
         self.shared.set_applied(index);
         self.report_size();
+        self.note_restored_locks();
+        self.tend_locks(ctx);
         if self.recorder.has_monitor() {
             let (server, digest) = (self.id, self.digest(index));
             self.recorder.report(&Fact::Restored { server, index, digest });

@@ -7,21 +7,19 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::IdempotencyKey;
+use crate::testing::acquire;
+use crate::{FeatureLevel, IdempotencyKey, LockToken, raise_level, renew, report_ages, stamp};
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
 type Golden = (u64, [u8; 32], Vec<Vec<u8>>);
-
-/// The snapshot covers this entry.
-const INDEX: u64 = 12;
 
 fn path(version: u32) -> PathBuf {
     let folder = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/files"));
     folder.join(format!("v{version}.snapshot"))
 }
 
-/// Returns the store of the golden snapshots. It must not change, either.
-fn store() -> Harness {
+/// Returns the store of a golden snapshot. It must not change, either.
+fn store(version: u32) -> Harness {
     let mut harness = Harness::new();
     harness.create(1 << 100, "small", b"hello").unwrap();
     harness.create(2 << 100, "one piece", &pattern(20_000, 1)).unwrap();
@@ -40,7 +38,17 @@ fn store() -> Harness {
     let command = Command::Append { file: "small".to_owned() };
     let request = Request { session: harness.session, serial: 100, acknowledged: 90, command };
     harness.apply(request.encode_keyed(key, b", world")).unwrap();
-    assert_eq!(harness.log.len() as u64, INDEX);
+    if version >= 4 {
+        harness.apply(raise_level(FeatureLevel::LOCKS)).unwrap();
+        harness.serial = 100;
+        for (number, name) in [(5 << 100, "held"), (6 << 100, "revoked")] {
+            let payload = harness.request(acquire(number, name), b"holder");
+            harness.apply(stamp(payload, uuid(77))).unwrap();
+        }
+        harness.apply(stamp(renew(LockToken::new(uuid(77), 14)), uuid(77))).unwrap();
+        harness.rename("revoked", "renamed").unwrap();
+        harness.apply(report_ages(vec![(15, 2500), (16, 700)])).unwrap();
+    }
     harness
 }
 
@@ -48,7 +56,7 @@ fn store() -> Harness {
 #[test]
 #[ignore = "writes the golden file of the current format, which is there"]
 fn write_golden_files_of_snapshots() {
-    let Harness { store, .. } = store();
+    let Harness { store, .. } = store(record::VERSION);
     let chunks = chunks(store.freeze()).into_iter().map(|(_, bytes)| bytes.to_vec()).collect();
     let golden: Golden = (store.state_hash(), store.digest().0, chunks);
     fs::write(path(record::VERSION), postcard::to_stdvec(&golden).unwrap()).unwrap();
@@ -60,8 +68,8 @@ fn read(version: u32) -> Golden {
 
 #[test]
 fn golden_snapshots_are_restored() {
-    let Harness { store: expected, session, .. } = store();
     for version in 1..=record::VERSION {
+        let Harness { store: expected, session, log, .. } = store(version);
         let (state_hash, digest, chunks) = read(version);
         assert_eq!((expected.state_hash(), expected.digest().0), (state_hash, digest));
         let chunks: Vec<Bytes> = chunks.into_iter().map(Bytes::from).collect();
@@ -73,16 +81,15 @@ fn golden_snapshots_are_restored() {
         let named = chunks.iter().map(|chunk| (blake3::hash(chunk).into(), chunk.clone()));
         *chunk_store.snapshot.borrow_mut() = named.clone().map(|(id, _)| id).collect();
         chunk_store.chunks.borrow_mut().extend(named);
-        let (on_disk, read) = chunk_store.try_restore(&store, INDEX).unwrap();
+        let (on_disk, read) = chunk_store.try_restore(&store, log.len() as u64).unwrap();
         let pieces = 4;
         assert_eq!(read, if version == 1 { chunks.len() } else { chunks.len() - pieces });
 
         for store in [in_memory, on_disk] {
             assert_eq!((store.state_hash(), store.digest().0), (state_hash, digest));
-            // The next snapshot is in the current format.
+            // The next snapshot is in the format of its feature level.
             assert_eq!(chunks_of(&store), chunks_of(&expected));
-            let log = vec![Bytes::new(); INDEX as usize];
-            let mut harness = Harness { store, log, session, serial: 100 };
+            let mut harness = Harness { store, log: log.clone(), session, serial: 200 };
             assert_eq!(harness.cat("small").unwrap(), b"hello, world");
             for (file, mut plain) in [
                 ("one piece", pattern(20_000, 1)),
@@ -103,6 +110,9 @@ fn golden_snapshots_are_restored() {
 /// Servers with equal states must have equal chunks, even if they run different builds.
 #[test]
 fn golden_snapshot_is_what_is_written_now() {
-    let (.., golden) = read(record::VERSION);
-    assert!(chunks(store().store.freeze()).iter().map(|(_, bytes)| &bytes[..]).eq(golden));
+    for version in FeatureLevel::FIRST.snapshot_format()..=record::VERSION {
+        let (.., golden) = read(version);
+        let written = chunks(store(version).store.freeze());
+        assert!(written.iter().map(|(_, bytes)| &bytes[..]).eq(golden), "format {version}");
+    }
 }

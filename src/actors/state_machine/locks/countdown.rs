@@ -1,0 +1,175 @@
+//! Decides when locks expire.
+//!
+//! Every server notes on its own clock when it has applied the last renewal of each lock. That is
+//! after the holder sent it, so the count is never early, and whoever leads next goes on with it.
+//! A server that restarts forgets these times. So the leader also logs how far it has counted, and
+//! a successor takes the longer of the two counts.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_files::{LockInfo, MAX_AGES, MAX_EXPIRED, MAX_TTL, expire_locks, report_ages};
+use jangada_raft::{Term, Time};
+
+/// How long a new leader expires nothing, so that holders can find it.
+const GRACE: Duration = Duration::from_millis(500);
+/// How long after its time a lock gets no more grace: elections may follow each other for ever.
+const MAX_GRACE: Duration = Duration::from_secs(1);
+/// How often the leader logs its counts, and repeats an expiry that was not applied.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Locks whose ages differ by less are reported as one, with the lowest age.
+const AGE_STEP: Duration = Duration::from_millis(100);
+
+/// The time that each lock has left, on the server's own clock.
+#[derive(Default)]
+pub(in super::super) struct Countdown {
+    /// By the indexes of the tokens, at most [`jangada_files::MAX_LOCKS`].
+    counts: BTreeMap<u64, Count>,
+    /// The same indexes, by when they are due.
+    due: BTreeSet<(Time, u64)>,
+    /// When the store's last report was applied, until it is taken into the counts.
+    reported_at: Option<Time>,
+    /// The term in which this server has last led, and when its grace ends.
+    office: Option<(Term, Time)>,
+    next_report: Time,
+}
+
+#[derive(Clone, Copy)]
+struct Count {
+    lock: LockInfo,
+    /// A time by which its last renewal had been applied.
+    since: Time,
+    /// When to propose its expiry.
+    due: Time,
+}
+
+impl Countdown {
+    pub(in super::super) fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+
+    /// Records the state of the lock that was acquired at this index; `None` if it is gone.
+    pub(in super::super) fn note(&mut self, index: u64, lock: Option<LockInfo>, now: Time) {
+        let before = self.counts.remove(&index);
+        if let Some(before) = before {
+            self.due.remove(&(before.due, index));
+        }
+        if let Some(lock) = lock {
+            let unchanged = before.filter(|before| before.lock == lock);
+            self.count(lock, unchanged.map_or(now, |before| before.since));
+        }
+    }
+
+    /// Records that the store has a new report of ages.
+    pub(in super::super) fn note_report(&mut self, now: Time) {
+        self.reported_at = Some(now);
+    }
+
+    /// Replaces all locks with those of a state that was restored.
+    pub(in super::super) fn restore(&mut self, locks: impl Iterator<Item = LockInfo>, now: Time) {
+        let before = mem::take(&mut self.counts);
+        self.due.clear();
+        for lock in locks {
+            let unchanged = before.get(&lock.token.index()).filter(|before| before.lock == lock);
+            self.count(lock, unchanged.map_or(now, |before| before.since));
+        }
+        self.note_report(now);
+    }
+
+    /// Adds what the leader of this term has to propose now, and returns when to ask again. `ages`
+    /// is the store's last report.
+    pub(in super::super) fn lead(
+        &mut self,
+        term: Term,
+        ages: &[(u64, u64)],
+        now: Time,
+        proposals: &mut Vec<Bytes>,
+    ) -> Time {
+        let grace_ends = match self.office {
+            Some((led, grace_ends)) if led == term => grace_ends,
+            _ => self.take_office(term, now),
+        };
+        if let Some(reported_at) = self.reported_at.take() {
+            self.adopt(ages, reported_at);
+        }
+        let with_grace = |due: Time| due.max(grace_ends.min(due + MAX_GRACE));
+        let mut expired = Vec::new();
+        while let Some(&(due, index)) = self.due.first()
+            && with_grace(due) <= now
+            && let Some(count) = self.counts.get_mut(&index)
+        {
+            expired.push((count.lock.uuid, count.lock.renewed));
+            count.due = now + INTERVAL;
+            self.due.pop_first();
+            self.due.insert((count.due, index));
+        }
+        proposals.extend(expired.chunks(MAX_EXPIRED).map(|due| expire_locks(due.to_vec())));
+        // The clock may have been set back.
+        self.next_report = self.next_report.min(now + INTERVAL);
+        if self.next_report <= now {
+            self.next_report = now + INTERVAL;
+            let ages = self.ages(now);
+            if !ages.is_empty() {
+                proposals.push(report_ages(ages));
+            }
+        }
+        let next_due = self.due.first().map(|&(due, _)| with_grace(due));
+        next_due.map_or(self.next_report, |due| due.min(self.next_report))
+    }
+
+    /// Returns when the grace ends.
+    fn take_office(&mut self, term: Term, now: Time) -> Time {
+        (self.office, self.next_report) = (Some((term, now + GRACE)), now);
+        now + GRACE
+    }
+
+    fn count(&mut self, lock: LockInfo, since: Time) {
+        let (index, due) = (lock.token.index(), since + lock.ttl);
+        if let Some(before) = self.counts.insert(index, Count { lock, since, due }) {
+            self.due.remove(&(before.due, index));
+        }
+        self.due.insert((due, index));
+    }
+
+    /// Takes over the counts of a report where they are longer. An entry is at least as old as any
+    /// later one.
+    fn adopt(&mut self, ages: &[(u64, u64)], reported_at: Time) {
+        let longer = self.counts.values().filter_map(|count| {
+            let later = ages.partition_point(|&(index, _)| index < count.lock.renewed);
+            let age = Duration::from_millis(ages.get(later)?.1).min(MAX_TTL);
+            let since = Time::default() + reported_at.since(Time::default() + age);
+            (since < count.since).then_some((count.lock, since))
+        });
+        for (lock, since) in longer.collect::<Vec<_>>() {
+            self.count(lock, since);
+        }
+    }
+
+    /// Returns the ages of the last renewals, for [`report_ages`].
+    fn ages(&self, now: Time) -> Vec<(u64, u64)> {
+        let mut all: Vec<_> = self
+            .counts
+            .values()
+            .map(|count| (count.lock.renewed, now.since(count.since)))
+            .collect();
+        all.sort_unstable_by_key(|&(index, _)| Reverse(index));
+        let mut step = AGE_STEP;
+        loop {
+            let (mut ages, mut last) = (Vec::new(), Duration::ZERO);
+            for &(index, age) in &all {
+                if age >= last + step {
+                    ages.push((index, age.as_millis() as u64));
+                    last = age;
+                }
+            }
+            if ages.len() <= MAX_AGES {
+                ages.reverse();
+                return ages;
+            }
+            step *= 2;
+        }
+    }
+}

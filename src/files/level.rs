@@ -1,0 +1,188 @@
+//! Feature levels, with which servers of two versions share one log.
+//!
+//! To add a level: give it a constant here and make it [`FeatureLevel::NEWEST`], name its commands
+//! in [`Command::level`] and [`Operation::level`], and its snapshots in
+//! [`FeatureLevel::snapshot_format`]. Below it, the state, its hash and its snapshots must stay
+//! what they are, byte for byte.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::Command;
+use super::operation::Operation;
+use super::refusal::Refusal;
+
+/// What all servers of a cluster understand. It is part of the replicated state, and only rises.
+///
+/// An entry that needs a higher level changes nothing, just as on an older server, for which it is
+/// not a command. So old and new servers have the same state until the level is raised.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FeatureLevel(u32);
+
+impl FeatureLevel {
+    /// Files, sessions, idempotency keys, conditions and batches.
+    pub const FIRST: Self = Self(1);
+    /// Adds files with a time to live: locks, elections and presence.
+    pub const LOCKS: Self = Self(2);
+    /// The highest level that this version understands.
+    pub const NEWEST: Self = Self::LOCKS;
+
+    /// Returns the level with this number, which may be one of a later version.
+    pub const fn new(number: u32) -> Self {
+        Self(number)
+    }
+
+    /// Returns its number.
+    pub const fn get(self) -> u32 {
+        self.0
+    }
+
+    /// Returns the version of the format in which a store at this level writes its snapshots.
+    pub(super) fn snapshot_format(self) -> u32 {
+        if self < Self::LOCKS { 3 } else { 4 }
+    }
+
+    /// Checks that this level has what `needed` brings.
+    pub(super) fn require(self, needed: Self) -> Result<(), Refusal> {
+        if self < needed { Err(Refusal::NeedsLevel { needed, level: self }) } else { Ok(()) }
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Command {
+    /// Returns the level that it needs, with all commands in it.
+    pub(super) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Stage { .. }
+            | Self::Create { .. }
+            | Self::Append { .. }
+            | Self::AppendStaged { .. }
+            | Self::Delete { .. }
+            | Self::Rename { .. }
+            | Self::Discard { .. }
+            | Self::RenameFolder { .. } => FeatureLevel::FIRST,
+            Self::If { command, .. } | Self::IfVersion { command, .. } => command.level(),
+            Self::Batch { parts } => {
+                parts.iter().map(|part| part.command.level()).max().unwrap_or_default()
+            }
+            Self::Acquire { .. } | Self::Release { .. } => FeatureLevel::LOCKS,
+            Self::IfLock { command, .. } => command.level().max(FeatureLevel::LOCKS),
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the level below which it changes nothing.
+    pub(super) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::OpenSession
+            | Self::CloseSession { .. }
+            | Self::Request(_)
+            | Self::Keyed(..)
+            | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
+            Self::Stamped { request, .. } => request.command.level().max(FeatureLevel::LOCKS),
+            Self::Renew { .. } | Self::Expire(_) | Self::Ages(_) => FeatureLevel::LOCKS,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::super::testing::{Harness, acquire, append, uuid};
+    use super::super::{
+        Answer, IdempotencyKey, LockToken, Query, Request, expire_locks, open_session_at,
+        raise_level, raised_level, renew, report_ages,
+    };
+    use super::*;
+
+    const NEEDS_LOCKS: Refusal =
+        Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };
+
+    fn snapshot(harness: &Harness) -> Vec<Bytes> {
+        let mut frozen = harness.store.freeze();
+        std::iter::from_fn(|| frozen.next_chunk()?.1).collect()
+    }
+
+    /// For an older server these entries are malformed, and change nothing.
+    #[test]
+    fn entries_of_a_higher_level_leave_sessions_and_keys_untouched() {
+        let mut harness = Harness::new();
+        harness.create(1, "a", b"x").unwrap();
+        let before = (harness.store.state_hash(), snapshot(&harness));
+        let token = LockToken::new(uuid(0), 2);
+        let key = IdempotencyKey { client: 5, serial: 1, fingerprint: 7 };
+        let mut payloads =
+            vec![renew(token), expire_locks(vec![(uuid(1), 2)]), report_ages(vec![(2, 1000)])];
+        for command in [
+            acquire(2, "lock"),
+            acquire(2, "lock").if_revision("a", 1),
+            Command::Release { token },
+            append("a").if_lock(token),
+            Command::batch([(append("a"), &b""[..]), (acquire(2, "lock"), b"")]).0,
+        ] {
+            let request = Request { session: 1, serial: 9, acknowledged: 9, command };
+            payloads.extend([request.encode(b""), request.encode_keyed(key, b"")]);
+        }
+        for payload in payloads {
+            assert!(payload[0] > 3, "an older server knows operations 0 to 3");
+            assert_eq!(harness.apply(payload), Err(NEEDS_LOCKS));
+            assert_eq!((harness.store.state_hash(), snapshot(&harness)), before);
+        }
+    }
+
+    #[test]
+    fn a_new_command_in_an_old_operation_is_malformed() {
+        let mut harness = Harness::with_locks();
+        let request = Request { session: 1, serial: 1, acknowledged: 1, command: acquire(1, "a") };
+        let payload = postcard::to_stdvec(&Operation::Request(request)).unwrap();
+        assert!(matches!(harness.apply(payload), Err(Refusal::Malformed { .. })));
+    }
+
+    #[test]
+    fn the_level_only_rises_and_survives_a_snapshot() {
+        let (mut harness, newest) = (Harness::new(), FeatureLevel::NEWEST);
+        assert_eq!(harness.query(&Query::Level), Ok(Answer::Level(FeatureLevel::FIRST)));
+        let (hash, level) = (harness.store.state_hash(), FeatureLevel::new(newest.get() + 1));
+        assert_eq!(harness.apply(raise_level(level)), Err(Refusal::UnknownLevel { level, newest }));
+        for level in [newest, newest, FeatureLevel::FIRST, FeatureLevel::new(0)] {
+            assert_eq!(raised_level(&raise_level(level)), Some(level));
+            assert_eq!(harness.apply(raise_level(level)), Ok(Answer::Level(newest)));
+        }
+        assert_ne!(harness.store.state_hash(), hash);
+        harness.restart_from_snapshot();
+        harness.run(acquire(1, "lock"), b"").unwrap();
+    }
+
+    #[test]
+    fn the_entry_that_opens_a_session_can_raise_the_level() {
+        let (mut harness, payload) = (Harness::new(), open_session_at(FeatureLevel::LOCKS));
+        assert_eq!(raised_level(&payload), Some(FeatureLevel::LOCKS));
+        assert_eq!(harness.apply(payload), Ok(Answer::SessionOpened { session: 2 }));
+        harness.session = 2;
+        harness.run(acquire(1, "lock"), b"").unwrap();
+    }
+
+    #[test]
+    fn a_restored_store_has_the_level_of_its_snapshot() {
+        let mut restore = Harness::with_locks().store.restore();
+        for chunk in snapshot(&Harness::new()) {
+            restore.feed(blake3::hash(&chunk).into(), &chunk).unwrap();
+        }
+        assert_eq!(restore.finish(1).unwrap().level(), FeatureLevel::FIRST);
+    }
+}
