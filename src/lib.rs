@@ -91,12 +91,12 @@
 pub mod actors {
     pub use jangada_actors::{
         CallError, Client, ClientError, ClientResponse, Clock, ClockKind, ClockSkew, ClusterStatus,
-        ClusterView, Condition, Connection, Consistency, DisturbError, Event, EventKind, InFlight,
-        LogLine, Loss, Meant, Membership, MetricsSink, NotDone, Observation, Order, OrderError,
-        ParseTraceError, PeerTransport, Proposer, Recorder, Replica, ReplicaHandle, ReplicaOptions,
-        RequestError, Response, Sandbox, SandboxOptions, ServerStatus, Servers, SnapshotPolicy,
-        Source, StartError, StateMachine, StateMachineClient, StateMachineFactory, StateRestorer,
-        StateSnapshot, TraceEvent, TraceKind, Traffic, run,
+        ClusterView, Condition, Connection, Consistency, DisturbError, Event, EventKind, Holder,
+        InFlight, Lock, LogLine, Loss, Meant, Membership, MetricsSink, NotDone, Observation, Order,
+        OrderError, ParseTraceError, PeerTransport, Proposer, Recorder, Replica, ReplicaHandle,
+        ReplicaOptions, RequestError, Response, Sandbox, SandboxOptions, ServerStatus, Servers,
+        SnapshotPolicy, Source, StartError, StateMachine, StateMachineClient, StateMachineFactory,
+        StateRestorer, StateSnapshot, TraceEvent, TraceKind, Traffic, run,
     };
 }
 

@@ -46,7 +46,8 @@ pub use call::Proposer;
 #[cfg(feature = "tcp")]
 pub use client::Connection;
 pub use client::{
-    Client, ClientError, ClientResponse, Loss, NotDone, RequestError, Source, StateMachineClient,
+    Client, ClientError, ClientResponse, Holder, Lock, Loss, NotDone, RequestError, Source,
+    StateMachineClient,
 };
 pub use clock::{Clock, ClockSkew};
 pub use event::{Event, EventKind};
@@ -74,7 +75,7 @@ pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use chronicle::Chronicle;
-pub use client::{Renewal, Tenure};
+pub use client::{LockRequest, Renewal, Tenure};
 pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,

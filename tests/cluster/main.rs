@@ -11,6 +11,7 @@
 //! | `clocks` | servers whose clocks run at a wrong rate, or jump |
 //! | `disks` | slow, stalled and failing disks, and stalled state machines |
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
+//! | `guards` | holders of locks that pause, are cut off, reconnect or die |
 //! | `reads` | linearizable reads from every server |
 //! | `load` | 100,000 proposals at once, 64 MiB at once |
 //! | `members` | members that hand over the leadership, or rejoin without their disk |
@@ -26,6 +27,7 @@ mod clients;
 mod clocks;
 mod crashes;
 mod disks;
+mod guards;
 mod lifetime;
 mod links;
 mod load;

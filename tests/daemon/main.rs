@@ -19,6 +19,7 @@ mod damage;
 mod durability;
 mod execution_modes;
 mod faults;
+mod guards;
 mod lifecycle;
 mod load;
 mod manual;

@@ -1,5 +1,8 @@
 //! The client of the replicated file store, which has every change applied exactly once.
 
+mod acquire;
+mod guard;
+mod holders;
 mod locks;
 mod read;
 mod session;
@@ -18,6 +21,9 @@ use jangada_raft::{Index, ServerId, Time};
 use rand::Rng;
 use uuid::Uuid;
 
+pub use acquire::LockRequest;
+pub use guard::Lock;
+pub use holders::Holder;
 use session::Serials;
 pub use write::Source;
 

@@ -1,0 +1,149 @@
+//! Takes locks, with or without waiting, and releases them.
+
+use std::time::Duration;
+
+use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusal};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Client, ClientError};
+use crate::client::{MAX_RETRY_DELAY, NotDone, Tenure, Timeout};
+
+/// A request for a file with a time to live.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct LockRequest<'a> {
+    pub name: &'a str,
+    pub value: &'a [u8],
+    pub ttl: Duration,
+    /// Whether it takes the place of a file with this name.
+    pub replace: bool,
+}
+
+impl Client {
+    /// Takes a lock if it is free: creates a file with this content, which the cluster deletes
+    /// unless it is [renewed](Self::renew) within each `ttl`. Count that time from before this
+    /// call. [`lock`](Self::lock) also waits, renews, and tells when the lock is lost.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says; refused with [`Refusal::NameExists`] if the lock is held.
+    pub async fn take(
+        &self,
+        name: &str,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<LockInfo, ClientError> {
+        let request = LockRequest { name, value: value.as_ref(), ttl, replace: false };
+        self.send_acquire(request).await
+    }
+
+    /// Releases a lock, so that the next waiter gets it.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says; refused with [`Refusal::LockLost`] if it is gone already.
+    pub async fn release(&self, token: LockToken) -> Result<(), ClientError> {
+        self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
+    }
+
+    /// Waits this long at most for a lock, also while the cluster cannot be reached. Its time is
+    /// not over when it is returned.
+    #[doc(hidden)]
+    pub async fn acquire(
+        &self,
+        request: LockRequest<'_>,
+        wait: Duration,
+    ) -> Result<(LockInfo, Tenure), ClientError> {
+        let (wait, mut place) = (Timeout { from: Instant::now(), length: wait }, None);
+        loop {
+            let turn = match wait.has_expired() {
+                true => Ok(()),
+                // One more attempt follows the time limit, and says why there is no lock.
+                false => {
+                    let turn = self.wait_for_turn(request.name, &mut place);
+                    timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
+                }
+            };
+            let error = match turn {
+                Ok(()) => match self.try_acquire(request, &wait).await {
+                    Ok(held) => return Ok(held),
+                    Err(error) => error,
+                },
+                Err(error) => error,
+            };
+            let pause = match error {
+                _ if wait.has_expired() => return Err(error),
+                // Another was faster: join the queue.
+                ClientError::Refused(Refusal::NameExists { .. }) => Duration::from_millis(1),
+                ClientError::NotDone(_) => MAX_RETRY_DELAY,
+                _ => return Err(error),
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Makes one request for a lock, and repeats it until its outcome is known. A new one would
+    /// find the lock taken by this client itself, and wait for that to expire.
+    async fn try_acquire(
+        &self,
+        request: LockRequest<'_>,
+        wait: &Timeout,
+    ) -> Result<(LockInfo, Tenure), ClientError> {
+        let (one, other) = self.new_uuid().as_u64_pair();
+        let client = (one ^ other) | IdempotencyKey::ONE_SHOT;
+        let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: other });
+        let (began, mut may_be_held) = (Instant::now(), false);
+        let lock = loop {
+            match keyed.send_acquire(request).await {
+                Err(ClientError::Unknown) => may_be_held = true,
+                Err(ClientError::NotDone(_)) if may_be_held => {}
+                done => break done?,
+            }
+            if wait.has_expired() {
+                return Err(ClientError::Unknown);
+            }
+            sleep(MAX_RETRY_DELAY).await;
+        };
+        let mut tenure = Tenure::new(request.ttl, began);
+        // The answer may be older than the lock's time to live.
+        while !tenure.is_fresh() {
+            let sent = Instant::now();
+            match self.renew(lock.token).await {
+                Ok(_) => tenure.confirm(sent),
+                Err(ClientError::Refused(_)) => {
+                    return Err(ClientError::NotDone(NotDone::Timeout(began.elapsed())));
+                }
+                Err(_) => sleep(MAX_RETRY_DELAY).await,
+            }
+            if Instant::now() < tenure.deadline() {
+                break;
+            }
+            if wait.has_expired() {
+                return Err(ClientError::Unknown);
+            }
+        }
+        Ok((lock, tenure))
+    }
+
+    async fn send_acquire(&self, request: LockRequest<'_>) -> Result<LockInfo, ClientError> {
+        let LockRequest { name, value, ttl, replace } = request;
+        let command = Command::Acquire { uuid: self.new_uuid(), name: name.into(), ttl, replace };
+        match self.change_after_idling(command, value).await? {
+            Answer::Acquired { lock, .. } => Ok(lock),
+            _ => Err(Refusal::UnknownAnswer { bytes: 0 }.into()),
+        }
+    }
+
+    /// Makes a change, in a new session if need be: neither waiting nor renewing keeps one open.
+    async fn change_after_idling(
+        &self,
+        command: Command,
+        data: &[u8],
+    ) -> Result<Answer, ClientError> {
+        let done = match self.change(command.clone(), data).await {
+            Err(ClientError::Refused(Refusal::SessionExpired { .. })) => {
+                self.change(command, data).await
+            }
+            done => done,
+        };
+        Ok(done?.answer)
+    }
+}

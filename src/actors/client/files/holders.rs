@@ -1,0 +1,97 @@
+//! Tells who holds a lock, who has won an election, and who is present.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_files::{Answer, FileName, LockToken, MAX_PAGE, MAX_READ, Query, Refusal};
+
+use super::{Client, ClientError};
+
+/// The time between two queries for the next holder.
+const POLL: Duration = Duration::from_millis(100);
+
+/// A file with a time to live, and what its holder has written into it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The name of the file.
+    pub name: FileName,
+    /// Its content, up to [`MAX_READ`] bytes.
+    pub value: Bytes,
+    /// The holder's fencing token.
+    pub token: LockToken,
+    /// How long the file outlives the last renewal.
+    pub ttl: Duration,
+}
+
+impl Client {
+    /// Returns who holds a lock; `None` if no file with a time to live has this name.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn holder(&self, name: &str) -> Result<Option<Holder>, ClientError> {
+        let fetch = Query::Fetch { file: name.to_owned(), offset: 0, limit: MAX_READ as u64 };
+        match self.query(fetch.with_locks()).await {
+            Ok(done) => Ok(Holder::of(done.answer).filter(|it| it.name.as_str() == name)),
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits until a lock has a holder whose token is not `known`, also while the cluster cannot be
+    /// reached. It asks ten times a second, so it may miss a holder that stays for less.
+    ///
+    /// # Errors
+    /// If the query is refused.
+    pub async fn next_holder(
+        &self,
+        name: &str,
+        known: Option<LockToken>,
+    ) -> Result<Holder, ClientError> {
+        loop {
+            match self.holder(name).await {
+                Ok(Some(holder)) if Some(holder.token) != known => return Ok(holder),
+                Ok(_) | Err(ClientError::NotDone(_)) => tokio::time::sleep(POLL).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns the holders of all locks whose names continue this prefix, such as `workers/`, by
+    /// name. Each takes a query of its own, so some may be slightly older than others.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, ClientError> {
+        let (mut holders, mut after) = (Vec::new(), prefix.to_owned());
+        loop {
+            let list = Query::List { after: Some(after), limit: MAX_PAGE as u64 };
+            let Answer::WithLocks { answer, locks } = self.query(list.with_locks()).await?.answer
+            else {
+                return Ok(holders);
+            };
+            let Answer::List { files, more } = *answer else { return Ok(holders) };
+            for file in &files {
+                if !file.name.as_str().starts_with(prefix) {
+                    return Ok(holders);
+                }
+                if locks.iter().any(|lock| lock.uuid == file.uuid) {
+                    holders.extend(self.holder(file.name.as_str()).await?);
+                }
+            }
+            let Some(last) = files.last().filter(|_| more) else { return Ok(holders) };
+            after = last.name.as_str().to_owned();
+        }
+    }
+}
+
+impl Holder {
+    /// Reads the answer to a `Fetch` with locks.
+    fn of(answer: Answer) -> Option<Self> {
+        let Answer::WithLocks { answer, locks } = answer else { return None };
+        let (Answer::Fetched { file, bytes, .. }, [lock]) = (*answer, &locks[..]) else {
+            return None;
+        };
+        Some(Self { name: file.name, value: bytes, token: lock.token, ttl: lock.ttl })
+    }
+}
