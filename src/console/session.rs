@@ -247,6 +247,7 @@ impl<C: Explain> Session<C> {
             self.context.update(|context| {
                 context.variables = variables;
                 context.servers = servers;
+                context.holders = self.runner.known_holders();
             });
             if changes {
                 self.refresh_file_names();

@@ -120,6 +120,7 @@ fn run_with(
         context.update(|context| {
             context.variables = debugger.variables().keys().cloned().collect();
             context.files = debugger.known_files();
+            context.holders = debugger.known_holders();
         });
     })
 }

@@ -17,6 +17,8 @@ pub struct CompletionContext {
     pub servers: Vec<ServerId>,
     /// The files' names and uuids.
     pub files: Vec<String>,
+    /// The names of the clients that have asked for locks.
+    pub holders: Vec<String>,
     /// Without the `$`.
     pub variables: Vec<String>,
 }
@@ -98,11 +100,12 @@ fn arguments_after(words: &[&str]) -> &'static str {
         | ["expect", "unknown", command @ ..]
         | ["expect", "refused", "because", _, command @ ..] => arguments_after(command),
         ["expect", "refused", first, ..] if *first != "because" => arguments_after(&words[2..]),
+        ["if-lock", _, _, _, change @ ..] if !change.is_empty() => arguments_after(change),
         ["try", order @ ..] if !order.is_empty() => arguments_after(order),
         ["duplicate"] => "message/next/every",
         ["drop" | "hold" | "release" | "deliver" | "duplicate", "message", ..] => "",
         ["duplicate", "next" | "every", ..] => arguments_of(keywords::all(), "drop", &words[1..]),
-        ["expect", "no"] => "leader/file/learners",
+        ["expect", "no"] => "leader/file/learners/holder",
         ["expect", "no", second, arguments @ ..] => {
             arguments_of(EXPECTATIONS, &format!("no {second}"), arguments)
         }
@@ -153,11 +156,8 @@ impl Completion {
                 self.candidates.extend(names.filter(|name| name.starts_with(partial)));
             }
             "NUMBERS" => self.add_numbers(partial, context),
-            "FILE" => {
-                let begun = partial.trim_start_matches(['"', '\'']);
-                let files = context.files.iter().filter(|file| file.starts_with(begun));
-                self.candidates.extend(files.map(|file| MaybeQuoted(file).to_string()));
-            }
+            "FILE" => self.add_names(&context.files, partial),
+            "HOLDER" => self.add_names(&context.holders, partial),
             "PATH" => self.paths = true,
             // Any other text cannot be completed.
             "@PATH" => {
@@ -176,6 +176,12 @@ impl Completion {
         if self.candidates.is_empty() {
             self.add_matching(keywords::names(words), partial);
         }
+    }
+
+    fn add_names(&mut self, names: &[String], partial: &str) {
+        let begun = partial.trim_start_matches(['"', '\'']);
+        let names = names.iter().filter(|name| name.starts_with(begun));
+        self.candidates.extend(names.map(|name| MaybeQuoted(name).to_string()));
     }
 
     fn add_matching(&mut self, words: impl IntoIterator<Item = &'static str>, partial: &str) {

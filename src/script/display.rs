@@ -185,6 +185,10 @@ impl Display for FileCommand {
                 let parts: Vec<String> = parts.iter().map(ToString::to_string).collect();
                 write!(f, "batch {}", parts.join("; "))
             }
+            Self::Take(take) => take.fmt(f),
+            Self::Unlock(claim) => write!(f, "unlock {claim}"),
+            Self::IfLock(claim, change) => write!(f, "if-lock {claim} {change}"),
+            Self::Locks => f.write_str("locks"),
         }
     }
 }
@@ -288,6 +292,11 @@ impl Display for ClusterState {
             Self::Violated(Some(property)) => write!(f, "violated {property}"),
             Self::Not(state) => write!(f, "not {state}"),
             Self::CaughtUp(servers) => write!(f, "caught-up {servers}"),
+            Self::Holder { lock, holder: None } => write!(f, "no holder {}", MaybeQuoted(lock)),
+            Self::Holder { lock, holder: Some(holder) } => {
+                write!(f, "holder {} {}", MaybeQuoted(lock), MaybeQuoted(holder))
+            }
+            Self::Lost(claim) => write!(f, "lost {claim}"),
         }
     }
 }
@@ -375,6 +384,8 @@ impl Display for Statement {
             Self::File { call, background: false } => call.fmt(f),
             Self::File { call, background: true } => write!(f, "& {call}"),
             Self::ExpectUnknownInBackground(call) => write!(f, "& expect unknown {call}"),
+            Self::Stall(holder) => write!(f, "stall {}", MaybeQuoted(holder)),
+            Self::Wake(holder) => write!(f, "wake {}", MaybeQuoted(holder)),
             Self::Submit(path) => write!(f, "submit {}", MaybeQuoted(path)),
             Self::Status => f.write_str("status"),
             Self::Members => f.write_str("members"),

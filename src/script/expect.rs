@@ -7,7 +7,7 @@ use jangada_raft::{Index, Position, Term};
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::keywords::{self, Grammar, Keyword};
-use super::{Bound, ClusterState, Expectation, Statement, files, parse, value};
+use super::{Bound, ClusterState, Expectation, Statement, files, locks, parse, value};
 
 pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {
@@ -149,6 +149,38 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         example: "expect no file notes.txt",
         arguments: "FILE",
         grammar: Grammar::Statement(no_file),
+    },
+    Keyword {
+        names: &["holder"],
+        usage: "expect holder NAME HOLDER [within DURATION]",
+        help: "The cluster has this holder of the lock, whatever the holders believe",
+        example: "expect holder printer ada for 5s",
+        arguments: "FILE HOLDER within/for",
+        grammar: Grammar::Statement(|c| {
+            let (lock, holder) = (locks::name(c)?, Some(locks::holder(c)?));
+            expected_state(c, ClusterState::Holder { lock, holder })
+        }),
+    },
+    Keyword {
+        names: &["no holder"],
+        usage: "expect no holder NAME [within DURATION]",
+        help: "Nobody holds the lock",
+        example: "expect no holder printer within 5s",
+        arguments: "FILE within/for",
+        grammar: Grammar::Statement(|c| {
+            let lock = locks::name(c)?;
+            expected_state(c, ClusterState::Holder { lock, holder: None })
+        }),
+    },
+    Keyword {
+        names: &["lost"],
+        usage: "expect lost NAME as HOLDER [within DURATION]",
+        help: "The holder knows that it has lost the lock",
+        example: "expect lost printer as ada within 5s",
+        arguments: "FILE as HOLDER within/for",
+        grammar: Grammar::Statement(|c| {
+            locks::claim(c).and_then(|claim| expected_state(c, ClusterState::Lost(claim)))
+        }),
     },
     Keyword {
         names: &["refused"],

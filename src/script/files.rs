@@ -8,6 +8,8 @@ use super::error::quoted;
 use super::keywords::{self, Grammar};
 use super::{Content, FileCommand, FileView, Load, Statement, WatchFiles, remark, value};
 
+const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
+
 /// Parses a file: its name, its uuid or a prefix of the uuid.
 pub(super) fn file(c: &mut Cursor<'_>) -> Result<String> {
     let token = c.next_word("a file: its name, its uuid or the beginning of it")?;
@@ -25,7 +27,7 @@ fn name(c: &mut Cursor<'_>) -> Result<String> {
     not_empty(token, "a name")
 }
 
-fn not_empty(token: Token, what: &str) -> Result<String> {
+pub(super) fn not_empty(token: Token, what: &str) -> Result<String> {
     if token.text.is_empty() {
         return Err(token.error(format!("{what} cannot be empty")));
     }
@@ -81,32 +83,34 @@ pub(super) fn stat(c: &mut Cursor<'_>) -> Result<FileCommand> {
     Ok(FileCommand::Stat { file, at, consistency: consistency(c) })
 }
 
-/// Parses changes separated by semicolons. Their keywords are looked up here, not by a recursive
-/// call, so that a line of many `batch`es cannot exhaust the stack.
+/// Parses changes separated by semicolons.
 pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
-    const WHAT: &str = "a change of a file, such as `append notes.txt \"x\"`";
     c.end_words_at_semicolon();
     let mut parts = Vec::new();
     loop {
-        let token = c.next_word(WHAT)?;
-        let word = keywords::find(keywords::all(), &token.text);
-        let command = match word.filter(|word| word.name() != "batch").map(|word| word.grammar) {
-            Some(Grammar::File(parse)) => Some(parse(c)?).filter(FileCommand::is_write),
-            _ => None,
-        };
-        let Some(command) = command else {
-            let found = quoted(&token.text);
-            return Err(token.error(format!(
-                "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not {found}"
-            )));
-        };
-        parts.push(command);
-        if parts.len() > MAX_BATCH {
-            return Err(token.error(format!("a batch has at most {MAX_BATCH} changes")));
+        if parts.len() == MAX_BATCH {
+            return Err(c
+                .next_word(CHANGE)?
+                .error(format!("a batch has at most {MAX_BATCH} changes")));
         }
+        parts.push(change(c, "a batch can have")?);
         if !c.eat_symbol(";") || c.at_end() {
             return Ok(FileCommand::Batch(parts));
         }
+    }
+}
+
+/// Parses a single change inside another command; `rule` begins the error for anything else. None
+/// of them contains a command, so that no line can exhaust the stack.
+pub(super) fn change(c: &mut Cursor<'_>, rule: &str) -> Result<FileCommand> {
+    let token = c.next_word(CHANGE)?;
+    let word = keywords::find(keywords::all(), &token.text);
+    match word.map(|word| (word.name(), word.grammar)) {
+        Some(("load" | "write" | "append" | "delete" | "rename", Grammar::File(parse))) => parse(c),
+        _ => Err(token.error(format!(
+            "{rule} `load`, `write`, `append`, `delete` and `rename`, but not {}",
+            quoted(&token.text)
+        ))),
     }
 }
 
@@ -145,6 +149,9 @@ fn condition(c: &mut Cursor<'_>) -> Result<Option<u64>> {
     c.optional("if", |c| {
         if c.eat_keyword("revision") {
             revision(c, 0)
+        } else if c.clone().eat_keyword("lock") {
+            let advice = "to fence a change, begin the line with `if-lock NAME as HOLDER`";
+            Err(c.next_word("`lock`")?.error(advice))
         } else {
             Err(c.expected("`revision` and a number"))
         }

@@ -16,6 +16,7 @@ pub fn check_line(line: &str) {
     let context = CompletionContext {
         servers: vec![ServerId(3)],
         files: vec!["my notes".to_owned()],
+        holders: vec!["ada".to_owned()],
         variables: variables.keys().cloned().collect(),
     };
     match parse(line, &variables) {

@@ -265,6 +265,19 @@ const GLOSSARY: &[Definition] = &[
          `transfer` asks for it.",
     ),
     define(
+        &["ttl", "time-to-live"],
+        "",
+        "A lock is a file that its holder must renew within this time, by an entry of the log. \
+         Otherwise the leader deletes it, by another entry. `lock` takes one.",
+    ),
+    define(
+        &["fencing", "token"],
+        "",
+        "A holder that was paused may not know that its lock has expired. So each lock has a \
+         token, the index of the entry that took it, and the cluster refuses a change with the \
+         token of a lock that is gone. `if-lock` sends it.",
+    ),
+    define(
         &["kind"],
         "",
         "What `drop`, `hold`, `release`, `deliver` and `duplicate` choose messages by: `message` \

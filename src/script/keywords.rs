@@ -5,7 +5,7 @@ mod orders;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::cursor::{Cursor, Result};
-use super::{FileCommand, Statement, TimeTravel, files, parse, time_travel, why};
+use super::{FileCommand, Statement, TimeTravel, files, locks, parse, time_travel, why};
 
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
     ("Disks; all but `disk` and `disk-mend` need `disks simulated`", DISKS),
     ("Links between servers", LINKS),
     ("Single messages, timers, variants of Raft", BY_HAND),
-    ("Files", FILES),
+    ("Files and locks", FILES),
     ("Inspection", INSPECTION),
     ("Virtual time (jangada --virtual, jangada replay)", TIME),
     ("Scenarios", SCENARIOS),
@@ -212,6 +212,14 @@ const FILES: &[Keyword] = &[
                     lease/stale",
         grammar: Grammar::Statement(parse::clients),
     },
+    locks::LOCK,
+    locks::ELECT,
+    locks::ANNOUNCE,
+    locks::UNLOCK,
+    locks::IF_LOCK,
+    locks::LOCKS,
+    locks::STALL,
+    locks::WAKE,
 ];
 
 const INSPECTION: &[Keyword] = &[

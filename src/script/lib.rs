@@ -45,6 +45,7 @@ mod glossary;
 mod help;
 mod interventions;
 mod keywords;
+mod locks;
 mod orders;
 mod parse;
 #[cfg(test)]
@@ -73,6 +74,7 @@ pub use cursor::MAX_LINE;
 pub use display::MaybeQuoted;
 pub use glossary::{Definition, glossary};
 pub use help::help_for;
+pub use locks::{Claim, Manner, Take};
 pub use parse::parse;
 pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;

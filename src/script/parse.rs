@@ -148,7 +148,7 @@ pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
 pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut token = c.next_word("what to expect; `help expect` lists it")?;
     if token.text.eq_ignore_ascii_case("no") {
-        let second = c.next_word("`leader`, `file` or `learners` after `no`")?;
+        let second = c.next_word("`leader`, `file`, `learners` or `holder` after `no`")?;
         token.text = format!("{} {}", token.text, second.text);
         token.span.end = second.span.end;
     }

@@ -84,7 +84,10 @@ pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
     let found = [
         (text.starts_with(is_quote) && text.matches(is_quote).count() > 1, "the quotes"),
         (words(text).any(|word| word.starts_with('#')), "the comment"),
-        (lower.contains("if rev") || lower.contains("if-rev"), "the condition"),
+        (
+            ["if rev", "if-rev", "if lock", "if-lock"].iter().any(|it| lower.contains(it)),
+            "the condition",
+        ),
         (text.split('$').skip(1).any(is_bound), "the `$`"),
         (["\\n", "\\r", "\\t", "\\x"].iter().any(|it| text.contains(it)), "the backslash"),
         (words(text).last() == Some("&"), "the `&`"),

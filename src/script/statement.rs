@@ -11,6 +11,8 @@ use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
+use super::{Claim, Take};
+
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
 #[derive(Clone, PartialEq, Debug)]
@@ -45,6 +47,9 @@ pub enum Statement {
     },
     /// `& expect unknown`: a background command whose client must not learn whether it took effect.
     ExpectUnknownInBackground(FileCall),
+    /// Pauses the holder of locks that has this name.
+    Stall(String),
+    Wake(String),
     /// Runs the scenario file at this path on the host.
     Submit(String),
     Status,
@@ -204,6 +209,11 @@ pub enum FileCommand {
         consistency: Consistency,
     },
     Batch(Vec<FileCommand>),
+    Take(Take),
+    Unlock(Claim),
+    /// A change that is fenced with the token of this claim.
+    IfLock(Claim, Box<FileCommand>),
+    Locks,
 }
 
 /// Which version or part of a file to read.
@@ -222,7 +232,7 @@ pub enum FileView {
 impl FileCommand {
     /// Whether it only reads, and prints the result.
     pub fn prints_result(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Cat { .. } | Self::Stat { .. })
+        matches!(self, Self::List(_) | Self::Cat { .. } | Self::Stat { .. } | Self::Locks)
     }
 
     /// Whether it changes files.
@@ -356,6 +366,10 @@ pub enum ClusterState {
     Not(Box<ClusterState>),
     /// Each of these servers has applied all that the leader has committed.
     CaughtUp(Servers),
+    /// The cluster has this holder of a lock, or none.
+    Holder { lock: String, holder: Option<String> },
+    /// A holder knows that it has lost a lock.
+    Lost(Claim),
 }
 
 /// A comparison with a number, such as `<= 4`.

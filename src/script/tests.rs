@@ -694,6 +694,7 @@ fn known() -> CompletionContext {
     CompletionContext {
         servers: (1..=3).map(ServerId).collect(),
         files: vec!["notes.txt".into(), "my notes".into()],
+        holders: vec!["ada".into()],
         variables: vec!["old".into(), "f".into()],
     }
 }

@@ -43,6 +43,19 @@ fn paused_leader_is_replaced() {
     );
 }
 
+/// Holders wait, renew and fence over the native port as in a sandbox. The lock that must last has
+/// time for a busy machine.
+#[test]
+fn stalled_holder_is_fenced_off() {
+    assert_passes_in_every_mode(
+        "servers 3\nwait leader\nlock p as ada ttl 1s wait 60s\nstall ada\n\
+         lock p as bob ttl 1h wait 60s\ncrash leader\nexpect leader within 20s\n\
+         if-lock p as bob write f bob\nexpect refused because 'is not held' if-lock p as ada write f ada\n\
+         wake ada\nexpect lost p as ada within 20s\nelect p as cy ttl 1h\nunlock p as bob\n\
+         expect holder p cy within 20s\nexpect content f bob\nexpect linearizable\n",
+    );
+}
+
 /// Paused followers are still followers. When they resume, links that were repaired meanwhile work.
 #[test]
 fn paused_followers_catch_up() {

@@ -73,6 +73,7 @@ impl Move {
             FileCommand::Batch(all) if all.iter().any(|it| Self::of_file(it) == Self::Host) => {
                 Self::Host
             }
+            FileCommand::IfLock(_, change) if Self::of_file(change) == Self::Host => Self::Host,
             _ => {
                 let call = FileCall { at: None, command: command.clone() };
                 Self::keyword(&Statement::File { call, background: false })

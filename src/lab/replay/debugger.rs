@@ -138,6 +138,11 @@ impl Debugger {
         self.replayer.observer.known_files()
     }
 
+    /// Returns the names of the clients that have asked for locks.
+    pub fn known_holders(&self) -> Vec<String> {
+        self.replayer.observer.known_holders()
+    }
+
     /// Returns how many steps have begun, and whether the last of them is still running.
     pub fn progress(&self) -> (usize, bool) {
         (self.replayer.next(), self.replayer.under_way().is_some())

@@ -37,7 +37,9 @@ impl Ending {
             Ok(_) | Err(Failure::Violated { .. }) => Self::Done,
             Err(Failure::Parse(_) | Failure::Scenario { .. } | Failure::Host(_)) => Self::Void,
             Err(Failure::File(ClientError::Unknown)) => Self::Unknown,
-            Err(failure @ Failure::File(_)) if failure.is_refusal() => Self::Refused,
+            Err(failure @ (Failure::File(_) | Failure::Holder(_))) if failure.is_refusal() => {
+                Self::Refused
+            }
             Err(_) => Self::Failed,
         }
     }

@@ -21,7 +21,7 @@ use super::replay_screen::ReplayScreen;
 use super::timeline::{LONGEST, Step, Timeline};
 use super::trace_sink::{TraceListener, TraceSink};
 use crate::confinement;
-use crate::run::{Failure, Flow, Runner, Screen, ShownCall};
+use crate::run::{Failure, Flow, Runner, Screen, ShownCall, Standing};
 
 /// A sandbox in virtual time, and how far it has followed its timeline.
 pub struct Replayer {
@@ -187,6 +187,12 @@ impl Replayer {
     #[doc(hidden)]
     pub fn latest_calls(&self) -> Vec<ShownCall> {
         self.observer.latest_calls()
+    }
+
+    /// Returns what the holders of locks know, by lock and by holder.
+    #[doc(hidden)]
+    pub fn standings(&self) -> Vec<Standing> {
+        self.observer.standings()
     }
 
     /// Returns the steps that have begun.

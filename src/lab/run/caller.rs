@@ -14,6 +14,7 @@ use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
 
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
+use super::holders::Holders;
 use super::host::{self, AtomicFile, Chunks, HostError, Input};
 use super::references::NOWHERE;
 use super::screen::{Progress, Screen, Table};
@@ -29,6 +30,7 @@ pub(super) struct Caller {
     pub(super) screen: Rc<dyn Screen>,
     pub(super) calls: Rc<RefCell<CallHistory>>,
     pub(super) shown: Rc<RefCell<ShownCalls>>,
+    pub(super) holders: Rc<RefCell<Holders>>,
     /// The only server that the client asks.
     pub(super) server: Option<ServerId>,
     /// Which client this is in the history: 0 is the foreground.
@@ -142,6 +144,12 @@ impl Caller {
                 Ok(format!("that was `{}` at entry {at}", version.name))
             }
             FileCommand::Batch(parts) => self.batch(parts).await,
+            FileCommand::Take(take) => self.take(take).await,
+            FileCommand::Unlock(claim) => self.unlock(claim).await,
+            FileCommand::IfLock(claim, change) => {
+                Box::pin(self.fenced(claim)?.carry_out(change)).await
+            }
+            FileCommand::Locks => self.show_locks().await,
         }
     }
 

@@ -145,6 +145,10 @@ impl<C: Cluster> Runner<C> {
                 "no read has missed a change that was acknowledged before it",
             ),
             ClusterState::Violated(property) => self.violated(*property)?,
+            ClusterState::Holder { lock, holder } => {
+                self.caller(None)?.check_holder(lock, holder.as_deref()).await?
+            }
+            ClusterState::Lost(claim) => self.caller(None)?.check_lost(claim)?,
             ClusterState::Not(state) => self.check_opposite(status, state).await?,
         })
     }

@@ -37,6 +37,8 @@ pub enum Failure {
     },
     /// A file on the host cannot be read or written.
     Host(String),
+    /// A holder of locks cannot do this, as things are.
+    Holder(String),
     /// An expectation does not hold.
     UnmetExpectation(UnmetExpectation),
     /// It could not be decided whether the clients' history is linearizable.
@@ -99,7 +101,7 @@ impl Failure {
             Self::File(error) => {
                 !matches!(error, ClientError::Unknown | ClientError::Damaged { .. })
             }
-            Self::Twin { .. } | Self::Host(_) | Self::Order(_) => true,
+            Self::Twin { .. } | Self::Host(_) | Self::Holder(_) | Self::Order(_) => true,
             _ => false,
         }
     }
@@ -128,7 +130,9 @@ impl Display for Failure {
                 )?;
                 write_events(f, events)
             }
-            Self::Host(message) | Self::Other(message) => f.write_str(message),
+            Self::Host(message) | Self::Holder(message) | Self::Other(message) => {
+                f.write_str(message)
+            }
             Self::AtLine { file, line, text, cause } => {
                 write!(f, "{}:{line}: {cause}", file.display())?;
                 match **cause {

@@ -11,6 +11,7 @@ mod caller;
 mod cluster;
 mod expectations;
 mod failure;
+mod holders;
 mod host;
 mod interventions;
 mod jobs;
@@ -21,6 +22,7 @@ mod saving;
 mod scenario_file;
 mod screen;
 mod shown_calls;
+mod shown_locks;
 mod stale_reads;
 mod submit;
 #[cfg(test)]
@@ -37,6 +39,7 @@ use std::time::Duration;
 
 pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
+pub use holders::Standing;
 pub use interventions::ONLY_IN_A_SANDBOX;
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
@@ -49,6 +52,7 @@ use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
 use self::caller::Caller;
 use self::expectations::followed_leader;
+use self::holders::Holders;
 use self::jobs::Jobs;
 use self::record::{CommandOutcome, Recording};
 use self::references::{Reference, for_each_reference};
@@ -73,6 +77,7 @@ pub struct Runner<C = Sandbox> {
     client: Client,
     variables: Variables,
     jobs: Jobs,
+    holders: Rc<RefCell<Holders>>,
     calls: Rc<RefCell<CallHistory>>,
     shown: Rc<RefCell<ShownCalls>>,
     recording: Rc<RefCell<Recording>>,
@@ -127,6 +132,7 @@ impl<C: Cluster> Runner<C> {
             clock_kind,
             variables: Variables::new(),
             jobs: Jobs::default(),
+            holders: Rc::default(),
             calls: Rc::default(),
             shown: Rc::default(),
             recording: Rc::default(),
@@ -153,6 +159,7 @@ impl<C: Cluster> Runner<C> {
             client: self.client.clone(),
             variables: self.variables.clone(),
             jobs: Jobs::default(),
+            holders: self.holders.clone(),
             calls: self.calls.clone(),
             shown: self.shown.clone(),
             recording: self.recording.clone(),
@@ -233,6 +240,7 @@ impl<C: Cluster> Runner<C> {
 
     /// Shuts the cluster down cleanly.
     pub async fn end(self) {
+        self.dismiss_holders().await;
         self.cluster.end().await;
     }
 
@@ -424,8 +432,14 @@ impl<C: Cluster> Runner<C> {
                     if unanswered { CommandOutcome::Unknown } else { CommandOutcome::Done };
                 let (caller, place) = (self.caller(call.at)?, &self.current_line);
                 self.jobs.start(caller, call.clone(), expected, outcome.clone(), place)?;
+                if let FileCommand::Take(_) = call.command {
+                    // The next line may name the holder.
+                    tokio::task::yield_now().await;
+                }
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
+            Statement::Stall(holder) => self.set_stalled(holder, true)?,
+            Statement::Wake(holder) => self.set_stalled(holder, false)?,
             Statement::Submit(path) => self.submit(path).await?,
             Statement::Status => {
                 self.screen.table(&Table::Status(self.cluster.status().await?));
@@ -575,6 +589,7 @@ impl<C: Cluster> Runner<C> {
             screen: self.screen.clone(),
             calls: self.calls.clone(),
             shown: self.shown.clone(),
+            holders: self.holders.clone(),
             server,
             number: 0,
             base_dir: self.base_dir().to_owned(),
@@ -656,6 +671,8 @@ fn statement_to_record(
         | Statement::TryFor { .. }
         | Statement::BothWays { .. }
         | Statement::Clients(_)
+        | Statement::Stall(_)
+        | Statement::Wake(_)
         | Statement::File { background: true, .. }
         | Statement::ExpectUnknownInBackground(_)
         | Statement::Wait(Wait::Leader(_) | Wait::Members { .. } | Wait::Jobs)

@@ -88,7 +88,11 @@ fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
     match command {
         FileCommand::Load(Load { path, .. }) => visit(Reference::Path(path)),
         FileCommand::Write { content, .. } => of_content(content, visit),
-        FileCommand::List(_) => {}
+        FileCommand::List(_)
+        | FileCommand::Take(_)
+        | FileCommand::Unlock(_)
+        | FileCommand::Locks => {}
+        FileCommand::IfLock(_, change) => of_command(change, visit),
         FileCommand::Get { file, path, .. } => {
             visit(Reference::File(file));
             visit(Reference::Output(path));

@@ -2,6 +2,7 @@
 
 mod goals;
 mod interventions;
+mod locks;
 mod save;
 
 use std::cell::RefCell;

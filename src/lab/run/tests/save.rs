@@ -4,7 +4,7 @@ use super::*;
 
 /// Executes these lines at the prompt, saves them, and runs the saved scenario on other clusters.
 /// Returns the scenario.
-fn saved(text: &[&str]) -> String {
+pub(super) fn saved(text: &[&str]) -> String {
     saved_for(&[7, 8, 9], text)
 }
 

@@ -1,0 +1,290 @@
+//! The named clients that hold locks. Each claim is a task with a session of its own, which waits,
+//! renews and loses as a program with a guard does; a stalled one is not polled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use jangada_actors::{Client, ClientError, LockRequest, Loss, Tenure};
+use jangada_files::{LockInfo, LockToken, Refusal};
+use jangada_raft::Time;
+use jangada_script::{Claim, Manner, MaybeQuoted, Take};
+use tokio::sync::{oneshot, watch};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::caller::Caller;
+use super::{Cluster, Failure, Runner};
+
+/// The most claims at a time.
+const MAX_CLAIMS: usize = 256;
+
+/// What a client of the console knows of a lock. A stalled one may be wrong.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct Standing {
+    pub claim: Claim,
+    pub ttl: Duration,
+    pub waits: bool,
+    /// The token that it got last.
+    pub token: Option<LockToken>,
+    /// When the lock with that token can expire at the earliest.
+    pub expiry: Time,
+    /// Why it no longer has that lock.
+    pub loss: Option<Loss>,
+    pub stalled: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Holders(BTreeMap<Claim, Entry>);
+
+struct Entry {
+    standing: watch::Sender<Standing>,
+    task: AbortHandle,
+}
+
+/// The task of a claim.
+struct Claimant {
+    caller: Caller,
+    take: Take,
+    standing: watch::Sender<Standing>,
+}
+
+impl Standing {
+    pub fn believes_it_holds(&self) -> bool {
+        self.token.is_some() && self.loss.is_none()
+    }
+}
+
+impl Holders {
+    pub(super) fn all(&self) -> Vec<Standing> {
+        self.0.values().map(|entry| entry.standing.borrow().clone()).collect()
+    }
+
+    pub(super) fn get(&self, claim: &Claim) -> Result<Standing, Failure> {
+        let standing = self.0.get(claim).map(|entry| entry.standing.borrow().clone());
+        standing.ok_or_else(|| {
+            let (holder, lock) = names(claim);
+            Failure::Holder(format!("{holder} has not asked for `{lock}`; `locks` shows who has"))
+        })
+    }
+
+    /// Ends a claim, and leaves its lock as it is.
+    fn remove(&mut self, claim: &Claim) {
+        if let Some(entry) = self.0.remove(claim) {
+            entry.task.abort();
+        }
+    }
+
+    fn check_new(&self, claim: &Claim) -> Result<(), Failure> {
+        let (all, (holder, lock)) = (self.all(), names(claim));
+        let is_open = |it: &Standing| it.claim == *claim && (it.waits || it.believes_it_holds());
+        Err(Failure::Holder(
+            if all.iter().any(|it| it.stalled && it.claim.holder == claim.holder) {
+                format!("{holder} is stalled; `wake {holder}` first")
+            } else if all.iter().any(is_open) {
+                format!("{holder} has asked for `{lock}` already; `unlock {claim}` ends that")
+            } else if all.len() >= MAX_CLAIMS && !self.0.contains_key(claim) {
+                format!(
+                    "the holders have asked for {MAX_CLAIMS} locks, which is the limit; `unlock` one"
+                )
+            } else {
+                return Ok(());
+            },
+        ))
+    }
+}
+
+impl<C: Cluster> Runner<C> {
+    pub(super) fn set_stalled(&self, holder: &str, stalled: bool) -> Result<(), Failure> {
+        let holders = self.holders.borrow();
+        let own = holders.0.iter().filter(|(claim, _)| claim.holder == holder);
+        let own: Vec<_> = own.map(|(_, entry)| &entry.standing).collect();
+        let holder = MaybeQuoted(holder);
+        if own.is_empty() {
+            return Err(Failure::Holder(format!(
+                "no holder is named {holder}; `lock NAME as {holder}` makes one, and servers have \
+                 `pause` and `resume`"
+            )));
+        }
+        own.iter().for_each(|standing| standing.send_modify(|it| it.stalled = stalled));
+        Ok(())
+    }
+
+    /// Ends all claims. On a cluster that others use, they need not wait for the locks to expire.
+    pub(super) async fn dismiss_holders(&self) {
+        let all = self.holders.borrow().all();
+        all.iter().for_each(|it| self.holders.borrow_mut().remove(&it.claim));
+        let held = all.iter().filter(|it| it.believes_it_holds() && self.cluster.is_shared());
+        for token in held.filter_map(|it| it.token) {
+            if !matches!(self.client.release(token).await, Ok(()) | Err(ClientError::Refused(_))) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the names of the holders, for completion.
+    #[doc(hidden)]
+    pub fn known_holders(&self) -> Vec<String> {
+        let names: BTreeSet<_> = self.standings().into_iter().map(|it| it.claim.holder).collect();
+        names.into_iter().collect()
+    }
+
+    pub(crate) fn standings(&self) -> Vec<Standing> {
+        self.holders.borrow().all()
+    }
+}
+
+impl Caller {
+    /// Starts a claim, and waits until it has the lock, is a candidate for it, or is refused.
+    pub(super) async fn take(&self, take: &Take) -> Result<String, Failure> {
+        let claim = &take.claim;
+        self.holders.borrow().check_new(claim)?;
+        // The file comes and goes without a call of the history.
+        self.calls.borrow_mut().exclude_file(&claim.lock);
+        self.calls.borrow_mut().stale_reads.may_be_gone = true;
+        let (standing, watched) = watch::channel(Standing {
+            claim: claim.clone(),
+            ttl: take.ttl,
+            waits: true,
+            token: None,
+            expiry: Time::default(),
+            loss: None,
+            stalled: false,
+        });
+        let client = self.client.with_new_session();
+        let client = self.server.map_or_else(|| client.clone(), |server| client.at(server));
+        let caller = Self { client, ..self.clone() };
+        let claimant = Claimant { caller, take: take.clone(), standing: standing.clone() };
+        let (answer, answered) = oneshot::channel();
+        let task = actix_rt::spawn(unless_stalled(watched, claimant.run(answer))).abort_handle();
+        self.holders.borrow_mut().0.insert(claim.clone(), Entry { standing, task });
+        answered.await.unwrap_or_else(|_| Ok(no_longer_waits(claim)))
+    }
+
+    /// Ends a claim. If the release fails, the lock expires.
+    pub(super) async fn unlock(&self, claim: &Claim) -> Result<String, Failure> {
+        let token = self.holders.borrow().get(claim)?.token;
+        self.holders.borrow_mut().remove(claim);
+        let Some(token) = token else { return Ok(no_longer_waits(claim)) };
+        let (holder, lock) = names(claim);
+        match self.client.release(token).await {
+            Ok(()) => Ok(format!("{holder} has released `{lock}`")),
+            Err(ClientError::Refused(Refusal::LockLost { .. })) => {
+                Ok(format!("{holder} had lost `{lock}`, and releases nothing"))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns a caller whose changes carry the token of this claim, whatever has become of it.
+    pub(super) fn fenced(&self, claim: &Claim) -> Result<Self, Failure> {
+        let (holder, lock) = names(claim);
+        let token = self.holders.borrow().get(claim)?.token.ok_or_else(|| {
+            Failure::Holder(format!("{holder} still waits for `{lock}`, and has no token"))
+        })?;
+        Ok(Self { client: self.client.if_lock(token), ..self.clone() })
+    }
+}
+
+impl Claimant {
+    async fn run(self, mut answer: oneshot::Sender<Result<String, Failure>>) {
+        let Take { claim, manner, .. } = &self.take;
+        let (holder, lock) = names(claim);
+        let wait = if let Manner::Lock { wait } = manner { *wait } else { Duration::ZERO };
+        let first = tokio::select! {
+            biased;
+            // The statement was interrupted.
+            () = answer.closed() => return self.caller.holders.borrow_mut().remove(claim),
+            first = self.acquire(wait) => first,
+        };
+        let (mut held, outcome) = match first {
+            Ok((held, text)) => (Some(held), Ok(text)),
+            Err(ClientError::Refused(Refusal::NameExists { .. })) => match manner {
+                Manner::Elect => (None, Ok(format!("{holder} waits for `{lock}`"))),
+                _ => (None, Err(Failure::Holder(taken(lock, wait)))),
+            },
+            Err(error) => (None, Err(error.into())),
+        };
+        let is_refused = outcome.is_err();
+        drop(answer.send(outcome));
+        if is_refused {
+            return self.caller.holders.borrow_mut().remove(claim);
+        }
+        loop {
+            if let Some((token, tenure)) = held {
+                let loss = self.client().keep(token, tenure, |tenure| self.note(tenure)).await;
+                let waits = *manner == Manner::Elect;
+                self.standing.send_modify(|it| (it.loss, it.waits) = (Some(loss), waits));
+                self.caller.screen.info(&format!("{holder} has lost `{lock}`: {loss}"));
+                if !waits {
+                    return;
+                }
+            }
+            match self.acquire(Duration::MAX).await {
+                Ok((next, text)) => {
+                    held = Some(next);
+                    self.caller.screen.info(&text);
+                }
+                Err(error) => {
+                    self.standing.send_modify(|it| it.waits = false);
+                    return self
+                        .caller
+                        .screen
+                        .info(&format!("{}: {error}", no_longer_waits(claim)));
+                }
+            }
+        }
+    }
+
+    fn client(&self) -> &Client {
+        &self.caller.client
+    }
+
+    /// Waits for the lock. Also returns what to say about it.
+    async fn acquire(&self, wait: Duration) -> Result<((LockToken, Tenure), String), ClientError> {
+        let Take { claim, ttl, manner } = &self.take;
+        let (name, value) = (&claim.lock, claim.holder.as_bytes());
+        let request = LockRequest { name, value, ttl: *ttl, replace: *manner == Manner::Announce };
+        let (LockInfo { uuid, token, .. }, tenure) = self.client().acquire(request, wait).await?;
+        self.caller.calls.borrow_mut().record_name(uuid, name);
+        self.standing.send_modify(|it| (it.token, it.waits, it.loss) = (Some(token), false, None));
+        self.note(tenure);
+        let (holder, lock) = names(claim);
+        Ok(((token, tenure), format!("{holder} holds `{lock}`, with token {}", token.index())))
+    }
+
+    fn note(&self, tenure: Tenure) {
+        let left = tenure.expiry().saturating_duration_since(Instant::now());
+        self.standing.send_modify(|it| it.expiry = self.caller.clock.now() + left);
+    }
+}
+
+/// Does the work of a holder, but only while that is not stalled.
+async fn unless_stalled(mut standing: watch::Receiver<Standing>, work: impl Future<Output = ()>) {
+    let mut work = pin!(work);
+    while standing.wait_for(|it| !it.stalled).await.is_ok() {
+        tokio::select! {
+            biased;
+            _ = standing.wait_for(|it| it.stalled) => {}
+            () = &mut work => return,
+        }
+    }
+}
+
+/// Returns the names of the holder and of the lock, for a sentence.
+pub(super) fn names(claim: &Claim) -> (MaybeQuoted<'_>, &str) {
+    (MaybeQuoted(&claim.holder), &claim.lock)
+}
+
+fn no_longer_waits(claim: &Claim) -> String {
+    let (holder, lock) = names(claim);
+    format!("{holder} no longer waits for `{lock}`")
+}
+
+fn taken(lock: &str, waited: Duration) -> String {
+    match waited.is_zero() {
+        true => format!("`{lock}` is taken; `locks` shows by whom, and `wait 30s` waits for it"),
+        false => format!("`{lock}` is still taken after {}", jangada_script::Time(waited)),
+    }
+}
