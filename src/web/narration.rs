@@ -71,10 +71,13 @@ pub(crate) fn of_line(
                 routine(server, rule::APPEND_COMMIT, text)
             }
         },
-        TraceKind::Applied { server, index, ref command, .. } => Happening {
-            notable: entry_kind(command) == "command",
-            ..routine(server, rule::APPLY, format!("{server} applies entry {index}: {command}."))
-        },
+        TraceKind::Applied { server, index, ref command, .. } => {
+            let expires = command.starts_with("expire ");
+            let why = if expires { "No renewal has come in time, so " } else { "" };
+            let text = format!("{why}{server} applies entry {index}: {command}.");
+            let notable = entry_kind(command) == "command" && !command.starts_with("renew ");
+            Happening { notable, ..routine(server, rule::APPLY, text) }
+        }
         TraceKind::Started { server, .. } if past(server).has_run => {
             let text = format!("{server} starts again, as a follower, with what its disk holds.");
             Happening { transition: arrow(server, "follower"), ..notable(server, None, text) }

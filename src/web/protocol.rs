@@ -232,6 +232,7 @@ pub(crate) struct Frame {
     pub(crate) links: Vec<Link>,
     pub(crate) messages: Vec<Message>,
     pub(crate) calls: Vec<Call>,
+    pub(crate) locks: Vec<Lock>,
     pub(crate) latest: Option<Happening>,
     pub(crate) headline: Option<Happening>,
     pub(crate) lamps: Vec<Lamp>,
@@ -357,6 +358,23 @@ pub(crate) struct Call {
     pub(crate) ended: Option<Moment>,
     pub(crate) outcome: &'static str,
     pub(crate) text: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Lock {
+    pub(crate) name: String,
+    pub(crate) token: Option<u64>,
+    pub(crate) claims: Vec<Claim>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Claim {
+    pub(crate) holder: String,
+    pub(crate) belief: &'static str,
+    pub(crate) stalled: bool,
+    pub(crate) token: Option<u64>,
+    pub(crate) ttl: f64,
+    pub(crate) expiry: Moment,
 }
 
 #[derive(Clone, Serialize)]

@@ -4,6 +4,7 @@ import { after } from "node:test";
 import { stop } from "./support.js";
 import "./newcomer.js";
 import "./controls.js";
+import "./locks.js";
 import "./lessons.js";
 import "./talks.js";
 import "./sharing.js";

@@ -123,6 +123,8 @@ export interface Frame {
   messages: Message[];
   /** The latest 20 file commands, oldest first. */
   calls: Call[];
+  /** Those that the clients of a sandbox have asked for, by name. */
+  locks: Lock[];
   /** The latest happening, and the latest notable one: the sentence to show. */
   latest: Happening | null;
   headline: Happening | null;
@@ -239,6 +241,27 @@ export interface Call {
   outcome: "pending" | "done" | "refused" | "unknown";
   /** The result, or why there is none. */
   text: string;
+}
+
+export interface Lock {
+  name: string;
+  /** That of its holder, as the most advanced running server has it; `null` if it is free. */
+  token: number | null;
+  claims: Claim[];
+}
+
+/** A client that has asked for a lock. */
+export interface Claim {
+  holder: string;
+  /** A stalled client may be wrong. */
+  belief: "waits" | "holds" | "lost";
+  stalled: boolean;
+  /** The one that it got last. */
+  token: number | null;
+  /** The time to live, in milliseconds. */
+  ttl: number;
+  /** When the lock with that token can expire at the earliest. */
+  expiry: Time;
 }
 
 export interface Happening {

@@ -11,7 +11,7 @@
  *   | { kind: "lamp", id: string }
  *   | { kind: "client", server?: number }} Selection
  */
-/** @typedef {"roles" | "rules" | "network" | "files" | "events" | "why"} Tab */
+/** @typedef {"roles" | "rules" | "network" | "files" | "locks" | "events" | "why"} Tab */
 /** @typedef {"lessons" | "talks" | "runs" | "share" | "help"} Sheet */
 /** @typedef {{ kind: "line" | "result" | "notice" | "step" | "error", text: string }} Said */
 

@@ -13,7 +13,7 @@ use jangada_script::{CompletionContext, FileCall, Inquiry, OneServer};
 use jangada_storage::DiskKind;
 
 use super::run::{Run, text};
-use super::{rescue, tick_before};
+use super::{locks, rescue, tick_before};
 use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES, Violated};
 use crate::frame;
 use crate::message::Sent;
@@ -57,6 +57,7 @@ impl Run {
             messages,
             lesson: self.session.attempt.as_ref().map(attempt),
             calls: present.latest_calls().into_iter().map(call).collect(),
+            locks: locks::locks(present, &status),
             lamps: frame::lamps(&violations),
             questions: frame::questions(&status, chronicle),
             ..frame
@@ -97,6 +98,7 @@ impl Run {
         let context = CompletionContext {
             servers: status.iter().flat_map(|it| &it.servers).map(|server| server.id).collect(),
             files: debugger.known_files(),
+            holders: debugger.known_holders(),
             variables: debugger.variables().keys().cloned().collect(),
         };
         let completion = jangada_script::complete(line, line.len(), &context);

@@ -4,6 +4,7 @@
 //! that breaks the engine leaves the run as it was before (`rescue`).
 
 mod inspect;
+mod locks;
 mod rescue;
 mod run;
 mod tape;

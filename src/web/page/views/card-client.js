@@ -1,6 +1,6 @@
 // The client's card: a call to make, and the calls so far with their outcomes.
 
-/** @import { Frame, ServerId } from "../protocol.js" */
+/** @import { Call, Frame, ServerId } from "../protocol.js" */
 import { h } from "../dom.js";
 import { decide } from "../selection.js";
 import { allows, changed, notify } from "../state.js";
@@ -49,17 +49,18 @@ export function clientCard(asked, frame) {
       allows("write") && fileButton("Load…", load),
     ),
   );
-  const calls = frame.calls
-    .slice(-CALLS_SHOWN)
-    .map(({ id, line, outcome, text }) =>
-      h(
-        "li",
-        { key: id },
-        h("code", {}, line),
-        h("span", {}, h(`b.${outcome}`, {}, OUTCOMES[outcome]), " ", inline(text)),
-      ),
-    );
+  const calls = frame.calls.slice(-CALLS_SHOWN).map(callItem);
   return { title: "Client", body: [verbs.length > 0 && form, h("ul.calls", {}, calls.reverse())] };
+}
+
+/** @param {Call} call */
+export function callItem({ id, line, outcome, text }) {
+  return h(
+    "li",
+    { key: id },
+    h("code", {}, line),
+    h("span", {}, h(`b.${outcome}`, {}, OUTCOMES[outcome]), " ", inline(text)),
+  );
 }
 
 /**

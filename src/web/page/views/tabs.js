@@ -1,4 +1,4 @@
-// What is one click away: the state diagram, figure 2, the network, files, events and "why?".
+// What is one click away: the state diagram, figure 2, the network, files, locks, events and "why?".
 
 /** @import { Child } from "../dom.js" */
 /** @import { Frame } from "../protocol.js" */
@@ -8,6 +8,7 @@ import { changed, state } from "../state.js";
 import { button } from "./controls.js";
 import { events } from "./tab-events.js";
 import { files } from "./tab-files.js";
+import { locks } from "./tab-locks.js";
 import { network } from "./tab-network.js";
 import { roles } from "./tab-roles.js";
 import { rules } from "./tab-rules.js";
@@ -19,6 +20,7 @@ const TABS = [
   { id: "rules", label: "Rules", view: rules, not: ["cluster"] },
   { id: "network", label: "Network", view: network },
   { id: "files", label: "Files", view: files, not: ["recording"] },
+  { id: "locks", label: "Locks", view: locks, not: ["cluster", "recording"] },
   { id: "events", label: "Events", view: events },
   { id: "why", label: "Causes", view: why, not: ["recording"] },
 ];

@@ -1,0 +1,40 @@
+//! The locks of a frame: who holds them as the servers have it, and what their clients believe.
+
+use jangada_actors::{ClusterStatus, Condition};
+use jangada_files::{Answer, Query};
+use jangada_lab::replay::Replayer;
+use jangada_lab::run::Standing;
+
+use crate::protocol::{Claim, Lock, Moment, milliseconds};
+
+/// Returns the locks that the clients of the run have asked for.
+pub(super) fn locks(present: &Replayer, status: &ClusterStatus) -> Vec<Lock> {
+    let running = status.servers.iter().filter(|it| it.condition == Condition::Running);
+    let newest = running.max_by_key(|it| it.applied_index);
+    let lock = |claims: &[Standing]| {
+        let name = claims[0].claim.lock.clone();
+        let token = newest.and_then(|server| {
+            let query = Query::Stat { file: name.clone() }.with_locks().encode();
+            let (_, answer) = present.inspect(present.sandbox().peek(server.id, query))?;
+            let Ok(Answer::WithLocks { locks, .. }) = Answer::decode(&answer) else { return None };
+            locks.first().map(|lock| lock.token.index())
+        });
+        Lock { name, token, claims: claims.iter().map(claim).collect() }
+    };
+    present.standings().chunk_by(|a, b| a.claim.lock == b.claim.lock).map(lock).collect()
+}
+
+fn claim(it: &Standing) -> Claim {
+    Claim {
+        holder: it.claim.holder.clone(),
+        belief: match (it.waits, it.believes_it_holds()) {
+            (true, _) => "waits",
+            (false, true) => "holds",
+            (false, false) => "lost",
+        },
+        stalled: it.stalled,
+        token: it.token.map(|token| token.index()),
+        ttl: milliseconds(it.ttl),
+        expiry: Moment(it.expiry),
+    }
+}
