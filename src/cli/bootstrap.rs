@@ -8,6 +8,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{self, BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::ServerId;
 use jangada::storage::Identity;
+use jangada_daemon::bootstrap_if_missing;
 use uuid::Uuid;
 
 use super::{Failure, Outcome, print};
@@ -31,9 +32,11 @@ Examples:
                   generates the cluster's uuid, and prints it
   jangada init --id 2 --data d2 --voters 1,2,3 --cluster UUID
                   the next founding member, with the uuid that was printed
+  jangada init --id 2 --data d2 --voters 1,2,3 --cluster UUID --if-missing
+                  the same for a script that runs before each start
 
 Do this once for each founding server, with the same voters and the same uuid. A server that lost
-its disk joins instead, like every later server (`jangada join`).";
+its disk joins instead, like every later server (`jangada join`), unless it uses --if-missing.";
 
 #[derive(Args)]
 #[command(after_help = INIT_EXAMPLES)]
@@ -47,6 +50,10 @@ pub(crate) struct Init {
     /// The uuid of the cluster [default: a new one, which is printed]
     #[arg(long, env = "JANGADA_CLUSTER", value_name = "UUID")]
     cluster: Option<Uuid>,
+    /// Succeed if the directory is this server's already. With a new one, the server founds the
+    /// cluster only if none of the voters has data, and otherwise recovers from them
+    #[arg(long)]
+    if_missing: bool,
 }
 
 const JOIN_EXAMPLES: &str = "\
@@ -119,17 +126,20 @@ fn parse_server_id(text: &str) -> Result<ServerId, String> {
 
 /// Creates the data directory of a founding member.
 pub(crate) fn init(arguments: &Init) -> Outcome {
-    let Init { server: ServerArguments { id, data }, voters, cluster } = arguments;
-    let identity = Identity { cluster: cluster.unwrap_or_else(Uuid::new_v4), server: *id };
-    let made = bootstrap(data, &identity, voters);
-    finish(
-        "init",
-        made.map(|()| {
-            let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
-            let (cluster, voters) = (identity.cluster, voters.join(", "));
-            format!("{} is {id} of cluster {cluster}, founded by {voters}", data.display())
-        }),
-    )
+    let Init { server: ServerArguments { id, data }, voters, cluster, if_missing } = arguments;
+    let made = if *if_missing {
+        bootstrap_if_missing(data, *id, *cluster, voters)
+    } else {
+        let cluster = cluster.unwrap_or_else(Uuid::new_v4);
+        bootstrap(data, &Identity { cluster, server: *id }, voters).map(|()| (cluster, true))
+    };
+    let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
+    let (data, voters) = (data.display(), voters.join(", "));
+    let message = made.map(|(cluster, is_new)| match is_new {
+        true => format!("{data} is {id} of cluster {cluster}, founded by {voters}"),
+        false => format!("{data} is already {id} of cluster {cluster}"),
+    });
+    finish("init", message)
 }
 
 /// Creates the data directory of a server that joins.
@@ -176,7 +186,7 @@ fn put_aside(data: &Path, aside: &Path) -> String {
 
 fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
     let message = made.map_err(|error| {
-        let code = if matches!(error, BootstrapError::NotAmongVoters(_)) { 2 } else { 3 };
+        let code = if matches!(error, BootstrapError::Directory(_)) { 3 } else { 2 };
         Failure { code, why: format!("jangada {command}: {error}") }
     })?;
     print(format_args!("{message}\n"));

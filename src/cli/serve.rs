@@ -14,7 +14,7 @@ use super::{Failure, Outcome};
 const EXAMPLES: &str = "\
 Examples:
   jangada init --id 1 --data d1 --voters 1        a cluster of one
-  jangada serve --id 1 --data d1 --insecure       serves it; HTTP on 127.0.0.1:3001
+  jangada serve --data d1 --insecure              serves it; HTTP on 127.0.0.1:3001
   jangada serve --config server.toml              takes all settings from a file
   jangada serve --config server.toml --check      checks the settings, and starts nothing
 

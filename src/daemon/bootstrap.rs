@@ -16,6 +16,16 @@ pub enum BootstrapError {
     /// A founding member must be a voter.
     #[error("{0} is a founding server, so it must be among the voters")]
     NotAmongVoters(ServerId),
+    /// The directory is missing, and founding the cluster might found it for the second time.
+    #[error(
+        "{0} would found the cluster alone, and nobody could tell it that the cluster exists and \
+         that it has lost its disk. For a new cluster, run `jangada init` once without \
+         --if-missing; otherwise run `jangada join`"
+    )]
+    Alone(ServerId),
+    /// The founders would each draw a uuid of their own.
+    #[error("all founding servers need the same uuid, also after a lost disk: give --cluster")]
+    NoCluster,
     /// The directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DataDirError),
@@ -33,15 +43,68 @@ pub fn bootstrap(
     identity: &Identity,
     voters: &[ServerId],
 ) -> Result<(), BootstrapError> {
-    if !voters.contains(&identity.server) {
-        return Err(BootstrapError::NotAmongVoters(identity.server));
+    ensure_voter(identity.server, voters)?;
+    Ok(create_founder(data, identity, voters, false)?)
+}
+
+/// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
+/// before each start. The server founds the cluster only if all voters have empty logs. Returns
+/// the cluster, and whether the directory is new.
+///
+/// # Errors
+/// If the directory is another server's or cannot be written, or if nothing could keep the server
+/// from founding an existing cluster again.
+#[doc(hidden)]
+pub fn bootstrap_if_missing(
+    data: &Path,
+    server: ServerId,
+    cluster: Option<Uuid>,
+    voters: &[ServerId],
+) -> Result<(Uuid, bool), BootstrapError> {
+    ensure_voter(server, voters)?;
+    if let Some(found) = existing(data, server, cluster)? {
+        return Ok((found.cluster, false));
     }
+    let cluster = match (cluster, voters) {
+        (None, [_]) => Uuid::new_v4(),
+        (None, _) => return Err(BootstrapError::NoCluster),
+        (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
+        (Some(cluster), _) => cluster,
+    };
+    create_founder(data, &Identity { cluster, server }, voters, true)?;
+    Ok((cluster, true))
+}
+
+/// The identity of a data directory, which must be this server's; `None` if there is none yet.
+pub(crate) fn existing(
+    data: &Path,
+    server: ServerId,
+    cluster: Option<Uuid>,
+) -> Result<Option<Identity>, DataDirError> {
+    match DataDir::identify(data, ExpectedIdentity { cluster, server: Some(server) }) {
+        Err(DataDirError::NotFound { .. }) => Ok(None),
+        found => Ok(Some(found?).filter(|_| !DataDir::is_unfinished(data))),
+    }
+}
+
+/// Creates the data directory of one of the voters. If the founding is to be `unanimous`, it takes
+/// all of them.
+pub(crate) fn create_founder(
+    data: &Path,
+    identity: &Identity,
+    voters: &[ServerId],
+    unanimous: bool,
+) -> Result<(), DataDirError> {
     // This may be a repetition after the disk was lost, and nothing here can tell.
     let founding = PersistentState {
         recovering: true,
         ..PersistentState::founding(Configuration::new(voters.iter().copied()))
     };
-    Ok(DataDir::create_founder(data, identity, &founding, NEWEST_FORMAT)?)
+    DataDir::create_founder(data, identity, &founding, NEWEST_FORMAT, unanimous)
+}
+
+fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapError> {
+    voters.contains(&server).then_some(()).ok_or(BootstrapError::NotAmongVoters(server))
 }
 
 /// Creates the data directory of a server that joins a cluster, or rejoins it after it has lost its

@@ -4,6 +4,7 @@ use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 
 use super::config::{Config, Settings};
 use super::error::ServerError;
+use super::founding::cluster_of;
 use super::serve::{Credentials, check_listeners, warn_if_shared};
 
 /// Checks the certificates, the tokens and the access to HTTP as [`serve`](super::serve()) does,
@@ -26,6 +27,9 @@ impl Config {
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match DataDir::identify(&settings.data, expected) {
             Ok(identity) => Some(identity.cluster),
+            Err(DataDirError::NotFound { .. }) if !self.founders.is_empty() => {
+                Some(cluster_of(settings)?)
+            }
             // No error, because settings are often checked before, and on another machine.
             Err(error @ DataDirError::NotFound { .. }) => {
                 log::warn!("the server cannot start yet: {error}");

@@ -5,6 +5,7 @@
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
 //! `jangada config show`.
 
+mod portable;
 mod values;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use jangada_net::Role;
 use jangada_net::tls::{IdentityFiles, TlsFiles};
 use jangada_raft::{ServerId, Timing};
 use jangada_script::parse_duration;
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
 use uuid::Uuid;
 
@@ -26,7 +28,7 @@ use values::{
 };
 pub use values::{log_filter, toml_string};
 
-use super::peers::{PeerAddresses, address, server_id};
+use super::peers::{PeerAddresses, address, server_id, server_ids};
 use crate::http;
 
 /// One setting.
@@ -44,9 +46,21 @@ pub struct Key {
 
 /// Every setting.
 pub const KEYS: &[Key] = &[
-    key("id", "N", "The server's number, from 1", None),
+    key("id", "N", "The server's number, from 1 [default: that of the data directory]", None),
     key("data", "DIR", "The data directory, made by `jangada init` or `jangada join`", None),
     key("cluster", "UUID", "Refuse a data directory of another cluster", None),
+    key(
+        "founders",
+        "N,N,...",
+        "The servers that the cluster begins with. With this, the server creates a missing data \
+         directory: it founds the cluster if none of them has data, and otherwise joins it",
+        None,
+    ),
+    switch(
+        "portable",
+        "Paths in the file are relative to the file, and `data` is `data` beside it by default, \
+         or N in the state directory of a systemd unit",
+    ),
     key(
         "listen",
         "ADDR",
@@ -239,11 +253,13 @@ pub struct Config {
     pub settings: Settings,
     /// A certificate from any authority, with which to serve HTTPS.
     pub https: Option<IdentityFiles>,
+    /// The servers that the cluster begins with, if a missing data directory is to be created.
+    pub founders: Vec<ServerId>,
 }
 
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
-        Self { settings, https: None }
+        Self { settings, https: None, founders: Vec::new() }
     }
 }
 
@@ -374,6 +390,7 @@ impl Layers {
         variables: impl Fn(&str) -> Option<String>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
+        let source = file;
         let mut file = file.map(read_file).transpose()?.unwrap_or_default();
         let value = |key: &Key| {
             let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
@@ -395,11 +412,23 @@ impl Layers {
             Some((key.name, found))
         };
         let mut layers = Self(KEYS.iter().filter_map(value).collect());
+        if let Some(source) = source {
+            layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
+        }
+        if let Some(Ok(id)) = layers.id_on_disk() {
+            layers.0.insert("id", (id.0.to_string(), "from the data directory".to_owned()));
+        }
         layers.add_default_addresses();
         if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
             layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
         }
         Ok(layers)
+    }
+
+    /// The number that the data directory has, if one is set, and `id` is not.
+    fn id_on_disk(&self) -> Option<Result<ServerId, DataDirError>> {
+        let data = self.get("data", path).ok()?.filter(|_| !self.0.contains_key("id"))?;
+        Some(DataDir::identify(&data, ExpectedIdentity::default()).map(|found| found.server))
     }
 
     /// Adds the addresses to listen on, unless they are set, or the server's number is not valid.
@@ -420,14 +449,17 @@ impl Layers {
     /// If a value is invalid or missing, or contradicts another.
     pub fn config(&self) -> Result<Config, ConfigError> {
         let settings = self.basic_settings()?;
+        let founders = self.get("founders", server_ids)?.unwrap_or_default();
+        self.required("portable", boolean)?;
         let secure = settings.http_settings.secure;
         let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
                 return Err(ConfigError::https_without_certificate());
             }
-            (None, None) => return Ok(settings.into()),
+            (None, None) => return Ok(Config { founders, ..settings.into() }),
             (Some(certificate), Some(key)) if secure => {
-                return Ok(Config { settings, https: Some(IdentityFiles { certificate, key }) });
+                let https = Some(IdentityFiles { certificate, key });
+                return Ok(Config { https, founders, ..settings.into() });
             }
             (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
             _ => "`https-cert` and `https-key` must be given together",
@@ -441,6 +473,9 @@ impl Layers {
     /// As [`config`](Self::config), and if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
         let config = self.config()?;
+        if !config.founders.is_empty() {
+            return Err(ConfigError("this program does not support `founders`".to_owned()));
+        }
         match config.https {
             None => Ok(config.settings),
             Some(_) => Err(ConfigError("this program does not support `https-cert`".to_owned())),
@@ -448,7 +483,10 @@ impl Layers {
     }
 
     fn basic_settings(&self) -> Result<Settings, ConfigError> {
-        let id = self.required("id", server_id)?;
+        let id = self.required("id", server_id).map_err(|error| match self.id_on_disk() {
+            Some(Err(why)) => ConfigError(format!("{error}. It cannot be read either: {why}")),
+            _ => error,
+        })?;
         let (min, max) = self.required("election-timeout", timeouts)?;
         let heartbeat = self.required("heartbeat", parse_duration)?;
         let timing = Timing { election_timeout_min: min, election_timeout_max: max, heartbeat };

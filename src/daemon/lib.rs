@@ -13,6 +13,7 @@ mod bootstrap;
 mod check;
 pub mod config;
 mod error;
+mod founding;
 mod grace_period;
 mod health;
 pub mod http;
@@ -27,7 +28,7 @@ mod signals;
 mod stale_peers;
 mod why;
 
-pub use bootstrap::{BootstrapError, bootstrap, join, rejoin, salvage};
+pub use bootstrap::{BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin, salvage};
 pub use check::check;
 pub use error::{ServerError, rejoin_instructions};
 pub use logging::start as start_logging;

@@ -3,7 +3,8 @@
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
-use jangada_actors::ReplicaHandle;
+use jangada_actors::{EventKind, ReplicaHandle};
+use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
 
 use super::admin::Links;
@@ -43,11 +44,21 @@ impl Server {
     /// # Errors
     /// Why it could not start.
     pub fn start_with(config: Config) -> Result<Self, ServerError> {
+        Self::start_observed(config, |_, _, _| {})
+    }
+
+    /// Does what [`start_with`](Self::start_with) does. The server's thread calls `on_role` with
+    /// its role, its term and its leader: once it serves, and whenever they change.
+    #[doc(hidden)]
+    pub fn start_observed(
+        config: Config,
+        on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
+    ) -> Result<Self, ServerError> {
         let (started_sender, started) = channel();
         let (stop, stopped) = oneshot::channel();
         let thread = Builder::new().name("jangada-server".to_owned());
-        let thread =
-            thread.spawn(move || run_in_system(run_server(config, started_sender, stopped)));
+        let server = move || run_in_system(run_server(config, on_role, started_sender, stopped));
+        let thread = thread.spawn(server);
         let thread = thread.map_err(|error| ServerError::System { what: "a thread", error })?;
         match started.recv() {
             Ok((handle, links)) => Ok(Self { handle, links, stop, thread }),
@@ -85,10 +96,19 @@ impl Server {
 /// Runs a server until `stopped` is sent or its sender is dropped.
 async fn run_server(
     config: Config,
+    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
     started: Sender<(ReplicaHandle, Links)>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), ServerError> {
     let (process, receivers) = Process::start(config).await?;
+    if let Some(seen) = process.server.handle().observe().await {
+        on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
+    }
+    process.server.events().watch(move |event| {
+        if let EventKind::Became { role, term, leader, .. } = event.kind {
+            on_role(role, term, leader);
+        }
+    });
     // Cannot fail: `start` waits for this.
     let _ = started.send((process.server.handle(), process.links.clone()));
     tokio::select! {
@@ -112,7 +132,6 @@ mod tests {
 
     use super::*;
     use crate::bootstrap;
-    use jangada_raft::ServerId;
     use jangada_storage::Identity;
 
     /// To retry with another address, the data directory and the other ports must be free.

@@ -84,6 +84,70 @@ fn another_servers_directory_is_refused() {
     assert!(serve(&["--id", "1", "--cluster", other]).contains(UUID));
 }
 
+#[test]
+fn init_if_missing_takes_only_its_own_directory() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    let init = |more: &str| {
+        let line = format!("init --if-missing --data {} {more}", data.display());
+        let (code, output, error) = run(&line.split(' ').collect::<Vec<_>>());
+        format!("{code} {output}{error}")
+    };
+    let own = format!("--id 1 --voters 1,2 --cluster {UUID}");
+    assert!(init("--id 1 --voters 1,2").starts_with("2 jangada init: all founding servers need"));
+    assert!(init(&own.replace("1,2", "1")).starts_with("2 jangada init: S1 would found"));
+    assert!(!data.exists());
+    assert!(init(&own).ends_with("founded by S1, S2\n"));
+    // As after a crash in its last step.
+    std::fs::rename(data.join("log"), data.join("log.new")).expect("it has a log");
+    assert!(init(&own).ends_with("founded by S1, S2\n"));
+    for again in [&own, "--id 1 --voters 1"] {
+        assert_eq!(init(again), format!("0 {} is already S1 of cluster {UUID}\n", data.display()));
+    }
+    assert!(init(&own.replace("--id 1", "--id 2")).starts_with("3 "));
+    assert!(init(&own.replace("176832c1", "00000000")).starts_with("3 "));
+}
+
+/// The only server with the files is down, and the two others would be a majority.
+#[test]
+fn init_if_missing_founds_nothing_over_lost_disks() {
+    let mut cluster = Cluster::insecure(3);
+    cluster.leader();
+    (1..=3).for_each(|id| cluster.kill(id));
+    for id in [2, 3] {
+        std::fs::remove_dir_all(cluster.data(id)).expect("it had a disk");
+        cluster.make("init", id, &["--voters", "1,2,3", "--if-missing"]);
+        cluster.serve(id, &[]);
+    }
+    let waits = || cluster.log(3).contains("S3 has a new disk, and waits for a leader");
+    let has_term = |id| cluster.status(id).is_some_and(|status| status["term"] != 0);
+    until("it waits, or founds", || (waits() || has_term(3)).then_some(()));
+    assert!(!has_term(2) && !has_term(3));
+}
+
+#[test]
+fn a_sole_founder_recovers_once_the_cluster_has_grown() {
+    let mut cluster = Cluster::insecure(1);
+    let uuid = cluster.uuid.clone();
+    let founders = ["--founders", "1", "--cluster", &uuid];
+    for id in [2, 3] {
+        cluster.serve(id, &founders);
+    }
+    let voters = serde_json::json!({ "voters": [1, 2, 3] });
+    cluster.post_until_accepted("they are added", 1, "/v1/cluster/members", &voters);
+    cluster.leader();
+    with_runtime(async {
+        patient(&cluster).await.load_bytes("notes.txt", "precious").await.expect("a write");
+    });
+    until("both vote", || (cluster.status(2)?["changing"] == false).then_some(()));
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).expect("it had a disk");
+    cluster.serve(1, &founders);
+    cluster.leader();
+    let found = cluster.get(1, "/v1/files/notes.txt?consistency=stale");
+    assert_eq!(found, Some((200, "precious".to_owned())));
+}
+
 /// New users would wonder what has been lost.
 #[test]
 fn founding_server_logs_no_recovery() {

@@ -23,6 +23,7 @@ use super::unexpected_end;
 use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
 use crate::error::ServerError;
+use crate::founding::{self, Unanimity};
 use crate::health::HealthMonitor;
 use crate::http::Http;
 use crate::jobs::{self, Job, run_jobs};
@@ -62,6 +63,7 @@ impl Process {
         let settings = config.settings.clone();
         let began = Instant::now();
         let seed = Uuid::new_v4().as_u64_pair().0;
+        founding::create_if_missing(&config)?;
         let directory = open_directory(&settings, seed)?;
         let cluster = directory.identity().cluster;
         let files = Files::of(&config);
@@ -80,8 +82,8 @@ impl Process {
         let mut of_peers = peers_config(&settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
-        let inbound = server.handle();
-        let peers = Peers::start(of_peers, move |delivery| inbound.deliver(delivery)).await?;
+        let inbound = Unanimity::guard(server.handle(), &directory, settings.timing);
+        let peers = Peers::start(of_peers, inbound).await?;
         server.connect(Arc::new(peers.clone()));
         let own_peer = peers.local_address().map(|address| address.to_string());
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();

@@ -34,24 +34,34 @@ impl Levels {
     pub(super) const FIRST: Self = Self { format: 1, founding: None };
 }
 
+/// How a cluster is founded. A server that joins does not know.
+#[derive(Default)]
+pub(super) struct Founders {
+    pub(super) servers: Vec<ServerId>,
+    /// Whether it takes all of them, and not only a majority.
+    pub(super) unanimous: bool,
+}
+
 /// Returns the text of the file: a name and its value in each line.
-fn text(identity: &Identity, founders: &[ServerId], levels: Levels) -> String {
+fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     let Identity { cluster, server } = identity;
     let mut text = format!("format {}\ncluster {cluster}\nserver {}\n", levels.format, server.0);
-    if !founders.is_empty() {
-        let founders: Vec<_> = founders.iter().map(|id| id.0.to_string()).collect();
-        text += &format!("founders {}\n", founders.join(","));
+    if !founders.servers.is_empty() {
+        let servers: Vec<_> = founders.servers.iter().map(|id| id.0.to_string()).collect();
+        text += &format!("founders {}\n", servers.join(","));
+    }
+    if founders.unanimous {
+        text += "founding unanimous\n";
     }
     text.extend(levels.founding.map(|level| format!("founding-level {level}\n")));
     text
 }
 
-/// Durably writes the file, and replaces an existing one. There are no `founders` if the server
-/// joins the cluster, because it does not know them.
+/// Durably writes the file, and replaces an existing one.
 pub(super) fn write(
     directory: &Path,
     identity: &Identity,
-    founders: &[ServerId],
+    founders: &Founders,
     levels: Levels,
 ) -> Result<(), DataDirError> {
     replace(directory, &text(identity, founders, levels))
@@ -92,13 +102,14 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Reads the founders of the cluster; none if the server joined it.
-pub(super) fn founders(directory: &Path) -> Result<Vec<ServerId>, DataDirError> {
+pub(super) fn founders(directory: &Path) -> Result<Founders, DataDirError> {
     let text = load(directory)?;
-    let Some(founders) = value(&text, "founders") else { return Ok(Vec::new()) };
-    let founders: Result<_, ParseIntError> =
+    let Some(founders) = value(&text, "founders") else { return Ok(Founders::default()) };
+    let servers: Result<_, ParseIntError> =
         founders.split(',').map(|id| id.parse().map(ServerId)).collect();
     let path = directory.join(IDENTITY_FILE);
-    founders.map_err(|_| DataDirError::Unreadable { path, what: "founders" })
+    let servers = servers.map_err(|_| DataDirError::Unreadable { path, what: "founders" })?;
+    Ok(Founders { servers, unanimous: value(&text, "founding") == Some("unanimous") })
 }
 
 pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {

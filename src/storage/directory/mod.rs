@@ -41,7 +41,7 @@ use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salv
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
 use disk::{FileDisk, InlineDisk};
-use identity_file::Levels;
+use identity_file::{Founders, Levels};
 use lock::{LOCK, Lock};
 use reader::Reader;
 use writer::RESERVE;
@@ -75,7 +75,7 @@ pub(crate) const FILE_OPTIONS: Options = Options {
 pub struct DataDir {
     path: PathBuf,
     identity: Identity,
-    founders: Vec<ServerId>,
+    founders: Founders,
     levels: Levels,
     log: Rc<RefCell<SegmentLog<FileDisk>>>,
     metrics: DiskMetrics,
@@ -115,15 +115,17 @@ impl DataDir {
         Self::create_with(path, identity, founding, FILE_OPTIONS)
     }
 
-    /// Does the same for a founding member of a cluster that begins at this feature level.
+    /// Does the same for a founding member of a cluster that begins at this feature level. If that
+    /// is to be `unanimous`, it takes all founders, and not only a majority.
     #[doc(hidden)]
     pub fn create_founder(
         path: &Path,
         identity: &Identity,
         founding: &PersistentState,
         level: u32,
+        unanimous: bool,
     ) -> Result<(), DataDirError> {
-        let founders = founding.snapshot.configuration.voters();
+        let founders = Founders { servers: founding.snapshot.configuration.voters(), unanimous };
         let levels = Levels { founding: Some(level), ..Levels::FIRST };
         create_directory(path, identity, &founders, levels, || {
             create_log(path, identity, founding, FILE_OPTIONS)
@@ -136,10 +138,14 @@ impl DataDir {
         founding: &PersistentState,
         options: Options,
     ) -> Result<(), DataDirError> {
-        let founders = founding.snapshot.configuration.voters();
-        create_directory(path, identity, &founders, Levels::FIRST, || {
-            create_log(path, identity, founding, options)
-        })
+        let servers = founding.snapshot.configuration.voters();
+        create_directory(
+            path,
+            identity,
+            &Founders { servers, unanimous: false },
+            Levels::FIRST,
+            || create_log(path, identity, founding, options),
+        )
     }
 
     /// Creates a data directory with everything that is in the one at `old`: for the same server,
@@ -177,8 +183,9 @@ impl DataDir {
         }
         let (old_identity, mut storage) = (directory.identity, directory.storage());
         let identity = Identity { cluster, ..old_identity };
+        let founders = Founders { servers: vec![old_identity.server], unanimous: false };
         let levels = Levels { founding: None, ..directory.levels };
-        create_directory(path, &identity, &[old_identity.server], levels, || {
+        create_directory(path, &identity, &founders, levels, || {
             create_log(path, &identity, &salvaged_state(&*storage), FILE_OPTIONS)?;
             let folder = path.join(NEW_LOG);
             let copied = copy_log(&folder, &mut *storage, &old_identity, cluster, mend);
@@ -241,6 +248,18 @@ impl DataDir {
         identity_file::read(path, expected)
     }
 
+    /// Returns whether the creation of a data directory was begun here, and interrupted.
+    #[doc(hidden)]
+    pub fn is_unfinished(path: &Path) -> bool {
+        path.join(NEW_LOG).is_dir() && ensure_unused(path).is_ok()
+    }
+
+    /// Returns the ID of the process that has a data directory open right now.
+    #[doc(hidden)]
+    pub fn holder(path: &Path) -> Option<u32> {
+        Lock::holder(path).flatten()
+    }
+
     /// Recreates the log of a server that cannot start from the one it has. The server is to join:
     /// it neither votes nor acknowledges anything until it has recovered from a quorum. The old log
     /// is not deleted but moved aside, to a directory whose path is returned, if there was one.
@@ -293,7 +312,13 @@ impl DataDir {
     /// Returns the founders of the cluster, whatever its members are now; none if the server joined
     /// it.
     pub fn founders(&self) -> Vec<ServerId> {
-        self.founders.clone()
+        self.founders.servers.clone()
+    }
+
+    /// Returns whether it takes all founders to found the cluster.
+    #[doc(hidden)]
+    pub fn is_unanimous(&self) -> bool {
+        self.founders.unanimous
     }
 
     /// Returns the feature level that a program had to understand to open it.
@@ -368,7 +393,7 @@ fn lock_existing(
 fn create_directory<T>(
     path: &Path,
     identity: &Identity,
-    founders: &[ServerId],
+    founders: &Founders,
     levels: Levels,
     log: impl FnOnce() -> Result<T, DataDirError>,
 ) -> Result<T, DataDirError> {

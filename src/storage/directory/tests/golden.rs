@@ -214,7 +214,7 @@ fn golden_files_of_format_1_are_read() {
 fn golden_identity_of_format_2_is_written_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
     let (path, new) = (folder.path().join("data"), folder.path().join("new"));
-    DataDir::create_founder(&path, &identity(), &founding(), 2).unwrap();
+    DataDir::create_founder(&path, &identity(), &founding(), 2, false).unwrap();
     let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
     assert_eq!((directory.level(), directory.founding_level()), (1, Some(2)));
     directory.level_writer()(2).unwrap();
