@@ -3,6 +3,7 @@
 mod bootstrap;
 mod cert;
 mod check_history;
+mod cluster;
 mod diagram;
 mod explore;
 mod lesson;
@@ -44,6 +45,7 @@ Examples:
   jangada why no-leader --scenario crash.jangada
                                       finds the commands that caused it
   jangada sim --seeds 0..1000         a thousand clusters with random faults
+  jangada cluster up                  five server processes on this machine, with real disks
   jangada serve --config server.toml  one server of a cluster of processes
   jangada put notes.txt               stores a file in that cluster
   jangada get notes.txt copy.txt      retrieves it
@@ -69,6 +71,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Run a cluster of processes on this machine, or prepare one for several machines.
+    Cluster(cluster::Arguments),
     /// Run one server of a cluster as a process.
     Serve(serve::Arguments),
     /// Create the data directory of a founding server of a cluster.
@@ -155,7 +159,9 @@ fn run(cli: Cli) -> Outcome {
         // It starts logging itself, after it has read the filter from its settings.
         Some(Command::Serve(_)) => None,
         // They crash and restart servers on purpose: broken connections are no news there.
-        Some(Command::Run(_) | Command::Console(_)) | None => Some("warn,jangada::net=error"),
+        Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
+            Some("warn,jangada::net=error")
+        }
         // Nor are disks that have lost something, in thousands of worlds.
         Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
         #[cfg(feature = "museum")]
@@ -170,6 +176,7 @@ fn run(cli: Cli) -> Outcome {
         env_logger::Builder::new().parse_filters(log.as_deref().unwrap_or(quiet)).init();
     }
     match cli.command {
+        Some(Command::Cluster(arguments)) => cluster::run(&arguments),
         Some(Command::Serve(arguments)) => serve::serve(arguments),
         Some(Command::Init(arguments)) => bootstrap::init(&arguments),
         Some(Command::Join(arguments)) => bootstrap::join_cluster(&arguments),

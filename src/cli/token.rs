@@ -36,9 +36,9 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let failed = |why| failed(format!("jangada token: {why}"));
-    let token = draw(arguments).map_err(failed)?;
+    let Arguments { name, roles, file } = arguments;
+    let token = draw(name, roles, file).map_err(failed)?;
     writeln!(io::stdout(), "{token}").map_err(|error| {
-        let Arguments { name, file, .. } = arguments;
         let file = file.display();
         failed(format!("standard output: {error}; the token is lost: remove `{name}` from {file}"))
     })?;
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 }
 
 /// Generates a token, and adds its line to the token file, which must be valid with it.
-fn draw(Arguments { name, roles, file }: &Arguments) -> Result<String, String> {
+pub(super) fn draw(name: &str, roles: &str, file: &Path) -> Result<String, String> {
     // Servers would parse the line as a comment, or with too many words.
     if name.starts_with('#') || !jangada_text::words(name).eq([name]) {
         return Err(format!(

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use awc::http::uri::PathAndQuery;
 
-/// The default addresses: those of the servers that `scripts/cluster` starts on this machine.
+/// The default addresses: those of the servers that `jangada cluster up` starts on this machine.
 pub const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:3001,http://127.0.0.1:3002,\
     http://127.0.0.1:3003,http://127.0.0.1:3004,http://127.0.0.1:3005";
 

@@ -22,6 +22,8 @@ mod faults;
 mod guards;
 mod lifecycle;
 mod load;
+mod local_cluster;
+mod machines;
 mod manual;
 mod monitoring;
 mod platforms;

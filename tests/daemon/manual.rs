@@ -12,12 +12,12 @@ use crate::process::{output_of, send_signal, shell, until};
 use crate::script::{ScriptCluster, commands, free_ports};
 
 const README: &str = include_str!("../../README.md");
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+pub(crate) const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const STORAGE: &str = include_str!("../../docs/storage.md");
 const CONSOLE_PAGE: &str = include_str!("../../docs/console.md");
 
 /// How the blocks that are run begin.
-const UP: &str = "scripts/cluster up ";
+const UP: &str = "jangada cluster up ";
 const FOUNDING: &str = "uuid=$(cat ";
 const REPLAY: &str = "jangada replay d1 ";
 const CONSOLE: &str = "jangada console --connect ";
@@ -26,14 +26,14 @@ const CERTIFICATES: &str = "jangada cert ca certs  ";
 const RENEWAL: &str = "mkdir -p old";
 const LOG: &str = "jangada log verify ";
 const RESCUE: &str = "jangada salvage ";
-const MACHINES: &str = "umask 077";
-const SETTINGS: &str = "id = 1";
-const RUN: [&str; 10] =
-    [UP, FOUNDING, REPLAY, CONSOLE, CERTIFICATES, RENEWAL, LOG, RESCUE, MACHINES, SETTINGS];
+pub(crate) const CREATE: &str = "jangada cluster create ";
+pub(crate) const SERVE: &str = "jangada serve --config 1/";
+pub(crate) const CLIENTS: &str = "eval \"$(jangada cluster env --dir ";
+const RUN: [&str; 11] =
+    [UP, FOUNDING, REPLAY, CONSOLE, CERTIFICATES, RENEWAL, LOG, RESCUE, CREATE, SERVE, CLIENTS];
 /// How the other blocks begin, and why they are not run.
-const NOT_RUN: [(&str, &str); 3] = [
-    ("install jangada ", "only root may, and systemd runs what it installs"),
-    ("export JANGADA_ENDPOINTS=", "nobody is at these addresses; `client` has others"),
+const NOT_RUN: [(&str, &str); 2] = [
+    ("install -D ", "it needs systemd; `machines` runs a server as the unit does"),
     ("jangada serve: the storage in ", "what a server says; `damage` has one say it, and obeys"),
 ];
 
@@ -43,7 +43,7 @@ fn blocks(page: &'static str) -> impl Iterator<Item = &'static str> {
     blocks.map(|block| block.split_once('\n').expect("its kind has a line").1)
 }
 
-fn block(page: &'static str, beginning: &str) -> &'static str {
+pub(crate) fn block(page: &'static str, beginning: &str) -> &'static str {
     let mut found = blocks(page).filter(|block| block.starts_with(beginning));
     found.next().unwrap_or_else(|| panic!("the page has lost its block {beginning:?}"))
 }
@@ -82,7 +82,7 @@ fn a_cluster_on_one_machine_comes_up_and_serves_as_shown() {
         assert!(output.contains("first line"), "{output}");
     }
     up.end();
-    let left = up.run("scripts/cluster status");
+    let left = up.run("jangada cluster status");
     assert_eq!(left, "S1 down\nS2 down\nS3 down\nS4 down\nS5 down\n");
 }
 
@@ -198,19 +198,6 @@ fn cluster_is_operated_as_shown() {
     assert!(log.matches(" DIR ").count() >= 2, "{log}");
     let output = founded.run(&log.replace(" DIR ", " lib/2 "));
     assert!(output.contains("verdict     sound") && output.contains(".log:"), "{output}");
-}
-
-#[test]
-fn machine_files_are_made_as_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    output_of(shell(block(OPERATIONS, MACHINES), folder.path()));
-    let here = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let settings = block(OPERATIONS, SETTINGS)
-        .replace("/etc/jangada/tokens", &here("tokens"))
-        .replace("/etc/jangada", &here("certs"));
-    fs::write(here("1.toml"), settings).unwrap();
-    let output = output_of(shell("jangada serve --check --config 1.toml", folder.path()));
-    assert!(output.contains("https = true"), "{output}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! A cluster started by `scripts/cluster`, as in the examples of the documentation, with other
-//! ports.
+//! A cluster started by `jangada cluster` or `scripts/cluster`, as in the examples of the
+//! documentation, with other ports.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -21,7 +21,7 @@ pub(crate) fn free_ports() -> u16 {
     (10_000..30_000).step_by(10).find(all).expect("ten free ports")
 }
 
-/// `scripts/cluster up`, which is stopped at the end of the test.
+/// `cluster up`, which is stopped at the end of the test.
 pub(crate) struct ScriptCluster {
     process: Option<Child>,
     /// The folder in which the commands run.
@@ -55,13 +55,10 @@ impl ScriptCluster {
 
     /// Returns a command of the documentation, with the paths and ports of this cluster.
     fn shell(&self, line: &str) -> Command {
-        let mut line = line.replace("target/release/jangada", JANGADA);
-        line = line.replace("cluster/tls", &self.dir.join("tls").display().to_string());
-        if line.contains("scripts/cluster") {
-            let script = format!("{ROOT}/scripts/cluster");
-            line = line.replace("scripts/cluster", &script);
-            line = format!("{line} --dir {} --port {}", self.dir.display(), self.base);
-        }
+        let mut line = line.replace("cluster/tls", &self.dir.join("tls").display().to_string());
+        let options = format!("--dir {} --port {}", self.dir.display(), self.base);
+        line = line.replace("jangada cluster", &format!("jangada cluster {options}"));
+        line = line.replace("scripts/cluster", &format!("{ROOT}/scripts/cluster {options}"));
         let endpoints: Vec<_> =
             (1..=5).map(|n| format!("http://127.0.0.1:{}", self.base + n)).collect();
         // All ports at once: a port that has just been replaced could look like one of the
@@ -104,6 +101,29 @@ impl Drop for ScriptCluster {
 pub(crate) fn commands<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let command = |line: &'a str| line.split(" #").next().unwrap_or(line).trim();
     lines.map(command).filter(|line| !line.is_empty()).collect()
+}
+
+#[test]
+fn the_script_keeps_its_output_and_its_exit_codes() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut up = ScriptCluster::begin("scripts/cluster up", folder.path(), folder.path().join("c"));
+    assert!(up.run("scripts/cluster kill 2").ends_with(") killed with -9\n"));
+    // The number of servers counts only for a new cluster.
+    assert!(up.run("scripts/cluster status --servers 3").contains("\nS2 down\nS3 pid "));
+    for (arguments, said) in [
+        ("kill 2", "S2 is not running"),
+        ("start", "name one of the servers 1 2 3 4 5; see --help"),
+        ("up", "the cluster is already up, in process "),
+        ("up --dir other --servers 10", "--servers must be from 1 to 9"),
+        ("status --dir other", "there is no cluster in "),
+        ("up --fast", "unknown option --fast; see --help"),
+    ] {
+        let output = up.run(&format!("scripts/cluster {arguments} 2>&1 || echo $?"));
+        let is_as_ever = output.starts_with(&format!("scripts/cluster: {said}"));
+        assert!(is_as_ever && output.ends_with("\n1\n"), "{arguments}: {output}");
+    }
+    assert!(up.run("scripts/cluster start 2").starts_with("S2 serves http://127.0.0.1:"));
+    up.end();
 }
 
 /// An older build must not be used in place of one that fails.

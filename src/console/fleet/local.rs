@@ -121,7 +121,7 @@ impl LocalCluster {
         let process = Process::new(&self.folder, id);
         let process = process.map_err(|error| cannot_create(&self.folder, &error))?;
         let identity = Identity { cluster: self.cluster, server: id };
-        format(&process.data(), &identity).map_err(process_error)?;
+        format(&process.folder.data(), &identity).map_err(process_error)?;
         let endpoint = process.http.parse().map_err(process_error)?;
         self.connections.add_server(id, endpoint, &process.peer)?;
         self.processes.borrow_mut().insert(id, process);
@@ -151,7 +151,7 @@ impl LocalCluster {
         for id in ids {
             while !self.with(*id, Process::serves).map_err(OrderError::Process)? {
                 if self.clock().now() > deadline {
-                    let log = self.with(*id, |process| process.log().display().to_string());
+                    let log = self.with(*id, |process| process.folder.log().display().to_string());
                     let why = format!("{id} does not serve after {START_TIMEOUT:?}; see {log}");
                     return Err(OrderError::Process(why));
                 }
@@ -404,7 +404,7 @@ impl LocalCluster {
 
     fn read_log(&self, server: ServerId) -> Result<BTreeMap<Index, (Term, String)>, OrderError> {
         self.resolve(&Servers::Only(vec![server]))?;
-        let data = self.with(server, |process| process.data());
+        let data = self.with(server, |process| process.folder.data());
         let mut entries = BTreeMap::new();
         let read = jangada_storage::inspect(&data, |line| {
             if let Some(position) = line.entry {

@@ -7,6 +7,7 @@
 //! HTTP, and the status of the servers comes from `/v1/cluster` of each.
 
 mod connections;
+mod folder;
 mod local;
 mod orders;
 mod process;
@@ -20,4 +21,5 @@ pub use remote::{RemoteCluster, RemoteClusterOptions};
 pub use unsupported::unsupported_lines;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use folder::ServerFolder;
 pub use view::server as server_status;

@@ -1,21 +1,21 @@
 //! The process of one server: starts, stops and kills it.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::Child;
 
 use jangada_actors::Condition;
-use jangada_daemon::config::toml_string;
 use jangada_raft::ServerId;
 use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
 
-/// A server on this machine. Its directory has the same layout as with `scripts/cluster`.
+use super::folder::ServerFolder;
+
+/// A server on this machine.
 pub(super) struct Process {
-    id: ServerId,
-    folder: PathBuf,
+    pub(super) folder: ServerFolder,
     child: Option<Child>,
     pub(super) condition: Condition,
     /// The orders about faults that it has missed while it was paused.
@@ -31,13 +31,12 @@ pub(super) struct Process {
 impl Process {
     /// Creates the directory of a server, and reserves its addresses. Does not start it.
     pub(super) fn new(cluster: &Path, id: ServerId) -> io::Result<Self> {
-        let folder = cluster.join(id.0.to_string());
-        fs::create_dir_all(&folder)?;
+        let folder = ServerFolder::new(cluster, id);
+        fs::create_dir_all(folder.path())?;
         let held = [reserve_address()?, reserve_address()?];
         let [http, peer] = held.each_ref().map(address);
         let (http, peer) = (http?, peer?);
         Ok(Self {
-            id,
             folder,
             child: None,
             condition: Condition::Stopped,
@@ -48,43 +47,22 @@ impl Process {
         })
     }
 
-    pub(super) fn data(&self) -> PathBuf {
-        self.folder.join("data")
-    }
-
-    pub(super) fn log(&self) -> PathBuf {
-        self.folder.join("log")
-    }
-
     pub(super) fn configure(&self, peers: &[String], more: &str) -> io::Result<()> {
-        let Self { id, http, peer, .. } = self;
-        let peers: Vec<_> = peers.iter().map(|peer| format!("\"{peer}\"")).collect();
-        let text = format!(
-            "id = {}\ndata = {}\nlisten = \"{peer}\"\nhttp = \"{http}\"\npeers = [{}]\n\
-             insecure = true\nchaos = true\n{more}",
-            id.0,
-            toml_string(&self.data().to_string_lossy()),
-            peers.join(", ")
-        );
-        fs::write(self.folder.join("config.toml"), text)
+        let more = format!("insecure = true\nchaos = true\n{more}");
+        self.folder.configure(&self.peer, &self.http, peers, &more)
     }
 
     /// Starts it with these flags, which override its configuration file. Does not wait until it
     /// serves.
     pub(super) fn start(&mut self, program: &Path, flags: &[String]) -> io::Result<()> {
-        let log = OpenOptions::new().create(true).append(true).open(self.log())?;
-        let mut command = Command::new(program);
+        let mut command = self.folder.serve(program)?;
         // Its settings must not depend on the environment.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("JANGADA_") {
                 command.env_remove(name);
             }
         }
-        let config = self.folder.join("config.toml");
-        let child = command.arg("serve").arg("--config").arg(config).args(flags);
-        let child =
-            child.stdin(Stdio::null()).stdout(File::create(self.stdout_path())?).stderr(log);
-        self.child = Some(child.spawn()?);
+        self.child = Some(command.args(flags).spawn()?);
         self.condition = Condition::Running;
         self.missed_faults.clear();
         Ok(())
@@ -95,8 +73,7 @@ impl Process {
         if let Some(ended) = self.ended() {
             return Err(ended);
         }
-        let output = fs::read_to_string(self.stdout_path()).unwrap_or_default();
-        Ok(output.contains("\"serving\"") && output.ends_with('\n'))
+        Ok(self.folder.has_announced())
     }
 
     /// Checks whether it has exited by itself. Returns its exit status and the last line of its
@@ -104,9 +81,9 @@ impl Process {
     pub(super) fn ended(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         (self.child, self.condition) = (None, Condition::Failed);
-        let log = fs::read_to_string(self.log()).unwrap_or_default();
+        let log = fs::read_to_string(self.folder.log()).unwrap_or_default();
         let last = log.lines().last().unwrap_or_default();
-        Some(format!("{} has ended with {status}: {last}", self.id))
+        Some(format!("{} has ended with {status}: {last}", self.folder.id()))
     }
 
     /// `kill -9`.
@@ -134,10 +111,6 @@ impl Process {
         }
         (self.child, self.condition) = (None, Condition::Stopped);
         true
-    }
-
-    fn stdout_path(&self) -> PathBuf {
-        self.folder.join("out")
     }
 }
 

@@ -156,7 +156,7 @@ fn instead(order: &Order) -> Option<&'static str> {
     Some(match order {
         Order::Crash(_) => {
             "this console does not run the servers: kill the process where it runs, with `kill -9 \
-             PID` or `scripts/cluster kill N`"
+             PID` or `jangada cluster kill N`"
         }
         Order::Stop(_) => {
             "this console does not run the servers: stop the process where it runs, with `kill \
@@ -164,7 +164,7 @@ fn instead(order: &Order) -> Option<&'static str> {
         }
         Order::Recover(_) | Order::Start(_) => {
             "this console does not run the servers: start the process on its machine, with \
-             `jangada serve`, `systemctl start` or `scripts/cluster start N`"
+             `jangada serve`, `systemctl start` or `jangada cluster start N`"
         }
         Order::Pause(_) => {
             "this console does not run the servers: `kill -STOP PID` suspends the process where it \

@@ -34,7 +34,7 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore, 
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
-pub use authority::{Authority, CertError, Validity};
+pub use authority::{Authority, CertError, Validity, is_host};
 pub use files::{CertificateInfo, IdentityFiles, TlsFiles};
 #[doc(hidden)]
 pub use https::Https;

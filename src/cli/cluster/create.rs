@@ -1,0 +1,335 @@
+//! `jangada cluster create`: the files of a cluster on several machines.
+//!
+//! | folder | for | has |
+//! |---|---|---|
+//! | `1`, `2`, ... | one machine each | `N.toml`, `ca.pem`, `serverN.pem`, `serverN.key`, `tokens` |
+//! | `client` | clients | `endpoints`, `ca.pem`, `admin.token`, `metrics.token` |
+//! | `authority` | whoever makes certificates later | `ca.pem`, `ca.key` |
+//!
+//! None has a data directory, which would be as new in every copy: the setting `founders` lets a
+//! server find out from the others whether the cluster is.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::Path;
+
+use clap::Args;
+use jangada::daemon::config::toml_string;
+use jangada::net::Role;
+use jangada::net::tls::{Authority, Validity, is_host};
+use jangada::raft::ServerId;
+use uuid::Uuid;
+
+use super::folder::Shape;
+use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, at, joined, own_name, quote_path, say};
+use crate::cli::token;
+
+const AUTHORITY: &str = "authority";
+const CLIENT: &str = "client";
+const ENDPOINTS: &str = "endpoints";
+const CA: &str = "ca.pem";
+const TOKENS: &str = "tokens";
+const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// The name or address of each server's machine. With `:PORT`, the server has that port for
+    /// HTTP, and PORT + 1000 for other servers
+    #[arg(value_name = "HOST,HOST,...", required = true)]
+    hosts: Vec<String>,
+    /// A further name in every server's certificate, such as that of a load balancer; may be
+    /// repeated
+    #[arg(long = "host", value_name = "HOST")]
+    more_hosts: Vec<String>,
+}
+
+/// Where a server is.
+#[derive(PartialEq, Eq, Debug)]
+struct Machine {
+    id: ServerId,
+    /// A name, or an address without brackets.
+    host: String,
+    http: u16,
+}
+
+impl Machine {
+    /// Parses `HOST` or `HOST:PORT`. An IPv6 address needs brackets only before a port.
+    fn parse(text: &str, number: u16, base: u16) -> Result<Self> {
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
+            _ => (text, None),
+        };
+        let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = inner.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
+        let address = host.parse::<IpAddr>().ok();
+        let http = port.map_or(Some(base + number), |port| port.parse().ok());
+        let most = u16::MAX - PEER_PORT_OFFSET;
+        match http.filter(|port| (1..=most).contains(port)) {
+            Some(http) if is_host(host) && !address.is_some_and(|it| it.is_unspecified()) => {
+                let host = address.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string());
+                Ok(Self { id: ServerId(number.into()), host, http })
+            }
+            _ => Err(format!(
+                "`{text}` is not a machine: write its name or address, as in `db1.example.org`, \
+                 `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {most}"
+            )),
+        }
+    }
+
+    fn folder(&self) -> String {
+        self.id.0.to_string()
+    }
+
+    /// Its addresses for HTTP and for other servers, as others use them.
+    fn addresses(&self) -> [String; 2] {
+        self.addresses_at(&self.host)
+    }
+
+    fn addresses_at(&self, host: &str) -> [String; 2] {
+        [self.http, self.http + PEER_PORT_OFFSET].map(|port| match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        })
+    }
+
+    /// Where it listens: at all addresses, because the one that others use may be a router's, and
+    /// many systems resolve their own name to a loopback address.
+    fn listening_host(&self) -> &str {
+        match self.host.parse::<IpAddr>() {
+            Ok(address) if address.is_loopback() => &self.host,
+            Ok(IpAddr::V4(_)) => "0.0.0.0",
+            Err(_) if self.host == "localhost" => &self.host,
+            _ => "::",
+        }
+    }
+}
+
+fn machines(lists: &[String], base: u16) -> Result<Vec<Machine>> {
+    let hosts: Vec<_> = lists.iter().flat_map(|list| jangada_text::list(list)).collect();
+    if !(1..=ServerId::MAX_NUMBER).contains(&(hosts.len() as u64)) {
+        return Err(format!("name from 1 to {} machines", ServerId::MAX_NUMBER));
+    }
+    let mut machines: Vec<Machine> = Vec::new();
+    for (number, host) in (1..).zip(hosts) {
+        let machine = Machine::parse(host, number, base)?;
+        for address in machine.addresses() {
+            if let Some(other) = machines.iter().find(|it| it.addresses().contains(&address)) {
+                return Err(format!("{} and {} cannot both be at {address}", other.id, machine.id));
+            }
+        }
+        machines.push(machine);
+    }
+    Ok(machines)
+}
+
+/// A cluster that is being created.
+struct Plan<'a> {
+    more_hosts: &'a [String],
+    cluster: Uuid,
+    machines: Vec<Machine>,
+    insecure: bool,
+}
+
+pub(super) fn run(arguments: &Arguments, dir: &Path, shape: Shape) -> Result {
+    if shape.servers.is_some() {
+        return Err("there is one server for each host: leave out --servers".to_owned());
+    }
+    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT))?;
+    let plan = Plan {
+        more_hosts: &arguments.more_hosts,
+        cluster: Uuid::new_v4(),
+        machines,
+        insecure: shape.insecure,
+    };
+    // A failure leaves nothing that would be in the way of the next attempt.
+    fs::create_dir_all(dir).map_err(at(dir))?;
+    let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
+    plan.write(draft.path())?;
+    publish(draft.path(), dir)?;
+    say(plan.instructions(dir));
+    Ok(())
+}
+
+/// Moves the folders of the draft to their place, if all their names are free there.
+fn publish(draft: &Path, dir: &Path) -> Result {
+    let names = fs::read_dir(draft).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
+    let mut names: Vec<_> = names.map_err(at(draft))?;
+    names.sort();
+    if let Some(taken) =
+        names.iter().map(|it| dir.join(it)).find(|it| it.symlink_metadata().is_ok())
+    {
+        let taken = taken.display();
+        return Err(format!("{taken} exists, and is never overwritten: name another --dir"));
+    }
+    let moved = names.iter().try_for_each(|name| {
+        File::open(draft.join(name))?.sync_all()?;
+        fs::rename(draft.join(name), dir.join(name))
+    });
+    moved.and_then(|()| File::open(dir)?.sync_all()).map_err(at(dir))
+}
+
+impl Plan<'_> {
+    fn write(&self, dir: &Path) -> Result {
+        let scheme = if self.insecure { "http" } else { "https" };
+        let url = |machine: &Machine| format!("{scheme}://{}", machine.addresses()[0]);
+        let endpoints = joined(self.machines.iter().map(url), ",");
+        write(&dir.join(CLIENT), ENDPOINTS, &format!("{endpoints}\n"))?;
+        for machine in &self.machines {
+            let (folder, name) = (dir.join(machine.folder()), format!("{}.toml", machine.id.0));
+            write(&folder, &name, &self.settings(machine))?;
+        }
+        if self.insecure { Ok(()) } else { self.write_secrets(dir) }
+    }
+
+    fn write_secrets(&self, dir: &Path) -> Result {
+        let (home, client) = (dir.join(AUTHORITY), dir.join(CLIENT));
+        let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
+        for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
+            let token = token::draw(name, roles, &home.join(TOKENS))?;
+            write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
+        }
+        let copy = |from: &Path, folder: &Path| {
+            let name = from.file_name().unwrap_or_default().to_string_lossy();
+            write(folder, &name, &fs::read_to_string(from).map_err(at(from))?)
+        };
+        copy(&home.join(CA), &client)?;
+        for machine in &self.machines {
+            let hosts = [std::slice::from_ref(&machine.host), self.more_hosts].concat();
+            let own = authority.issue(&Role::Server(machine.id), &hosts, Validity::default());
+            let (own, folder) = (own.map_err(|it| it.to_string())?, dir.join(machine.folder()));
+            for file in [&home.join(CA), &home.join(TOKENS), &own.certificate, &own.key] {
+                copy(file, &folder)?;
+            }
+            // They would be in the way of their renewal.
+            [own.certificate, own.key].iter().try_for_each(fs::remove_file).map_err(at(&home))?;
+        }
+        Ok(())
+    }
+
+    fn settings(&self, machine: &Machine) -> String {
+        let (id, cluster) = (machine.id.0, self.cluster);
+        let [advertise_http, advertise] = machine.addresses();
+        let [http, listen] = machine.addresses_at(machine.listening_host());
+        let peer = |it: &Machine| toml_string(&format!("{}={}", it.id.0, it.addresses()[1]));
+        let peers = joined(self.machines.iter().map(peer), ", ");
+        // A server alone has nobody to ask whether it has lost its disk.
+        let founders = match self.machines.len() {
+            1 => String::new(),
+            count => format!("founders = [{}]  # never change this\n", joined(1..=count, ", ")),
+        };
+        let security = match self.insecure {
+            true => "insecure = true\nhttp-open = true",
+            false => "tls = \".\"\nhttps = true\ntokens = \"tokens\"",
+        };
+        format!(
+            "# `jangada serve --help` describes every setting.\n\
+             id = {id}\n\
+             cluster = \"{cluster}\"\n\
+             {founders}\
+             portable = true  # paths are relative to this file\n\
+             listen = \"{listen}\"\n\
+             advertise = \"{advertise}\"\n\
+             http = \"{http}\"\n\
+             advertise-http = \"{advertise_http}\"\n\
+             peers = [{peers}]\n\
+             {security}\n"
+        )
+    }
+
+    fn instructions(&self, dir: &Path) -> String {
+        let mut lines = vec![format!("created cluster {} in {}", self.cluster, dir.display())];
+        lines.push(match self.insecure {
+            true => {
+                "It is insecure: anyone who reaches a server can read and change everything.".into()
+            }
+            false => format!("Keep the folder `{AUTHORITY}` secret, and off the servers."),
+        });
+        if let [alone] = &self.machines[..] {
+            let (folder, cluster) = (alone.folder(), self.cluster);
+            lines.extend([
+                "\nA single server cannot tell a new cluster from a lost disk. Run this once, beside \
+                 its folder:".to_owned(),
+                format!("  jangada init --id 1 --data {folder}/data --cluster {cluster} --voters 1"),
+            ]);
+        }
+        lines.push(
+            "\nCopy each server's folder to its machine. Run this beside it, now and at each later \
+             start:"
+                .to_owned(),
+        );
+        lines.extend(self.machines.iter().map(|machine| {
+            let (folder, id, host) = (machine.folder(), machine.id.0, &machine.host);
+            format!("  jangada serve --config {folder}/{id}.toml    # on {host}")
+        }));
+        let (jangada, client) = (own_name(), quote_path(&dir.join(CLIENT)));
+        lines.extend([
+            format!(
+                "\nThe cluster begins once all servers run. Clients need the folder `{CLIENT}`:"
+            ),
+            format!("  eval \"$({jangada} cluster env --dir {client})\""),
+            format!("  {jangada} status"),
+        ]);
+        lines.join("\n")
+    }
+}
+
+/// Durably writes a file.
+fn write(folder: &Path, name: &str, text: &str) -> Result {
+    let path = folder.join(name);
+    let write = || -> io::Result<()> {
+        fs::create_dir_all(folder)?;
+        let mut file = File::create(&path)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    };
+    write().map_err(at(&path))
+}
+
+/// The variables for clients, if this is their folder, or has it.
+pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, String)>>> {
+    let mut folders = [dir.to_owned(), dir.join(CLIENT)].into_iter();
+    let Some(folder) = folders.find(|it| it.join(ENDPOINTS).is_file()) else { return Ok(None) };
+    let path = folder.join(ENDPOINTS);
+    let endpoints = jangada_text::read(&path, MAX_ENDPOINTS_BYTES);
+    let endpoints = endpoints.map_err(|error| format!("{}: {error}", path.display()))?;
+    let mut variables = vec![("JANGADA_ENDPOINTS", joined(jangada_text::list(&endpoints), ","))];
+    for (variable, name) in [("JANGADA_CACERT", CA), ("JANGADA_TOKEN_FILE", "admin.token")] {
+        let path = Some(folder.join(name)).filter(|path| path.is_file());
+        variables.extend(path.map(|path| (variable, path.display().to_string())));
+    }
+    Ok(Some(variables))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(list: &str) -> Result<Vec<String>> {
+        let machines = machines(&[list.to_owned()], 3000)?;
+        Ok(machines
+            .iter()
+            .map(|it| format!("{} {}", it.addresses()[0], it.listening_host()))
+            .collect())
+    }
+
+    #[test]
+    fn machines_are_names_or_addresses_with_or_without_a_port() {
+        assert_eq!(
+            parse("Db.example, 10.0.0.2:80,fd00:0::3,[fd00::4],[::1]:7000,localhost").unwrap(),
+            [
+                "db.example:3001 ::",
+                "10.0.0.2:80 0.0.0.0",
+                "[fd00::3]:3003 ::",
+                "[fd00::4]:3004 ::",
+                "[::1]:7000 ::1",
+                "localhost:3006 localhost"
+            ]
+        );
+        for wrong in ["https://a", "a:", "a:0", "a:65000", "10.0.0.256", "0.0.0.0", "[a]", "a\"b"] {
+            assert!(parse(wrong).unwrap_err().contains("is not a machine"), "{wrong}");
+        }
+        assert_eq!(parse("a:1,A:1001").unwrap_err(), "S1 and S2 cannot both be at a:1001");
+        assert!(parse(",").is_err() && parse(&"a,".repeat(100)).is_err());
+    }
+}

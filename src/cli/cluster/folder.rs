@@ -1,0 +1,242 @@
+//! The folder of a cluster on this machine.
+//!
+//! | in the folder | what |
+//! |---|---|
+//! | `cluster` | the uuid; it is called `founding` until everything else is there |
+//! | `1`, `2`, ... | a [`ServerFolder`] each |
+//! | `tls` | the authority, and the certificates of the servers and of the console |
+//! | `up` | the process ID of `jangada cluster up`, which has locked it |
+//! | `.lock` | locked by the process that founds the cluster |
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use jangada::daemon::config::{Config, Layers, Settings, toml_string};
+use jangada::daemon::server_ids;
+use jangada::net::Role;
+use jangada::net::tls::{Authority, CertError, Validity};
+use jangada::raft::ServerId;
+use jangada_console::fleet::ServerFolder;
+use uuid::Uuid;
+
+use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, at, joined, say};
+
+const FOUNDED: &str = "cluster";
+const FOUNDING: &str = "founding";
+const TLS: &str = "tls";
+const DEFAULT_SERVERS: u16 = 5;
+
+/// What the command line says about the cluster. An existing one must not contradict it.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) servers: Option<u16>,
+    pub(super) port: Option<u16>,
+    pub(super) insecure: bool,
+}
+
+impl Shape {
+    /// The servers of a new cluster.
+    pub(super) fn numbers(self) -> impl Iterator<Item = u16> {
+        1..=self.servers.unwrap_or(DEFAULT_SERVERS)
+    }
+
+    /// The ports of a server of a new cluster: for HTTP, and for other servers.
+    fn ports(self, number: u16) -> [u16; 2] {
+        let http = self.port.unwrap_or(DEFAULT_PORT) + number;
+        [http, http + PEER_PORT_OFFSET]
+    }
+}
+
+/// A cluster that has been founded.
+pub(super) struct Folder {
+    path: PathBuf,
+    pub(super) servers: Vec<ServerFolder>,
+}
+
+impl Folder {
+    pub(super) fn exists(path: &Path) -> bool {
+        path.join(FOUNDED).is_file()
+    }
+
+    pub(super) fn open(path: &Path, shape: Shape) -> Result<Self> {
+        if !Self::exists(path) {
+            return Err(format!("there is no cluster in {}", path.display()));
+        }
+        let all =
+            (1..=ServerId::MAX_NUMBER).map(|number| ServerFolder::new(path, ServerId(number)));
+        let servers = all.filter(|server| server.data().is_dir()).collect();
+        let folder = Self { path: path.to_owned(), servers };
+        match folder.contradiction(shape) {
+            None => Ok(folder),
+            Some((flag, fact)) => Err(format!(
+                "the cluster in {} {fact}: leave out {flag}, or name another --dir for a new one",
+                path.display()
+            )),
+        }
+    }
+
+    /// Founds the cluster unless there is one. Of several processes that do this at once, one does.
+    pub(super) fn open_or_found(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
+        if !Self::exists(path) {
+            fs::create_dir_all(path).map_err(at(path))?;
+            let lock = File::create(path.join(".lock")).map_err(at(path))?;
+            lock.lock().map_err(at(path))?;
+            if !Self::exists(path) {
+                found(path, shape, program)?;
+            }
+        }
+        Self::open(path, shape)
+    }
+
+    /// A flag that does not describe this cluster, and what does.
+    fn contradiction(&self, shape: Shape) -> Option<(&'static str, String)> {
+        let count = self.servers.len();
+        if shape.servers.is_some_and(|wanted| usize::from(wanted) != count) {
+            let plural = if count == 1 { "" } else { "s" };
+            return Some(("--servers", format!("has {count} server{plural}")));
+        }
+        let Settings { id, http, tls, .. } = written(self.servers.first()?).ok()?;
+        if shape.port.is_some_and(|port| !http.ends_with(&format!(":{}", u64::from(port) + id.0))) {
+            return Some(("--port", format!("has {id} at {http}")));
+        }
+        (shape.insecure && tls.is_some()).then(|| ("--insecure", "has certificates".to_owned()))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The server with this number.
+    pub(super) fn server(&self, number: &str) -> Result<&ServerFolder> {
+        let ids: Vec<_> = self.servers.iter().map(ServerFolder::id).collect();
+        Ok(&self.servers[position(number, &ids)?])
+    }
+
+    /// The flags that a server needs beside its settings. These name the paths at which the cluster
+    /// was founded, but the folder may have been moved or copied since.
+    pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
+        let mut paths = vec![("data", server.data())];
+        let tls = written(server).ok().and_then(|settings| settings.tls);
+        if tls.is_some_and(|files| files.authority.ends_with("tls/ca.pem")) {
+            paths.push(("tls", self.path.join(TLS)));
+        }
+        paths.into_iter().map(|(name, path)| (name, path.display().to_string())).collect()
+    }
+
+    /// The settings with which a server runs in this process.
+    pub(super) fn config(&self, server: &ServerFolder) -> Result<Config> {
+        let variable = |name: &str| std::env::var(name).ok();
+        let layers = Layers::new(&self.flags(server), variable, Some(&server.config()));
+        layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
+    }
+
+    /// The URLs of all servers, with commas between them.
+    pub(super) fn endpoints(&self) -> Result<String> {
+        Ok(self.servers.iter().map(url).collect::<Result<Vec<_>>>()?.join(","))
+    }
+}
+
+/// Where among these servers the one with this number is.
+pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
+    let named = server_ids(number).unwrap_or_default();
+    ids.iter().position(|id| named == [*id]).ok_or_else(|| {
+        format!("name one of the servers {}; see --help", joined(ids.iter().map(|id| id.0), " "))
+    })
+}
+
+/// Where a server serves HTTP.
+pub(super) fn url(server: &ServerFolder) -> Result<String> {
+    Ok(format!("http://{}", written(server)?.http))
+}
+
+/// The settings in the file of a server.
+fn written(server: &ServerFolder) -> Result<Settings> {
+    let layers = Layers::new(&BTreeMap::new(), |_| None, Some(&server.config()));
+    let config = layers.and_then(|layers| layers.config());
+    Ok(config.map_err(|error| error.to_string())?.settings)
+}
+
+fn found(path: &Path, shape: Shape, program: &Path) -> Result {
+    make_room(path)?;
+    // Before anything is written that would contradict another --port.
+    shape.numbers().flat_map(|number| shape.ports(number)).try_for_each(ensure_free)?;
+    let (cluster, founding) = (Uuid::new_v4(), path.join(FOUNDING));
+    fs::write(&founding, format!("{cluster}\n")).map_err(at(&founding))?;
+    let security = if shape.insecure {
+        "insecure = true".to_owned()
+    } else {
+        let tls = path.join(TLS);
+        certify(&tls, cluster, shape).map_err(|error| error.to_string())?;
+        format!("tls = {}", toml_string(&tls.to_string_lossy()))
+    };
+    let addresses = |number| shape.ports(number).map(|port| format!("127.0.0.1:{port}"));
+    let peers: Vec<_> = shape.numbers().map(|it| format!("{it}={}", addresses(it)[1])).collect();
+    let voters = joined(shape.numbers(), ",");
+    for number in shape.numbers() {
+        let server = ServerFolder::new(path, ServerId(number.into()));
+        init(program, &server, cluster, &voters)?;
+        let ([http, listen], config) = (addresses(number), server.config());
+        let more = format!("cluster = \"{cluster}\"\n{security}\n");
+        let written = server.configure(&listen, &http, &peers, &more);
+        written
+            .and_then(|()| sync(&config))
+            .and_then(|()| sync(server.path()))
+            .map_err(at(&config))?;
+    }
+    // If a power failure undid this, the next start would take the data for an unfinished founding.
+    let renamed = sync(&founding).and_then(|()| fs::rename(&founding, path.join(FOUNDED)));
+    renamed.and_then(|()| sync(path)).map_err(at(path))?;
+    say(format_args!("founded cluster {cluster} with servers {voters} in {}", path.display()));
+    Ok(())
+}
+
+/// Removes what an interrupted founding has left: none of its servers has ever run. Fails if
+/// anything else is in the way.
+fn make_room(path: &Path) -> Result {
+    let was_interrupted = path.join(FOUNDING).exists();
+    let parts = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
+    for part in parts.map(|name| path.join(name)).filter(|part| part.exists()) {
+        if !was_interrupted {
+            return Err(format!("{} has other files in it; name another --dir", path.display()));
+        }
+        fs::remove_dir_all(&part).map_err(at(&part))?;
+    }
+    Ok(())
+}
+
+fn ensure_free(port: u16) -> Result {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(drop).map_err(|error| {
+        format!(
+            "cannot listen on port {port}: {error}. If a cluster runs there already, name its \
+             folder with --dir; otherwise choose another --port"
+        )
+    })
+}
+
+fn certify(tls: &Path, cluster: Uuid, shape: Shape) -> std::result::Result<(), CertError> {
+    let authority = Authority::create(tls, cluster)?;
+    authority.issue(&Role::Client("console".to_owned()), &[], Validity::default())?;
+    shape.numbers().try_for_each(|number| {
+        let role = Role::Server(ServerId(number.into()));
+        authority.issue(&role, &["127.0.0.1".to_owned()], Validity::default()).map(drop)
+    })
+}
+
+/// Has the program that is to run a server create its data directory.
+fn init(program: &Path, server: &ServerFolder, cluster: Uuid, voters: &str) -> Result {
+    let mut command = Command::new(program);
+    command.args(["init", "--id", &server.id().0.to_string(), "--data"]).arg(server.data());
+    command.args(["--cluster", &cluster.to_string(), "--voters", voters]).stdout(Stdio::null());
+    match command.status().map_err(at(program))?.success() {
+        true => Ok(()),
+        false => Err(format!("{} could not be created", server.id())),
+    }
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}

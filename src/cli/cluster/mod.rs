@@ -1,0 +1,196 @@
+//! `jangada cluster`: a cluster of processes on this machine, or the files for one on several.
+
+mod create;
+mod folder;
+mod node;
+mod processes;
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf, absolute};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, value_parser};
+use rustix::fs::Mode;
+
+use self::folder::{Folder, Shape};
+use super::bootstrap::directory;
+use super::{Outcome, failed, print_result};
+
+const EXAMPLES: &str = "\
+Examples:
+  jangada cluster up                  five servers; HTTP on 127.0.0.1:3001 to 3005
+  jangada cluster up --servers 1      one durable server
+  eval \"$(jangada cluster env)\"       tells the client commands where they are
+  jangada cluster node 3              server 3 of five, in this terminal
+  jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --dir prod
+                                      a folder for each machine, and one for clients
+
+On this machine, server N has its settings, its data and its log in DIR/N.";
+
+const DEFAULT_DIR: &str = "cluster";
+const DEFAULT_PORT: u16 = 3000;
+/// How far a server's port for other servers is above its port for HTTP.
+const PEER_PORT_OFFSET: u16 = 1000;
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    verb: Verb,
+    /// The folder of the cluster
+    #[arg(long, global = true, default_value = DEFAULT_DIR, value_parser = directory())]
+    dir: PathBuf,
+    /// The number of servers of a new cluster on this machine, up to 9 [default: 5]
+    // Under the name `servers`, clap would take it for the option of the prompt.
+    #[arg(long = "servers", global = true, value_name = "N")]
+    #[arg(value_parser = value_parser!(u16).range(1..=9))]
+    count: Option<u16>,
+    /// Server N of a new cluster serves HTTP on PORT + N, and other servers on PORT + 1000 + N
+    /// [default: 3000]
+    #[arg(long, global = true, value_parser = value_parser!(u16).range(1000..=64_000))]
+    port: Option<u16>,
+    /// Give a new cluster no certificates and no tokens
+    #[arg(long, global = true)]
+    insecure: bool,
+    /// The name of the script that wraps this command, for messages
+    #[arg(long, global = true, hide = true)]
+    script: Option<String>,
+    /// The program that creates and runs the servers, instead of this one
+    #[arg(long, global = true, hide = true)]
+    program: Option<PathBuf>,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create the cluster if there is none, start all servers, and stop them at Ctrl+C.
+    Up,
+    /// Stop all servers, from another terminal.
+    Down,
+    /// Show the process and the state of each server.
+    Status,
+    /// End a server with kill -9.
+    Kill(Server),
+    /// Start a server again, in the background.
+    Start(Server),
+    /// Print the variables with which clients find the cluster, for `eval` in a shell.
+    Env,
+    /// Run one server in this terminal, and say what it does; Ctrl+C is a crash.
+    Node(Server),
+    /// Write settings, certificates and tokens for several machines.
+    Create(create::Arguments),
+}
+
+#[derive(Args)]
+struct Server {
+    /// The server's number
+    #[arg(value_name = "N")]
+    number: String,
+}
+
+/// What a part of this command ends with. The error is for the user.
+type Result<T = ()> = std::result::Result<T, String>;
+
+/// Runs the command. Exits with 0 on success, 1 on failure.
+pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    // Keys, tokens and logs are for their owner alone.
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    let name = arguments.script.as_deref().unwrap_or("jangada cluster");
+    arguments.run().map_err(|why| failed(format!("{name}: {why}")))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Arguments {
+    fn run(&self) -> Result {
+        let dir = absolute(&self.dir).map_err(at(&self.dir))?;
+        if dir.to_str().is_none() {
+            let dir = dir.display();
+            return Err(format!(
+                "settings cannot name {dir}, which is not UTF-8: name another --dir"
+            ));
+        }
+        let shape = Shape { servers: self.count, port: self.port, insecure: self.insecure };
+        let open = || Folder::open(&dir, shape);
+        match &self.verb {
+            Verb::Up => processes::up(&dir, shape, &self.program()?, &self.next_steps(&dir)),
+            Verb::Down => open().map(|folder| processes::down(&folder)),
+            Verb::Status => open().map(|folder| processes::status(&folder)),
+            Verb::Kill(server) => processes::kill(open()?.server(&server.number)?),
+            Verb::Start(server) => {
+                let folder = open()?;
+                processes::start(&folder, folder.server(&server.number)?, &self.program()?)
+            }
+            Verb::Env => print_exports(&match create::client_variables(&dir)? {
+                Some(variables) => variables,
+                None => vec![("JANGADA_ENDPOINTS", open()?.endpoints()?)],
+            }),
+            Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
+            Verb::Create(arguments) => create::run(arguments, &dir, shape),
+        }
+    }
+
+    fn program(&self) -> Result<PathBuf> {
+        let program = self.program.clone().map_or_else(std::env::current_exe, Ok);
+        program.map_err(|error| format!("cannot find its own program: {error}"))
+    }
+
+    /// What to type in another terminal, which may be in another folder.
+    fn next_steps(&self, dir: &Path) -> String {
+        let dir = quote_path(dir);
+        if let Some(script) = &self.script {
+            return format!(" {script} status --dir {dir}");
+        }
+        let jangada = own_name();
+        format!(
+            "\n  eval \"$({jangada} cluster env --dir {dir})\"\
+             \n  echo hello | {jangada} put - hello.txt\
+             \n  {jangada} cat hello.txt\
+             \n  {jangada} cluster status --dir {dir}"
+        )
+    }
+}
+
+/// Prints variables for a shell, byte for byte.
+fn print_exports(variables: &[(&str, String)]) -> Result {
+    let line = |(name, value): &(&str, String)| format!("export {name}={}\n", quote(value));
+    let lines: String = variables.iter().map(line).collect();
+    print_result(lines.as_bytes()).map_err(|error| format!("standard output: {error}"))
+}
+
+/// The word that runs this program in a shell, from any folder.
+fn own_name() -> String {
+    let called = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "jangada".into()));
+    match called.components().count() {
+        1 => quote_path(&called),
+        _ => quote_path(&absolute(&called).unwrap_or(called)),
+    }
+}
+
+/// Writes a text as one word of a POSIX shell.
+fn quote(text: &str) -> Cow<'_, str> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")).into(),
+    }
+}
+
+fn quote_path(path: &Path) -> String {
+    quote(&path.to_string_lossy()).into_owned()
+}
+
+/// Returns what puts the path before an error.
+fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// Joins items with a separator.
+fn joined(items: impl IntoIterator<Item: Display>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// Prints a line.
+fn say(line: impl Display) {
+    super::print(format_args!("{line}\n"));
+}

@@ -1,0 +1,93 @@
+//! `jangada cluster node N`: one server in a terminal of its own, for a class to watch.
+
+use std::path::Path;
+use std::time::Duration;
+
+use jangada::daemon::Server;
+use jangada::raft::{RoleKind, ServerId, Term};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::folder::{Folder, Shape, position};
+use super::{Result, say};
+
+/// How often it is checked whether the server has failed.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How many changes of role may wait for a terminal that is blocked. Later ones are not shown.
+const MAX_WAITING: usize = 1024;
+
+/// Founds the cluster unless another terminal has, and runs one of its servers.
+pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Result {
+    if !Folder::exists(dir) {
+        let ids: Vec<_> = shape.numbers().map(|number| ServerId(number.into())).collect();
+        position(number, &ids)?;
+    }
+    let folder = Folder::open_or_found(dir, shape, program)?;
+    let config = folder.config(folder.server(number)?)?;
+    let mut narrator = Narrator { id: config.settings.id, last: None };
+    let (changed, mut changes) = mpsc::channel(MAX_WAITING);
+    let on_role = move |role, term, leader| _ = changed.try_send((role, term, leader));
+    jangada::client::run(async {
+        let catch = |kind| signal(kind).map_err(|error| format!("cannot handle signals: {error}"));
+        let server = Server::start_observed(config, on_role).map_err(|error| error.to_string())?;
+        let mut interrupt = catch(SignalKind::interrupt())?;
+        let mut terminate = catch(SignalKind::terminate())?;
+        say(format_args!("{} listens at http://{}", narrator.id, server.http_address()));
+        loop {
+            tokio::select! {
+                Some((role, term, leader)) = changes.recv() => {
+                    narrator.line(role, term, leader).into_iter().for_each(say);
+                }
+                // No handover, no goodbye, and nothing is flushed.
+                _ = interrupt.recv() => std::process::exit(130),
+                _ = terminate.recv() => break,
+                () = tokio::time::sleep(POLL_INTERVAL) => {
+                    if server.handle().observe().await.is_none() {
+                        break;
+                    }
+                }
+            }
+        }
+        server.stop().map_err(|error| error.to_string())
+    })
+}
+
+/// Puts the changes of a server's role into words, without repeating itself.
+struct Narrator {
+    id: ServerId,
+    last: Option<(RoleKind, String)>,
+}
+
+impl Narrator {
+    fn line(&mut self, role: RoleKind, term: Term, leader: Option<ServerId>) -> Option<String> {
+        let has_led = matches!(self.last, Some((RoleKind::Leader, _)));
+        let what = match (role, leader) {
+            (RoleKind::Leader, _) => format!("leads in term {}", term.0),
+            // Without a majority, it asks twice a second, always for the same term.
+            (RoleKind::PreCandidate, _) => format!("campaigns for term {}", term.0 + 1),
+            (RoleKind::Candidate, _) => format!("campaigns for term {}", term.0),
+            (RoleKind::Follower, Some(leader)) => format!("follows {leader} in term {}", term.0),
+            (RoleKind::Follower, None) if has_led => "no longer leads".to_owned(),
+            (RoleKind::Follower, None) => return None,
+        };
+        let line = format!("{} {what}", self.id);
+        let before = self.last.replace((role, line.clone()));
+        before.is_none_or(|(_, before)| before != line).then_some(line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_campaign_without_a_majority_is_told_once() {
+        use RoleKind::{Candidate, Follower, Leader, PreCandidate};
+        let mut narrator = Narrator { id: ServerId(1), last: None };
+        let roles = [(PreCandidate, 0), (Follower, 0), (PreCandidate, 0), (Candidate, 1)];
+        let roles = roles.into_iter().chain([(Leader, 1), (Follower, 1)]);
+        let lines: Vec<_> =
+            roles.filter_map(|(role, term)| narrator.line(role, Term(term), None)).collect();
+        assert_eq!(lines, ["S1 campaigns for term 1", "S1 leads in term 1", "S1 no longer leads"]);
+    }
+}

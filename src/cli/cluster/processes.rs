@@ -1,0 +1,290 @@
+//! Starts, stops and shows the processes of a cluster on this machine.
+//!
+//! A server runs if a process has locked its data directory, whoever has started it. Unlike a file
+//! with a process ID, that lock is gone after `kill -9` or a power failure.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::time::Duration;
+
+use jangada::client::{self, Client, Options};
+use jangada::storage::DataDir;
+use jangada_console::fleet::ServerFolder;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+use super::folder::{Folder, Shape, url};
+use super::{Result, at, say};
+use crate::cli::print_error;
+
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often `up` looks whether `down` has ended the cluster.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+const UP: &str = "up";
+
+/// A server, and the process that this command has started for it.
+struct Process<'a> {
+    server: &'a ServerFolder,
+    child: Option<Child>,
+    /// Where in its log that run begins.
+    log_start: u64,
+}
+
+impl<'a> Process<'a> {
+    fn new(server: &'a ServerFolder) -> Self {
+        Self { server, child: None, log_start: 0 }
+    }
+
+    /// The process that this command has started, if it still runs. It may not have the lock yet.
+    fn own_pid(&mut self) -> Option<u32> {
+        let child = self.child.as_mut()?;
+        matches!(child.try_wait(), Ok(None)).then(|| child.id())
+    }
+
+    fn pid(&mut self) -> Option<u32> {
+        self.own_pid().or_else(|| DataDir::holder(&self.server.data()))
+    }
+
+    /// For people and their scripts; nothing here reads it.
+    fn pid_file(&self) -> PathBuf {
+        self.server.path().join("pid")
+    }
+
+    fn start(&mut self, folder: &Folder, program: &Path) -> Result {
+        if let Some(pid) = self.pid() {
+            say(format_args!("{} is already running (pid {pid})", self.server.id()));
+            return Ok(());
+        }
+        self.log_start = self.server.log().metadata().map_or(0, |log| log.len());
+        let mut command = self.server.serve(program).map_err(at(self.server.path()))?;
+        for (name, value) in folder.flags(self.server) {
+            command.arg(format!("--{name}={value}"));
+        }
+        // Ctrl+C is for this process alone.
+        let child = self.child.insert(command.process_group(0).spawn().map_err(at(program))?);
+        let (pid, path) = (child.id(), self.pid_file());
+        fs::write(&path, format!("{pid}\n")).map_err(at(&path))
+    }
+
+    async fn wait_until_serving(&mut self) -> Result {
+        let (id, log) = (self.server.id(), self.server.log());
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            let Some(pid) = self.pid() else {
+                print_error(&self.last_words().unwrap_or_default());
+                return Err(format!("{id} did not start; its whole log is in {}", log.display()));
+            };
+            if self.child.is_none() || self.server.has_announced() {
+                say(format_args!("{id} serves {} (pid {pid})", url(self.server)?));
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let seconds = START_TIMEOUT.as_secs();
+                return Err(format!(
+                    "{id} does not serve after {seconds} s; see {}",
+                    log.display()
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The last three lines that this run has logged.
+    fn last_words(&self) -> io::Result<String> {
+        let (mut log, mut bytes) = (File::open(self.server.log())?, Vec::new());
+        let start = self.log_start.max(log.metadata()?.len().saturating_sub(16 << 10));
+        log.seek(SeekFrom::Start(start))?;
+        log.read_to_end(&mut bytes)?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<_> = text.lines().collect();
+        Ok(lines[lines.len().saturating_sub(3)..].join("\n"))
+    }
+}
+
+/// Starts all servers, and stops them at a signal. Returns also when `down` has stopped them.
+pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> Result {
+    let folder = Folder::open_or_found(dir, shape, program)?;
+    let claim = claim(&dir.join(UP))?;
+    let is_claimed = || claim.metadata().is_ok_and(|file| file.nlink() > 0);
+    let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();
+    client::run(async {
+        let ended = end_signal().map_err(|error| format!("cannot handle signals: {error}"))?;
+        let run = async {
+            all.iter_mut().try_for_each(|process| process.start(&folder, program))?;
+            for process in &mut all {
+                process.wait_until_serving().await?;
+            }
+            say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
+            while is_claimed() {
+                // Whatever has ended must not stay as a zombie.
+                all.iter_mut().for_each(|process| _ = process.own_pid());
+                sleep(IDLE_INTERVAL).await;
+            }
+            Ok(())
+        };
+        let outcome = tokio::select! {
+            outcome = run => outcome,
+            () = ended => {
+                say("\nstopping all servers");
+                Ok(())
+            }
+        };
+        if is_claimed() {
+            stop(&folder, &mut all).await;
+        } else {
+            // The folder may be gone, or belong to the next `up` already.
+            end(&mut all, Process::own_pid).await;
+        }
+        outcome
+    })
+}
+
+/// Locks the file that says that the cluster is up.
+fn claim(path: &Path) -> Result<File> {
+    loop {
+        let opened = OpenOptions::new().read(true).append(true).create(true).open(path);
+        let mut file = opened.map_err(at(path))?;
+        let locked = file.try_lock();
+        let owner = io::read_to_string((&file).take(16)).unwrap_or_default();
+        match locked {
+            Err(TryLockError::Error(error)) => return Err(at(path)(error)),
+            // Its owner has removed it meanwhile.
+            Ok(()) if file.metadata().map_err(at(path))?.nlink() == 0 => {}
+            Ok(()) if !is_script(owner.trim()) => {
+                let written =
+                    file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+                return written.map(|()| file).map_err(at(path));
+            }
+            _ => return Err(format!("the cluster is already up, in process {}", owner.trim())),
+        }
+    }
+}
+
+/// Whether this is the process of a `scripts/cluster` from before this command, which took no lock.
+fn is_script(pid: &str) -> bool {
+    let line =
+        pid.parse::<u32>().ok().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
+    line.is_some_and(|line| String::from_utf8_lossy(&line).contains("scripts/cluster\0"))
+}
+
+/// Begins to catch the signals that end `up`, and returns the future of the first.
+fn end_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let under_nohup = ignore_hang_up();
+    let mut hang_up = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hang_up.recv(), if !under_nohup => {}
+        }
+    })
+}
+
+/// Ignores SIGHUP, and returns whether it was ignored before.
+#[expect(unsafe_code, reason = "signal dispositions are set through libc")]
+fn ignore_hang_up() -> bool {
+    // SAFETY: the function takes plain numbers, and with `SIG_IGN` no handler of this program runs.
+    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) == libc::SIG_IGN }
+}
+
+pub(super) fn down(folder: &Folder) {
+    let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();
+    client::run(stop(folder, &mut all));
+}
+
+/// Ends all servers, and then `up`.
+async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
+    end(all, Process::pid).await;
+    for path in all.iter().map(Process::pid_file).chain([folder.path().join(UP)]) {
+        // It may not be there.
+        let _ = fs::remove_file(path);
+    }
+}
+
+/// Ends the processes that `find` returns in good order, and kills those that take too long.
+async fn end<'a>(all: &mut [Process<'a>], find: impl Fn(&mut Process<'a>) -> Option<u32>) {
+    // A signal fails if the process has just ended by itself.
+    all.iter_mut().filter_map(&find).for_each(|pid| _ = send(pid, Signal::TERM));
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    for process in all {
+        if let Some(pid) = wait_for_end(deadline, || find(process)).await {
+            print_error(&format!("{} does not stop; killing it", process.server.id()));
+            if send(pid, Signal::KILL).is_ok() {
+                wait_for_end(Instant::now() + STOP_TIMEOUT, || find(process)).await;
+            }
+        }
+    }
+}
+
+/// Waits until no process is found. Returns the one that is left at the deadline.
+async fn wait_for_end(deadline: Instant, mut find: impl FnMut() -> Option<u32>) -> Option<u32> {
+    loop {
+        let pid = find()?;
+        if Instant::now() >= deadline {
+            return Some(pid);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn send(pid: u32, signal: Signal) -> io::Result<()> {
+    let pid = pid.try_into().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(kill_process(pid, signal)?)
+}
+
+pub(super) fn kill(server: &ServerFolder) -> Result {
+    let (id, mut process) = (server.id(), Process::new(server));
+    let pid = process.pid().ok_or_else(|| format!("{id} is not running"))?;
+    send(pid, Signal::KILL).map_err(|error| format!("cannot kill {id} (pid {pid}): {error}"))?;
+    let same = || process.pid().filter(|found| *found == pid);
+    if client::run(wait_for_end(Instant::now() + STOP_TIMEOUT, same)).is_some() {
+        return Err(format!("{id} (pid {pid}) does not end: its disk may hang"));
+    }
+    say(format_args!("{id} (pid {pid}) killed with -9"));
+    Ok(())
+}
+
+pub(super) fn start(folder: &Folder, server: &ServerFolder, program: &Path) -> Result {
+    let mut process = Process::new(server);
+    process.start(folder, program)?;
+    client::run(process.wait_until_serving())
+}
+
+pub(super) fn status(folder: &Folder) {
+    client::run(async {
+        // All at once, so that the timeouts of servers that hang do not add up.
+        let ask = |server: &ServerFolder| tokio::task::spawn_local(status_line(server.clone()));
+        let lines: Vec<_> = folder.servers.iter().map(ask).collect();
+        for line in lines {
+            say(line.await.unwrap_or_else(|panic| panic.to_string()));
+        }
+    });
+}
+
+async fn status_line(server: ServerFolder) -> String {
+    let id = server.id();
+    let Some(pid) = Process::new(&server).pid() else { return format!("{id} down") };
+    match state(&server).await {
+        Ok(state) => format!("{id} pid {pid} {state}"),
+        Err(why) => format!("{id} pid {pid} does not answer: {why}"),
+    }
+}
+
+async fn state(server: &ServerFolder) -> std::result::Result<String, Box<dyn std::error::Error>> {
+    let endpoints = vec![url(server)?.parse()?];
+    let client = Client::new(Options { endpoints, timeout: STATUS_TIMEOUT, ..Options::default() })?;
+    let (_, status) = client.statuses().await.pop().expect("invariant: it has one endpoint");
+    let client::Status { role, term, leader, commit_index, last_applied, .. } = status?;
+    let leader = leader.map_or("none".to_owned(), |leader| format!("S{leader}"));
+    Ok(format!("{role} term {term} leader {leader} commit {commit_index} applied {last_applied}"))
+}

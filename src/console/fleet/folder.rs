@@ -1,0 +1,93 @@
+//! The folder of one server of a cluster on this machine: `N` in the folder of the cluster.
+//!
+//! | in the folder | what |
+//! |---|---|
+//! | `config.toml` | its settings |
+//! | `data` | its data directory |
+//! | `log` | the standard error of all its runs |
+//! | `out` | the standard output of its last run |
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use jangada_daemon::config::toml_string;
+use jangada_raft::ServerId;
+
+/// The files of a server that a scenario runs, or `jangada cluster`.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct ServerFolder {
+    id: ServerId,
+    path: PathBuf,
+}
+
+impl ServerFolder {
+    /// The place of a server in the folder of its cluster. Creates nothing.
+    pub fn new(cluster: &Path, id: ServerId) -> Self {
+        Self { id, path: cluster.join(id.0.to_string()) }
+    }
+
+    /// Its server.
+    pub fn id(&self) -> ServerId {
+        self.id
+    }
+
+    /// The folder itself.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The file with the settings.
+    pub fn config(&self) -> PathBuf {
+        self.path.join("config.toml")
+    }
+
+    /// The data directory.
+    pub fn data(&self) -> PathBuf {
+        self.path.join("data")
+    }
+
+    /// The file with what the server has logged.
+    pub fn log(&self) -> PathBuf {
+        self.path.join("log")
+    }
+
+    fn out(&self) -> PathBuf {
+        self.path.join("out")
+    }
+
+    /// Writes the settings. Each of `peers` is `N=HOST:PORT`, and `more` are further lines.
+    pub fn configure(
+        &self,
+        listen: &str,
+        http: &str,
+        peers: &[String],
+        more: &str,
+    ) -> io::Result<()> {
+        let peers: Vec<_> = peers.iter().map(|peer| toml_string(peer)).collect();
+        let text = format!(
+            "id = {}\ndata = {}\nlisten = \"{listen}\"\nhttp = \"{http}\"\npeers = [{}]\n{more}",
+            self.id.0,
+            toml_string(&self.data().to_string_lossy()),
+            peers.join(", ")
+        );
+        fs::write(self.config(), text)
+    }
+
+    /// The command that runs the server. What an earlier run has announced is forgotten.
+    pub fn serve(&self, program: &Path) -> io::Result<Command> {
+        let log = OpenOptions::new().create(true).append(true).open(self.log())?;
+        let mut command = Command::new(program);
+        command.arg("serve").arg("--config").arg(self.config());
+        command.stdin(Stdio::null()).stdout(File::create(self.out())?).stderr(log);
+        Ok(command)
+    }
+
+    /// Whether its last run has announced that it serves.
+    pub fn has_announced(&self) -> bool {
+        let output = fs::read_to_string(self.out()).unwrap_or_default();
+        output.contains("\"serving\"") && output.ends_with('\n')
+    }
+}
