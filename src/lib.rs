@@ -117,10 +117,10 @@ pub mod blackbox {
 /// [`jangada_client`] has the introduction.
 pub mod client {
     pub use jangada_client::{
-        Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client, Content,
-        DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error, FileInfo, FileList, Member,
-        Membership, NewMember, Options, Precondition, Priority, Progress, ReadOptions, Refusal,
-        Renamed, RestoreSummary, Status, Watch, for_each, read_token, run,
+        Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client, ClusterLevel,
+        Content, DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error, FileInfo, FileList,
+        Member, MemberLevel, Membership, NewMember, Options, Precondition, Priority, Progress,
+        ReadOptions, Refusal, Renamed, RestoreSummary, Status, Watch, for_each, read_token, run,
     };
 }
 

@@ -21,6 +21,7 @@ mod chronicle;
 mod client;
 mod clock;
 mod event;
+mod level;
 mod messages;
 mod metrics;
 mod network;

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use actix::Addr;
-use jangada_files::FileStore;
+use jangada_files::{FeatureLevel, FileStore};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::{CallError, Delivery, lock};
 use jangada_raft::{ChangeRequest, ServerId, Timing};
@@ -31,6 +31,7 @@ use super::call::{Call, Proposer, Reply, answer};
 use super::client::{Client, Requester, StateMachineClient, UploadWindow};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
+use super::level::RecordedLevel;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
 };
@@ -200,6 +201,13 @@ impl Replica {
         self.network.set_transport(self.handle.0.id, transport.clone());
         // If it is connected twice, only the network uses the new transport.
         let _ = self.handle.0.transport.set(transport);
+    }
+
+    /// Makes a file server follow the feature level that is `recorded` on its disk. Call it once,
+    /// before the server has had a turn.
+    #[doc(hidden)]
+    pub fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
+        self.running.shared.set_recorded_level(RecordedLevel(Box::new(recorded)));
     }
 
     /// Returns a handle for other threads.

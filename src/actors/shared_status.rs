@@ -1,11 +1,13 @@
 //! What the actors of one server, and those around it, can read without sending it a message.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_raft::{Index, RoleKind, Term};
+
+use super::level::RecordedLevel;
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.
@@ -21,6 +23,7 @@ struct StatusCells {
     applied: Cell<Index>,
     states: RefCell<StateHashes>,
     removals: Cell<Removals>,
+    recorded_level: OnceCell<RecordedLevel>,
 }
 
 /// How much was removed from the state.
@@ -59,6 +62,15 @@ impl SharedStatus {
     /// Marks the server as ended.
     pub(super) fn end(&self) {
         self.0.ended.set(true);
+    }
+
+    /// The feature level on its disk, if it is a file server that keeps one there.
+    pub(crate) fn recorded_level(&self) -> Option<&RecordedLevel> {
+        self.0.recorded_level.get()
+    }
+
+    pub(super) fn set_recorded_level(&self, level: RecordedLevel) {
+        self.0.recorded_level.set(level).expect("invariant: a server has one disk");
     }
 
     pub(crate) fn is_paused(&self) -> bool {

@@ -89,7 +89,7 @@ impl Client {
     }
 
     /// Asks each configured server, several of them at the same time, because some may hang.
-    async fn ask_all<T>(
+    pub(super) async fn ask_all<T>(
         &self,
         ask: impl AsyncFn(&Endpoint) -> Result<T, Error>,
     ) -> Vec<(Endpoint, Result<T, Error>)> {
@@ -106,4 +106,4 @@ impl Client {
     }
 }
 
-const CLUSTER: &str = "/v1/cluster";
+pub(super) const CLUSTER: &str = "/v1/cluster";

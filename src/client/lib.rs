@@ -58,6 +58,7 @@ mod download;
 mod endpoint;
 mod error;
 mod files;
+mod level;
 mod probe;
 mod proxy;
 mod retry;
@@ -76,8 +77,8 @@ pub use watch::Watch;
 
 #[doc(inline)]
 pub use api::{
-    Appended, ChangeEvent as Change, ChangeMembers, File as FileInfo, Member, Membership,
-    NewMember, Priority, Progress, Renamed, Status,
+    Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, File as FileInfo, Member,
+    MemberLevel, Membership, NewMember, Priority, Progress, Renamed, Status,
 };
 use jangada_actors::ClockKind;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangada_actors::{Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent};
-use jangada_client::api::{ChangeMembers, Member, Membership, Progress, Status};
+use jangada_client::api::{ChangeMembers, ClusterLevel, Member, Membership, Progress, Status};
 use jangada_net::Peers;
 use jangada_raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
 use jangada_script::{Statement, Variables, parse};
@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::health::HealthMonitor;
 use super::jobs::{Job, run_job};
 use super::metrics::encode;
-use super::why;
+use super::{level, why};
 use crate::http::{self, Admin, AdminFuture, Code, Leader, Problem};
 
 /// Administers the server. Shared by all workers of the HTTP server.
@@ -143,6 +143,31 @@ impl Admin for AdminService {
         Box::pin(async move {
             let to = to.map(number).transpose()?;
             self.handle.hand_over(to).await.map_err(|error| self.refusal(&error))
+        })
+    }
+
+    fn level(&self) -> AdminFuture<'_, ClusterLevel> {
+        Box::pin(async {
+            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            Ok(level::report(&seen, &self.links.peers))
+        })
+    }
+
+    fn raise_level(&self, to: u32) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            let (levels, own) = (self.links.peers.levels(), seen.raft.id);
+            let checked = level::check(&level::report(&seen, &self.links.peers), to);
+            let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < to);
+            match seen.raft.leader {
+                Some(leader) if leader == own => {
+                    checked?;
+                    level::raise(&self.handle, levels, to).await
+                }
+                // It may be too old to understand the request.
+                Some(leader) if is_behind(leader) && checked.is_err() => checked,
+                _ => Err(Problem::not_leader(self.leader())),
+            }
         })
     }
 

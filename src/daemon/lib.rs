@@ -19,6 +19,7 @@ mod health;
 pub mod http;
 mod idle_uploads;
 mod jobs;
+mod level;
 mod logging;
 mod metrics;
 mod peers;

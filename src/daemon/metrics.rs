@@ -7,7 +7,7 @@ use std::time::Duration;
 use jangada_actors::{EventKind, MetricsSink, Recorder};
 use jangada_files::Limits;
 use jangada_invariants::blackbox::RecordingMetrics;
-use jangada_net::{PeerStats, Peers};
+use jangada_net::{NEWEST_LEVEL, PeerStats, Peers};
 use jangada_raft::{Refusal, RoleKind, ServerId};
 use jangada_storage::DiskMetrics;
 use prometheus_client::collector::Collector;
@@ -164,6 +164,10 @@ impl Collector for StateCollector {
         let help = "The version that runs";
         let mut info = encoder.encode_descriptor("build", help, None, MetricType::Info)?;
         info.encode_info(&version)?;
+        let help = "The feature level of the cluster";
+        encode_gauge(&mut encoder, "feature_level", help, self.peers.levels().current())?;
+        let help = "The newest feature level that the server understands";
+        encode_gauge(&mut encoder, "feature_level_supported", help, NEWEST_LEVEL)?;
         let mut others = BTreeSet::from_iter(self.peers.known());
         if let Some(sample) = self.health.latest() {
             // Addresses are forgotten at a restart, so a member that is down may be unknown.

@@ -300,7 +300,7 @@ pub enum Refusal {
     /// The cluster's feature level is too low for this request.
     #[error(
         "this needs feature level {needed}, and the cluster is at level {level}: upgrade all \
-         servers, then run `jangada upgrade`"
+         servers, then run `jangada upgrade --raise`"
     )]
     NeedsLevel {
         /// The level that brings the feature.

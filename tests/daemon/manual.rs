@@ -29,8 +29,21 @@ const RESCUE: &str = "jangada salvage ";
 pub(crate) const CREATE: &str = "jangada cluster create ";
 pub(crate) const SERVE: &str = "jangada serve --config 1/";
 pub(crate) const CLIENTS: &str = "eval \"$(jangada cluster env --dir ";
-const RUN: [&str; 11] =
-    [UP, FOUNDING, REPLAY, CONSOLE, CERTIFICATES, RENEWAL, LOG, RESCUE, CREATE, SERVE, CLIENTS];
+const UPGRADE: &str = "curl -fsS --retry ";
+const RUN: [&str; 12] = [
+    UPGRADE,
+    UP,
+    FOUNDING,
+    REPLAY,
+    CONSOLE,
+    CERTIFICATES,
+    RENEWAL,
+    LOG,
+    RESCUE,
+    CREATE,
+    SERVE,
+    CLIENTS,
+];
 /// How the other blocks begin, and why they are not run.
 const NOT_RUN: [(&str, &str); 2] = [
     ("install -D ", "it needs systemd; `machines` runs a server as the unit does"),
@@ -46,6 +59,12 @@ fn blocks(page: &'static str) -> impl Iterator<Item = &'static str> {
 pub(crate) fn block(page: &'static str, beginning: &str) -> &'static str {
     let mut found = blocks(page).filter(|block| block.starts_with(beginning));
     found.next().unwrap_or_else(|| panic!("the page has lost its block {beginning:?}"))
+}
+
+/// The commands of an upgrade, which `torture` runs.
+pub(crate) fn upgrade_steps() -> [&'static str; 3] {
+    let lines: Vec<_> = block(OPERATIONS, UPGRADE).lines().collect();
+    lines.try_into().expect("three commands")
 }
 
 #[test]

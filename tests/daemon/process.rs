@@ -33,6 +33,8 @@ pub(crate) struct Cluster {
     /// Flags for every server.
     flags: &'static [&'static str],
     servers: BTreeMap<u64, Server>,
+    /// The programs of the servers that do not run the one under test.
+    programs: BTreeMap<u64, PathBuf>,
 }
 
 /// How to set up a cluster.
@@ -80,7 +82,12 @@ pub(crate) fn reserve_port(port: u16) -> Option<Socket> {
 
 /// Returns the command `jangada` with these arguments.
 pub(crate) fn jangada(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_jangada"));
+    command_of(None, arguments)
+}
+
+/// Does the same for another program, if there is one.
+fn command_of(program: Option<&PathBuf>, arguments: &[&str]) -> Command {
+    let mut command = program.map_or(Command::new(env!("CARGO_BIN_EXE_jangada")), Command::new);
     // Settings from the environment must not affect the test.
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("JANGADA_")) {
         command.env_remove(name);
@@ -91,7 +98,11 @@ pub(crate) fn jangada(arguments: &[&str]) -> Command {
 
 /// Runs the command. Returns its exit code, its output and its error output.
 pub(crate) fn run(arguments: &[&str]) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = jangada(arguments).output().expect("it runs");
+    outcome_of(jangada(arguments))
+}
+
+fn outcome_of(mut command: Command) -> (i32, String, String) {
+    let Output { status, stdout, stderr } = command.output().expect("it runs");
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("it speaks UTF-8");
     (status.code().expect("it exits"), text(stdout), text(stderr))
 }
@@ -159,8 +170,8 @@ impl Cluster {
             options;
         let uuid = uuid::Uuid::new_v4().to_string();
         let folder = tempfile::tempdir().expect("a folder");
-        let (small_disks, servers) = (Vec::new(), BTreeMap::new());
-        let mut cluster = Self { small_disks, folder, uuid, tls, flags, servers };
+        let (small_disks, servers, programs) = Default::default();
+        let mut cluster = Self { small_disks, folder, uuid, tls, flags, servers, programs };
         let mounted = small.iter().filter_map(|id| SmallDisk::mount(cluster.data(*id), mebibytes));
         cluster.small_disks = mounted.collect();
         if tls {
@@ -190,12 +201,19 @@ impl Cluster {
         self.servers.insert(id, Server::new());
     }
 
+    /// Sets the program that a server runs from now on; `None` for the one under test.
+    pub(crate) fn install(&mut self, id: u64, program: Option<&Path>) {
+        self.programs.remove(&id);
+        self.programs.extend(program.map(|program| (id, program.to_owned())));
+    }
+
     /// Creates the data directory of a server, with `init` or `join`.
     pub(crate) fn make(&self, command: &str, id: u64, more: &[&str]) {
         let (number, data) = (id.to_string(), self.data(id));
         let data = data.to_str().expect("a path");
         let make = [command, "--id", &number, "--data", data, "--cluster", &self.uuid];
-        let (code, output, error) = run(&[&make[..], more].concat());
+        let make = command_of(self.programs.get(&id), &[&make[..], more].concat());
+        let (code, output, error) = outcome_of(make);
         assert_eq!((code, error.as_str()), (0, ""), "{output}");
     }
 
@@ -266,7 +284,7 @@ impl Cluster {
         let security = if self.tls { &["--tls", certs][..] } else { &["--insecure"] };
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_path(id));
         let Server { peers: listen, http, .. } = &self.servers[&id];
-        let child = jangada(&["serve", "--id", &number])
+        let child = command_of(self.programs.get(&id), &["serve", "--id", &number])
             .args(security)
             .arg("--data")
             .arg(self.data(id))

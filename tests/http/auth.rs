@@ -110,6 +110,8 @@ fn token_roles_limit_what_is_allowed() {
         ("GET", "/v1/cluster", "", "reader"),
         ("GET", "/metrics", "", "watcher"),
         ("POST", "/v1/cluster/snapshot", "", "boss"),
+        ("GET", "/v1/cluster/level", "", "reader"),
+        ("POST", "/v1/cluster/upgrade", r#"{"level":2}"#, "boss"),
         ("POST", "/v1/chaos", "heal", "monkey"),
     ];
     for (method, target, body, who) in cases {

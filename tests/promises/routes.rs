@@ -22,6 +22,8 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("POST", "/v1/cluster/members?redirect=true", r#"{"add":{"id":2,"learner":true}}"#, 202),
     // There is no other voter.
     ("POST", "/v1/cluster/transfer?redirect=true", r#"{"to":3}"#, 409),
+    ("GET", "/v1/cluster/level", "", 200),
+    ("POST", "/v1/cluster/upgrade?redirect=true", r#"{"level":2}"#, 202),
     ("POST", "/v1/cluster/snapshot", "", 202),
     ("GET", "/v1/cluster/why?q=why+no-leader", "", 200),
     ("POST", "/v1/chaos", "heal", 202),

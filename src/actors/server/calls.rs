@@ -62,7 +62,10 @@ impl Server {
                 Request::Write(command) if accepts_only_cleanup && !self.makes_room(&command) => {
                     self.refuse(reply, Refusal::DiskFull);
                 }
-                Request::Write(command) => {
+                Request::Write(mut command) => {
+                    if let Some(level) = self.shared.recorded_level() {
+                        command = level.screen(command);
+                    }
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
                     commands.push(self.stamp.into_iter().fold(command, jangada_files::stamp));
                     replies.push(reply);

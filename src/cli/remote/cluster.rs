@@ -70,7 +70,7 @@ const SETTLING_SECONDS: u64 = 10;
 impl ClientCommand for Status {
     /// Shows the status of every server that answers, and lists those that should but do not.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let all = client.statuses().await;
+        let (all, levels) = tokio::join!(client.statuses(), client.levels());
         let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let known = |address: &str| {
             answers.iter().flat_map(|it| &it.members).any(|member| is_at(member, address))
@@ -84,12 +84,12 @@ impl ClientCommand for Status {
         let current = latest.map_or(&[][..], |it| it.members.as_slice());
         let (mut rows, mut entries, mut failed) = (Vec::new(), Vec::new(), None);
         let mut silent: BTreeSet<u64> = BTreeSet::new();
-        for (endpoint, status) in &all {
-            let address = endpoint.to_string();
+        for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
+            let (address, level) = (endpoint.to_string(), level.ok().map(|it| it.level));
             match status {
                 Ok(status) => {
-                    rows.push(answered(status, current, address.clone()));
-                    entries.push(json!({ "endpoint": address, "status": status }));
+                    rows.push(answered(status, current, level, address.clone()));
+                    entries.push(json!({ "endpoint": address, "status": status, "level": level }));
                 }
                 Err(error) if !screen.uses_default_endpoints() || known(&address) => {
                     let id = current.iter().find(|it| is_at(it, &address)).map(|it| it.id);
@@ -118,7 +118,7 @@ impl ClientCommand for Status {
             screen.print_json(&entries)?;
         } else if !rows.is_empty() {
             let titles = ["SERVER", "ROLE", "TERM", "LEADER", "COMMITTED", "APPLIED", "SNAPSHOT"];
-            let titles = [&titles[..], &["UP", "ADDRESS"]].concat();
+            let titles = [&titles[..], &["LEVEL", "UP", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
         }
         if !answers.is_empty() {
@@ -143,7 +143,12 @@ fn is_at(member: &Member, url: &str) -> bool {
 }
 
 /// The table row of a server that answers.
-fn answered(status: &jangada::client::Status, current: &[Member], address: String) -> Vec<String> {
+fn answered(
+    status: &jangada::client::Status,
+    current: &[Member],
+    level: Option<u32>,
+    address: String,
+) -> Vec<String> {
     let leader = status.leader.map_or_else(|| "-".to_owned(), |it| format!("S{it}"));
     let numbers = [status.commit_index, status.last_applied, status.snapshot_index];
     let gone = !current.is_empty() && current.iter().all(|member| member.id != status.id);
@@ -151,6 +156,7 @@ fn answered(status: &jangada::client::Status, current: &[Member], address: Strin
     let mut row = vec![format!("S{}", status.id), role.to_owned()];
     row.extend([status.term.to_string(), leader]);
     row.extend(numbers.map(|number| number.to_string()));
+    row.push(level.map_or_else(|| "-".to_owned(), |level| level.to_string()));
     row.extend([format!("{} s", status.uptime_seconds), address]);
     row
 }
@@ -158,7 +164,7 @@ fn answered(status: &jangada::client::Status, current: &[Member], address: Strin
 /// The table row of a server that does not.
 fn blank(server: String, role: &str, address: String) -> Vec<String> {
     let mut row = vec![server, role.to_owned()];
-    row.extend(std::iter::repeat_n("-".to_owned(), 6));
+    row.extend(std::iter::repeat_n("-".to_owned(), 7));
     row.push(address);
     row
 }

@@ -9,6 +9,7 @@ mod options;
 mod screen;
 mod transfer;
 mod twins;
+mod upgrade;
 mod watch;
 
 use std::process::ExitCode;
@@ -69,6 +70,8 @@ pub(crate) enum Remote {
     Transfer(WithOptions<cluster::Transfer>),
     /// Make the servers take snapshots.
     Snapshot(WithOptions<cluster::Snapshot>),
+    /// Show the feature level and what each member understands, or raise it after an upgrade.
+    Upgrade(WithOptions<upgrade::Upgrade>),
     /// Save all files in a folder or a tar archive, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
     /// Restore all files of a backup.
@@ -130,6 +133,7 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Member { command: Member::Set(with) } => with.run(),
         Remote::Transfer(with) => with.run(),
         Remote::Snapshot(with) => with.run(),
+        Remote::Upgrade(with) => with.run(),
         Remote::Backup(with) => with.run(),
         Remote::Restore(with) => with.run(),
     }

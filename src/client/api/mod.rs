@@ -2,9 +2,11 @@
 
 mod cluster;
 mod files;
+mod level;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
 pub use files::{
     Appended, ChangeEvent, FILES, File, Page, Renamed, Version, encode, etag, file_location,
     file_target, without_verbatim,
 };
+pub use level::{ClusterLevel, MemberLevel, NewLevel};

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use jangada_client::api::{ChangeMembers, Status};
+use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -19,6 +19,12 @@ pub(crate) trait Admin: Send + Sync + 'static {
 
     /// Transfers leadership to this server, or to the best one. Completes when that has begun.
     fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()>;
+
+    /// The feature level, and what the members understand. Contacts no other server.
+    fn level(&self) -> AdminFuture<'_, ClusterLevel>;
+
+    /// Raises the feature level. Only the leader can. Completes when it has applied that.
+    fn raise_level(&self, to: u32) -> AdminFuture<'_, ()>;
 
     /// Makes this server take a snapshot.
     fn snapshot(&self);

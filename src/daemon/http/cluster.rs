@@ -8,6 +8,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use awc::error::{ConnectError, SendRequestError};
 use awc::{ClientRequest, Connector};
 use bytes::Bytes;
+use jangada_client::api::NewLevel;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -78,6 +79,24 @@ impl Worker {
         let HandOver { to } =
             if body.is_empty() { HandOver::default() } else { parameters::json(&body)? };
         let result = self.shared.admin.transfer(to).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn level(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        Ok(json(HttpResponse::Ok(), &self.shared.admin.level().await?))
+    }
+
+    pub(super) async fn upgrade(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = parameters::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let NewLevel { level } = parameters::json(&body)?;
+        let result = self.shared.admin.raise_level(level).await;
         self.accepted_or_forwarded(request, body, result).await
     }
 

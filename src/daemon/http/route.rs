@@ -24,6 +24,8 @@ pub(crate) enum Route {
     Members,
     Transfer,
     Snapshot,
+    Level,
+    Upgrade,
     Why,
     Chaos,
     Live,
@@ -50,6 +52,8 @@ impl Route {
             "/v1/cluster/members" => (Route::Members, Method::POST),
             "/v1/cluster/transfer" => (Route::Transfer, Method::POST),
             "/v1/cluster/snapshot" => (Route::Snapshot, Method::POST),
+            "/v1/cluster/level" => (Route::Level, Method::GET),
+            "/v1/cluster/upgrade" => (Route::Upgrade, Method::POST),
             "/v1/cluster/why" => (Route::Why, Method::GET),
             "/v1/chaos" => (Route::Chaos, Method::POST),
             "/livez" => (Route::Live, Method::GET),
@@ -96,12 +100,15 @@ impl Route {
             | Route::List
             | Route::Watch
             | Route::Cluster
+            | Route::Level
             | Route::Why => Some(Role::Read),
             Route::Metrics => Some(Role::Metrics),
             Route::Put(_) | Route::Delete(_) | Route::Append(_) | Route::Rename(_) => {
                 Some(Role::Write)
             }
-            Route::Members | Route::Transfer | Route::Snapshot => Some(Role::Admin),
+            Route::Members | Route::Transfer | Route::Snapshot | Route::Upgrade => {
+                Some(Role::Admin)
+            }
             Route::Chaos => Some(Role::Chaos),
         }
     }
@@ -132,6 +139,8 @@ impl Route {
             Route::Members => "members",
             Route::Transfer => "transfer",
             Route::Snapshot => "snapshot",
+            Route::Level => "level",
+            Route::Upgrade => "upgrade",
             Route::Why => "why",
             Route::Chaos => "chaos",
             Route::Live => "livez",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use jangada_actors::{Client, Sandbox, SandboxOptions};
-use jangada_client::api::{ChangeMembers, Status};
+use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
 use jangada_raft::ServerId;
 
 use super::admin::{Admin, AdminFuture, HealthResult, Leader};
@@ -77,6 +77,14 @@ impl Admin for StubAdmin {
     }
 
     fn transfer(&self, _: Option<u64>) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn level(&self) -> AdminFuture<'_, ClusterLevel> {
+        ended()
+    }
+
+    fn raise_level(&self, _: u32) -> AdminFuture<'_, ()> {
         ended()
     }
 

@@ -129,6 +129,8 @@ impl Worker {
             Route::Members => self.members(request, payload).await,
             Route::Transfer => self.transfer(request, payload).await,
             Route::Snapshot => self.snapshot(request).await,
+            Route::Level => self.level(request).await,
+            Route::Upgrade => self.upgrade(request, payload).await,
             Route::Why => self.why(request).await,
             Route::Chaos => self.chaos(request, payload).await,
             Route::OpenApi => Ok(super::openapi::response()),

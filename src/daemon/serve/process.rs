@@ -29,7 +29,7 @@ use crate::http::Http;
 use crate::jobs::{self, Job, run_jobs};
 use crate::metrics::StateCollector;
 use crate::why::initial_members;
-use crate::{idle_uploads, logging, stale_peers};
+use crate::{idle_uploads, level, logging, stale_peers};
 
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
@@ -72,6 +72,7 @@ impl Process {
         let http_addresses = to_listen_at(&settings.http).await?;
         let mut registry = Registry::with_prefix("jangada");
         let server = start_server(&settings, &directory, seed, &mut registry)?;
+        let levels = level::track(&server, &directory);
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
@@ -83,7 +84,7 @@ impl Process {
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         let inbound = Unanimity::guard(server.handle(), &directory, settings.timing);
-        let peers = Peers::start(of_peers, inbound).await?;
+        let peers = Peers::start_with_levels(of_peers, levels, inbound).await?;
         server.connect(Arc::new(peers.clone()));
         let own_peer = peers.local_address().map(|address| address.to_string());
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();

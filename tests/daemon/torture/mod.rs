@@ -8,6 +8,7 @@
 
 mod clients;
 mod cycle;
+mod rolling_upgrade;
 mod verdict;
 
 use std::time::Instant;

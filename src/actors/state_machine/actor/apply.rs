@@ -167,6 +167,10 @@ impl StateMachineActor {
             self.machine.skip(index);
             return Bytes::new();
         };
+        if self.shared.recorded_level().is_some_and(|level| level.is_exceeded_by(command)) {
+            self.machine.skip(index);
+            return Bytes::new();
+        }
         if enabled(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.id.0 {
             return Bytes::new();
         }

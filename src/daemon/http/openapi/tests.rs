@@ -8,7 +8,7 @@ use actix_web::body::MessageBody;
 use actix_web::http::{Method, StatusCode};
 use jangada_client::api::ChangeEvent;
 use jangada_client::api::{Appended, File, Page, Renamed};
-use jangada_client::api::{ChangeMembers, Status};
+use jangada_client::api::{ChangeMembers, ClusterLevel, NewLevel, Status};
 use jangada_files::MAX_PAGE;
 use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
@@ -373,6 +373,22 @@ const OPERATIONS: &[Operation] = &[
         ..DEFAULT
     },
     Operation {
+        path: "/v1/cluster/level",
+        summary: "Returns the feature level of the cluster, and what its members understand",
+        answers: &[("200", "The level", Some(Media::Json("ClusterLevel")))],
+        codes: &[Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: "/v1/cluster/upgrade",
+        summary: "Raises the feature level for good, if every member understands it",
+        parameters: &[&REDIRECT],
+        body: Some(Media::Json("NewLevel")),
+        answers: &[("202", "The level is in force, and other servers are learning it", None)],
+        codes: LEADING,
+    },
+    Operation {
         path: "/v1/cluster/why",
         summary: "Explains a state of the cluster",
         parameters: &[&QUESTION],
@@ -445,6 +461,8 @@ fn document() -> String {
     schemas.push((ChangeMembers::name().into_owned(), change_of_members()));
     ChangeMembers::schemas(&mut schemas);
     add::<HandOver>(&mut schemas);
+    add::<ClusterLevel>(&mut schemas);
+    add::<NewLevel>(&mut schemas);
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
     add::<Details>(&mut schemas);

@@ -1,0 +1,66 @@
+//! The feature level of a cluster, as the API has it.
+
+use serde::{Deserialize, Serialize};
+
+/// The feature level of a cluster and what its members understand, as one server knows them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ClusterLevel {
+    /// The level that every server must understand.
+    pub level: u32,
+    /// The newest level that this server understands.
+    pub understands: u32,
+    /// The members, sorted by number.
+    pub members: Vec<MemberLevel>,
+}
+
+/// What a member understands.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MemberLevel {
+    /// The number of the server.
+    pub id: u64,
+    /// The newest level that it understood when it was last reached, if that is known.
+    pub understands: Option<u32>,
+    /// Whether the reporting server has a connection to it. Always true for itself.
+    pub connected: bool,
+}
+
+/// The level that a cluster is to have.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewLevel {
+    /// Every member must be connected, and understand it.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
+    pub level: u32,
+}
+
+impl ClusterLevel {
+    #[doc(hidden)]
+    pub fn new(level: u32, understands: u32, members: Vec<MemberLevel>) -> Self {
+        Self { level, understands, members }
+    }
+
+    /// Says of each member that keeps the cluster from rising to this level why it does.
+    #[doc(hidden)]
+    pub fn obstacles(&self, level: u32) -> Vec<String> {
+        let obstacle = |&MemberLevel { id, understands, connected }| match understands {
+            // It may have been downgraded since it was reached.
+            _ if !connected => Some(format!("S{id} is unreachable")),
+            Some(own) if own >= level => None,
+            Some(own) => Some(format!("S{id} understands only level {own}")),
+            None => Some(format!("S{id} has not said what it understands")),
+        };
+        self.members.iter().filter_map(obstacle).collect()
+    }
+}
+
+impl MemberLevel {
+    #[doc(hidden)]
+    pub fn new(id: u64, understands: Option<u32>, connected: bool) -> Self {
+        Self { id, understands, connected }
+    }
+}

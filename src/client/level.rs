@@ -1,0 +1,64 @@
+//! The feature level of the cluster, which may have servers that know nothing of levels.
+
+use super::api::{ClusterLevel, MemberLevel, NewLevel, Status};
+use super::call::{Client, Request};
+use super::cluster::CLUSTER;
+use super::endpoint::Endpoint;
+use super::error::{Error, Refusal};
+
+/// How a server of release 0.1.0 answers.
+const TOO_OLD: &str = "no_such_route";
+
+impl Client {
+    /// The feature level as each configured server knows it, or why it does not say.
+    pub async fn levels(&self) -> Vec<(Endpoint, Result<ClusterLevel, Error>)> {
+        self.ask_all(async |endpoint: &Endpoint| {
+            match self.call_once(endpoint, Request::get("/v1/cluster/level")).await {
+                Err(error) if error.code() == TOO_OLD => {
+                    let status = self.call_once(endpoint, Request::get(CLUSTER)).await?;
+                    Ok(of_old_server(&status.json()?))
+                }
+                answer => answer?.json(),
+            }
+        })
+        .await
+    }
+
+    /// The feature level, as the configured server that knows most reports it.
+    pub async fn level(&self) -> Result<ClusterLevel, Error> {
+        let knowledge = |it: &ClusterLevel| {
+            (it.level, it.understands, it.members.iter().filter(|it| it.connected).count())
+        };
+        let answers = self.levels().await.into_iter().map(|(_, answer)| answer);
+        // Among errors, a refusal says more than an address at which nobody listens.
+        let best = answers.max_by_key(|answer| match answer {
+            Ok(level) => (Some(knowledge(level)), true),
+            Err(error) => (None, matches!(error, Error::Refused(_))),
+        });
+        best.expect("invariant: a client has endpoints")
+    }
+
+    /// Raises the feature level for good: servers that do not understand it are refused from then
+    /// on. It can be repeated.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused, with their names, while members are unreachable or behind.
+    pub async fn raise_level(&self, level: u32) -> Result<(), Error> {
+        for _ in self.endpoints() {
+            let request = Request::idempotent("/v1/cluster/upgrade").json(&NewLevel { level });
+            match self.call(request).await {
+                Err(error) if error.code() == TOO_OLD => self.skip_server(),
+                answer => return answer?.without_content(),
+            }
+        }
+        let detail = "the servers that answer understand only feature level 1: upgrade them first";
+        Err(Refusal::foreseen(409, "refused", detail))
+    }
+}
+
+fn of_old_server(status: &Status) -> ClusterLevel {
+    let members = status.members.iter();
+    let members =
+        members.map(|it| MemberLevel::new(it.id, (it.id == status.id).then_some(1), it.connected));
+    ClusterLevel::new(1, 1, members.collect())
+}

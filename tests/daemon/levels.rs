@@ -1,0 +1,231 @@
+//! Feature levels: where a cluster begins, and who may raise it. Tests that need the released
+//! program are ignored unless `scripts/check upgrade` runs them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use jangada::actors::{ClientError, Consistency};
+use jangada::files::{self, Answer, FeatureLevel, Query, Refusal};
+use jangada::raft::ServerId;
+use serde_json::json;
+
+use crate::load::{connect, patient, with_runtime};
+use crate::process::{Cluster, ClusterOptions, output_of, run, until};
+
+/// Returns the released program, which is built if necessary.
+pub(crate) fn released() -> &'static Path {
+    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
+        let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/released"));
+        output_of(script).trim_end().into()
+    });
+    &PROGRAM
+}
+
+/// Returns a cluster of three founders that do not run yet. `old` ones have the released program.
+pub(crate) fn founders(old: &[u64], flags: &'static [&'static str]) -> Cluster {
+    let mut cluster = Cluster::with_options(ClusterOptions { flags, ..Default::default() });
+    for id in 1..=3 {
+        cluster.install(id, old.contains(&id).then(released));
+        cluster.make("init", id, &["--voters", "1,2,3"]);
+    }
+    cluster
+}
+
+/// The addresses of all running servers, for `--endpoints`.
+pub(crate) fn endpoints(cluster: &Cluster) -> String {
+    let urls = cluster.running().into_iter().map(|id| format!("http://{}", cluster.http(id)));
+    urls.collect::<Vec<_>>().join(",")
+}
+
+/// Runs `jangada upgrade`.
+fn upgrade(cluster: &Cluster, more: &[&str]) -> (i32, String, String) {
+    run(&[&["upgrade", "--endpoints", &endpoints(cluster)], more].concat())
+}
+
+/// Waits until `jangada upgrade` says this at every new server.
+fn await_outlook(cluster: &Cluster, outlook: &str) {
+    for id in cluster.running() {
+        let url = format!("http://{}", cluster.http(id));
+        let says = || run(&["upgrade", "--endpoints", &url]).2.contains(outlook);
+        until(outlook, || (cluster.get(id, "/v1/cluster/level")?.0 == 404 || says()).then_some(()));
+    }
+}
+
+/// Checks that the level cannot be raised because of exactly these `obstacles`.
+pub(crate) fn assert_stays(cluster: &Cluster, obstacles: &str) {
+    await_outlook(cluster, &format!("cannot rise to 2 yet: {obstacles}\n"));
+    let (code, _, error) = upgrade(cluster, &["--raise"]);
+    assert!(code == 5 && error.contains(&format!("level 1: {obstacles}. ")), "{code}: {error}");
+}
+
+pub(crate) fn await_readiness_to_rise(cluster: &Cluster) {
+    await_outlook(cluster, "`jangada upgrade --raise` takes it to 2");
+}
+
+/// Takes a lock, unless the cluster refuses that for its level.
+pub(crate) fn has_locks(cluster: &Cluster) -> bool {
+    let (uuid, ttl) = (uuid::Uuid::new_v4(), Duration::from_secs(1));
+    let acquire = files::Command::Acquire { uuid, name: uuid.to_string(), ttl, replace: false };
+    with_runtime(async {
+        let client = patient(cluster).await;
+        match client.change(acquire, b"").await.map(|done| done.answer) {
+            Ok(Answer::Acquired { lock, .. }) => {
+                // It may have expired.
+                let _ = client.change(files::Command::Release { token: lock.token }, b"").await;
+                true
+            }
+            Err(ClientError::Refused(Refusal::NeedsLevel { .. })) => false,
+            other => panic!("{other:?}"),
+        }
+    })
+}
+
+/// Proposes the entry that raises the level as a native client, past all checks. Then every new
+/// server must have applied it, and be where it was.
+pub(crate) fn assert_clients_cannot_raise(cluster: &Cluster) {
+    with_runtime(async {
+        let client = connect(cluster).await.state_machine_client();
+        while client.propose(jangada_files::raise_level(FeatureLevel::NEWEST)).await.is_err() {}
+    });
+    for id in cluster.running() {
+        let level = replicated_level(cluster, id);
+        let is_old = matches!(level, Err(Refusal::Malformed { .. }));
+        assert!(is_old || level == Ok(Answer::Level(FeatureLevel::FIRST)), "S{id}: {level:?}");
+    }
+}
+
+/// Asks a server for the level of its own state, once it has applied what is committed.
+fn replicated_level(cluster: &Cluster, id: u64) -> Result<Answer, Refusal> {
+    with_runtime(async {
+        let connection = connect(cluster).await;
+        let server = connection.proposer(ServerId(id));
+        loop {
+            match server.query(Query::Level.encode(), Consistency::Linearizable).await {
+                Ok(response) => return Answer::decode(&response.answer),
+                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    })
+}
+
+fn identity(cluster: &Cluster, id: u64) -> String {
+    fs::read_to_string(cluster.data(id).join("identity")).unwrap()
+}
+
+fn await_level_2(cluster: &Cluster, id: u64) {
+    until("it has the level", || cluster.metric(id, "jangada_feature_level").filter(|it| *it == 2));
+    assert!(identity(cluster, id).starts_with("format 2\n"));
+}
+
+/// Starts a server that joins as a learner.
+fn add_learner(cluster: &mut Cluster, id: u64) {
+    cluster.make("join", id, &[]);
+    cluster.serve(id, &[]);
+    let add = json!({ "add": { "id": id, "learner": true } });
+    cluster.post_until_accepted("it is added", 1, "/v1/cluster/members", &add);
+}
+
+#[test]
+fn a_new_cluster_has_locks_at_once_and_so_have_latecomers() {
+    let mut cluster = founders(&[], &[]);
+    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    assert!(has_locks(&cluster));
+    cluster.serve(3, &[]);
+    add_learner(&mut cluster, 4);
+    cluster.leader();
+    (1..=4).for_each(|id| await_level_2(&cluster, id));
+    let (_, table, _) = run(&["status", "--endpoints", &endpoints(&cluster)]);
+    let levels: Vec<_> = table.lines().filter_map(|row| row.split_whitespace().nth(7)).collect();
+    assert_eq!(levels, ["LEVEL", "2", "2", "2", "2"], "{table}");
+    assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
+    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "1"]);
+    assert!(code == 5 && error.contains("cannot be lowered"), "{error}");
+    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "3"]);
+    assert!(code == 5 && error.contains("S1 understands only level 2, S2 "), "{error}");
+}
+
+#[test]
+fn only_the_operator_raises_the_level_when_every_member_is_there() {
+    let mut cluster = founders(&[], &[]);
+    for id in 1..=3 {
+        let as_released = identity(&cluster, id).replace("founding-level 2\n", "");
+        fs::write(cluster.data(id).join("identity"), as_released).unwrap();
+        cluster.serve(id, &[]);
+    }
+    cluster.leader();
+    assert_clients_cannot_raise(&cluster);
+
+    // A founder that has lost its disk does not found anything.
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    cluster.make("init", 3, &["--voters", "1,2,3"]);
+    cluster.serve(3, &[]);
+    add_learner(&mut cluster, 4);
+    cluster.leader();
+    cluster.kill(4);
+    assert_stays(&cluster, "S4 is unreachable");
+    assert!(!has_locks(&cluster));
+    assert!((1..=4).all(|id| identity(&cluster, id).starts_with("format 1\n")));
+
+    cluster.serve(4, &[]);
+    await_readiness_to_rise(&cluster);
+    for _ in 0..2 {
+        let (code, _, said) = upgrade(&cluster, &["--raise"]);
+        assert_eq!((code, said.as_str()), (0, "the cluster is at feature level 2\n"));
+    }
+    // Before a new session would bring it.
+    assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
+    assert!(has_locks(&cluster));
+    (1..=4).for_each(|id| await_level_2(&cluster, id));
+}
+
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn a_cluster_that_needs_an_old_founder_begins_at_its_level() {
+    let mut cluster = founders(&[1], &[]);
+    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    cluster.leader();
+    // The old program can use what the new one has made.
+    cluster.install(3, Some(released()));
+    cluster.serve(3, &[]);
+    add_learner(&mut cluster, 4);
+    cluster.leader();
+    cluster.kill(4);
+    cluster.install(4, Some(released()));
+    cluster.serve(4, &[]);
+    cluster.leader();
+    let behind = [1, 3, 4].map(|id| format!("S{id} understands only level 1"));
+    assert_stays(&cluster, &behind.join(", "));
+}
+
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn an_old_server_is_refused_in_its_own_words() {
+    let mut cluster = founders(&[3], &[]);
+    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    assert!(has_locks(&cluster));
+    cluster.serve(3, &[]);
+    for (id, says) in [
+        (3, "it refuses: it speaks wire versions 2 to 2, but the other end speaks none of these"),
+        (1, "S3 was refused: it understands feature level 1, but the cluster is at 2: upgrade it"),
+    ] {
+        until(says, || cluster.log(id).contains(says).then_some(()));
+    }
+    assert_eq!(cluster.status(3).unwrap()["last_log_index"], 0);
+    cluster.kill(3);
+    cluster.install(3, None);
+    cluster.serve(3, &[]);
+    cluster.leader();
+    await_level_2(&cluster, 3);
+
+    cluster.kill(3);
+    cluster.install(3, Some(released()));
+    cluster.spawn(3, &[]);
+    let (ended, _) = cluster.wait(3);
+    let log = cluster.log(3);
+    let says = "has format 2; this version of jangada reads format 1\n";
+    assert!(ended.code() == Some(3) && log.ends_with(says), "{ended}: {log}");
+}
