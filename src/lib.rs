@@ -119,8 +119,9 @@ pub mod client {
     pub use jangada_client::{
         Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client, ClusterLevel,
         Content, DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error, FileInfo, FileList,
-        Member, MemberLevel, Membership, NewMember, Options, Precondition, Priority, Progress,
-        ReadOptions, Refusal, Renamed, RestoreSummary, Status, Watch, for_each, read_token, run,
+        Holder, Lock, Member, MemberLevel, Membership, NewMember, Options, Precondition, Priority,
+        Progress, ReadOptions, Refusal, Renamed, RestoreSummary, Status, Watch, for_each,
+        read_token, run,
     };
 }
 

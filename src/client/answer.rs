@@ -158,6 +158,9 @@ impl Answer {
                  one the endpoint must have no path"
             );
         }
+        if refusal.code == "bad_parameter" && refusal.detail.contains("unknown field `fenced`") {
+            refusal.detail = "the server is from before locks, and cannot fence: upgrade it".into();
+        }
         refusal
     }
 }

@@ -10,23 +10,24 @@ use std::time::Duration;
 
 use actix_http::error::ParseError;
 use awc::error::{ConnectError, SendRequestError};
-use awc::http::Method;
-use awc::http::header::{CONTENT_TYPE, EXPECT, HeaderName};
+use awc::http::header::{EXPECT, HeaderName};
 use awc::{ClientResponse, SendClientRequest};
+use jangada_files::LockToken;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::{self, CertificateError, InvalidMessage};
 use uuid::Uuid;
 
 use super::answer::Answer;
-use super::api::without_verbatim;
-use super::body::{AttemptState, ProgressFn, UploadBody};
+use super::body::{AttemptState, UploadBody};
 use super::connector;
-use super::content::Content;
 use super::endpoint::Endpoint;
 use super::error::{Error, FailureKind};
 use super::probe;
+use super::request::Body;
+pub(super) use super::request::{Idempotency, Media, Request};
 use super::retry::{AttemptError, RetryState};
 
 /// The options of a [`Client`]. `Debug` does not show the token.
@@ -66,14 +67,29 @@ pub struct Client {
     http: awc::Client,
     endpoints: Vec<Endpoint>,
     /// The index of the server for the next request: the one that answered last.
-    next_server: Cell<usize>,
+    next_server: Rc<Cell<usize>>,
     pub(super) timeout: Duration,
+    /// The lock that its changes depend on.
+    pub(super) fence: Option<LockToken>,
+    shared: Rc<Shared>,
+    activity: Rc<Activity>,
+}
+
+/// What a client shares with those that are made from it.
+struct Shared {
+    lock_http: awc::Client,
+    watched_locks: Semaphore,
     /// The uuids for idempotency keys that no change in flight uses, and the last number of each.
     /// Concurrent changes use different ones: the cluster keeps only the last 128 numbers of each,
     /// so many short changes could evict the number of a long one.
     keys: RefCell<Vec<(Uuid, u64)>>,
     rng: RefCell<ChaCha8Rng>,
-    pending_requests: Rc<RefCell<Vec<Rc<PendingRequest>>>>,
+}
+
+/// What a client can tell of its requests.
+#[derive(Default)]
+struct Activity {
+    pending_requests: RefCell<Vec<Rc<PendingRequest>>>,
     /// The future of a change was dropped after a server may have received it.
     left_in_doubt: Cell<bool>,
 }
@@ -96,55 +112,6 @@ struct PendingGuard<'a> {
     answered: bool,
 }
 
-/// A request, for any server.
-pub(super) struct Request {
-    method: Method,
-    /// The path and the query.
-    target: RefCell<String>,
-    headers: Vec<(HeaderName, String)>,
-    body: Body,
-    pub(super) idempotency: Idempotency,
-    /// It continues an interrupted response. It is retried even if no server can be reached,
-    /// because the one that sent the beginning may be restarting.
-    pub(super) begun: bool,
-    wanted: Media,
-    /// The server may have to read all of the content before it answers.
-    wants_hash: bool,
-    /// Its content waits for `100 Continue`.
-    asks_first: Cell<bool>,
-    progress: ProgressFn,
-}
-
-/// What a response is to be.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Media {
-    Json,
-    Text,
-    /// The bytes of a file, which the caller reads piece by piece.
-    Content,
-    /// Server-sent events, which the caller reads, too.
-    Events,
-}
-
-enum Body {
-    Nothing,
-    Text(String),
-    Content(Content),
-}
-
-/// Whether a request can safely be repeated.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Idempotency {
-    /// Yes: it changes nothing.
-    ReadOnly,
-    /// Yes: it has an idempotency key.
-    Keyed,
-    /// Yes: twice has the same effect as once.
-    Inherent,
-    /// No: it may be carried out twice.
-    Unkeyed,
-}
-
 /// How long a server may be silent before the next one is tried, unless it is known to hang: longer
 /// than the server's own timeout for requests.
 const SILENCE: Duration = Duration::from_secs(8);
@@ -156,113 +123,10 @@ const SLOWEST_CLUSTER: u64 = 4096;
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
 /// The longest pause before the next round over all servers; the first is a sixteenth of that.
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
-/// A larger content is sent with `Expect: 100-continue`.
-const LARGE_BODY: u64 = 1 << 20;
-
-impl Request {
-    fn new(method: Method, target: String, idempotency: Idempotency) -> Self {
-        Self {
-            method,
-            target: RefCell::new(target),
-            headers: Vec::new(),
-            body: Body::Nothing,
-            idempotency,
-            begun: false,
-            wanted: Media::Json,
-            wants_hash: false,
-            asks_first: Cell::new(false),
-            progress: Rc::new(|_| {}),
-        }
-    }
-
-    pub(super) fn get(target: impl Into<String>) -> Self {
-        Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
-    }
-
-    /// A read of something else than JSON.
-    pub(super) fn read(wanted: Media, target: impl Into<String>) -> Self {
-        Self { wanted, ..Self::get(target) }
-    }
-
-    /// Asks for the hash of the bytes in the response.
-    pub(super) fn with_hash(self) -> Self {
-        Self { wants_hash: true, ..self }
-    }
-
-    /// Sets whether this continues a response that has `begun`.
-    pub(super) fn continuing(self, begun: bool) -> Self {
-        Self { begun, ..self }
-    }
-
-    /// A change with an idempotency key, which is made once, however often it is retried.
-    pub(super) fn keyed(method: Method, target: impl Into<String>) -> Self {
-        Self::new(method, target.into(), Idempotency::Keyed)
-    }
-
-    /// A `POST` that is not retried once a server may have received it.
-    pub(super) fn unkeyed(target: impl Into<String>) -> Self {
-        Self::new(Method::POST, target.into(), Idempotency::Unkeyed)
-    }
-
-    /// A `POST` that has the same effect if it is repeated.
-    pub(super) fn idempotent(target: impl Into<String>) -> Self {
-        Self::new(Method::POST, target.into(), Idempotency::Inherent)
-    }
-
-    pub(super) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
-        self.headers.push((name, value.into()));
-        self
-    }
-
-    pub(super) fn json(self, body: &impl serde::Serialize) -> Self {
-        let body = serde_json::to_string(body).expect("invariant: requests serialize");
-        Self { body: Body::Text(body), ..self }.header(CONTENT_TYPE, "application/json")
-    }
-
-    pub(super) fn text(self, text: &str) -> Self {
-        Self { body: Body::Text(text.to_owned()), ..self }.header(CONTENT_TYPE, "text/plain")
-    }
-
-    pub(super) fn content(self, content: &Content, progress: ProgressFn) -> Self {
-        self.asks_first.set(content.size() > LARGE_BODY);
-        Self { body: Body::Content(content.clone()), progress, ..self }
-    }
-
-    pub(super) fn size(&self) -> u64 {
-        match &self.body {
-            Body::Content(content) => content.size(),
-            _ => 0,
-        }
-    }
-
-    /// Whether its content is so large that it is sent with `Expect: 100-continue`.
-    pub(super) fn is_large(&self) -> bool {
-        self.size() > LARGE_BODY
-    }
-
-    /// Whether a server has begun to take its large content: it has answered `100 Continue`.
-    fn is_taken(&self, state: &AttemptState) -> bool {
-        self.asks_first.get() && state.sent() > 0
-    }
-
-    /// Changes the request after an error that is about its form. Returns whether it has.
-    fn adapt_to(&self, error: &Error) -> bool {
-        match error.code() {
-            // From a server that is older than `verbatim`.
-            "bad_parameter" | "method_not_allowed" => {
-                let older = without_verbatim(&self.target.borrow());
-                older.map(|older| self.target.replace(older)).is_some()
-            }
-            "http_417" => self.asks_first.replace(false),
-            _ => false,
-        }
-    }
-
-    /// Whether a part of its content has not been sent.
-    fn is_cut_short(&self, state: &AttemptState) -> bool {
-        matches!(&self.body, Body::Content(content) if state.sent() < content.size())
-    }
-}
+/// How often a server is probed while a request waits there.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+/// The most locks of a client that are watched, each over a connection of its own.
+const WATCHED_LOCKS: usize = 256;
 
 impl Client {
     /// Creates a client. It connects with the first request.
@@ -276,28 +140,48 @@ impl Client {
             return Err(Error::InvalidRequest(reason.to_owned()));
         }
         let (authority, token) = (authority.as_deref(), token.as_deref());
-        let http = connector::http_client(authority, token, &endpoints, timeout)?;
-        Ok(Self::with_http(http, endpoints, timeout))
-    }
-
-    fn with_http(http: awc::Client, endpoints: Vec<Endpoint>, timeout: Duration) -> Self {
-        Self {
-            http,
-            endpoints,
-            next_server: Cell::new(0),
-            timeout,
+        let [http, lock_http] = connector::http_clients(authority, token, &endpoints, timeout)?;
+        let shared = Rc::new(Shared {
+            lock_http,
+            watched_locks: Semaphore::new(WATCHED_LOCKS),
             keys: RefCell::default(),
             rng: RefCell::new(ChaCha8Rng::seed_from_u64(Uuid::new_v4().as_u64_pair().1)),
-            pending_requests: Rc::default(),
-            left_in_doubt: Cell::new(false),
-        }
+        });
+        let (next_server, activity) = (Rc::default(), Rc::default());
+        Ok(Self { http, endpoints, next_server, timeout, fence: None, shared, activity })
+    }
+
+    /// Returns the same client, which changes files only while the lock with this token is held.
+    /// Otherwise a change is refused with `lock_lost`. The check and the change are one step.
+    pub fn if_lock(&self, token: LockToken) -> Self {
+        Self { fence: Some(token), ..self.duplicate() }
+    }
+
+    /// The same client for requests about locks, which nobody is told about if they take long.
+    pub(super) fn for_locks(&self) -> Self {
+        Self { http: self.shared.lock_http.clone(), activity: Rc::default(), ..self.duplicate() }
     }
 
     /// A client that uses only one server: the first that answers.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
-        let one = Self::with_http(self.http.clone(), vec![first.endpoint], self.timeout);
-        Ok(Self { pending_requests: Rc::clone(&self.pending_requests), ..one })
+        Ok(Self { endpoints: vec![first.endpoint], next_server: Rc::default(), ..self.duplicate() })
+    }
+
+    fn duplicate(&self) -> Self {
+        Self {
+            http: self.http.clone(),
+            endpoints: self.endpoints.clone(),
+            next_server: Rc::clone(&self.next_server),
+            shared: Rc::clone(&self.shared),
+            activity: Rc::clone(&self.activity),
+            ..*self
+        }
+    }
+
+    /// A permit for each lock that may be watched.
+    pub(super) fn watched_locks(&self) -> &Semaphore {
+        &self.shared.watched_locks
     }
 
     /// The configured servers.
@@ -309,14 +193,14 @@ impl Client {
     /// future was dropped or is still pending.
     pub fn is_in_doubt(&self) -> bool {
         let in_doubt =
-            || self.pending_requests.borrow().iter().any(|pending| pending.is_in_doubt());
-        self.left_in_doubt.get() || in_doubt()
+            || self.activity.pending_requests.borrow().iter().any(|pending| pending.is_in_doubt());
+        self.activity.left_in_doubt.get() || in_doubt()
     }
 
     /// Describes what the latest request waits for, if it has waited for `long`. Time in which its
     /// body is being sent does not count.
     pub fn waiting_for(&self, long: Duration) -> Option<String> {
-        let pending_requests = self.pending_requests.borrow();
+        let pending_requests = self.activity.pending_requests.borrow();
         pending_requests.last()?.waiting_for(long)
     }
 
@@ -328,7 +212,7 @@ impl Client {
     /// Sends a request, and retries it until it succeeds, fails permanently, or times out.
     pub(super) async fn call(&self, mut request: Request) -> Result<Answer, Error> {
         let key = (request.idempotency == Idempotency::Keyed).then(|| {
-            let free = self.keys.borrow_mut().pop();
+            let free = self.shared.keys.borrow_mut().pop();
             free.map_or_else(|| (Uuid::new_v4(), 1), |(uuid, last)| (uuid, last + 1))
         });
         if let Some((uuid, number)) = key {
@@ -338,7 +222,7 @@ impl Client {
         let mut guard = self.track(request);
         let outcome = self.call_with_retries(&guard.pending).await;
         guard.answered = true;
-        self.keys.borrow_mut().extend(key);
+        self.shared.keys.borrow_mut().extend(key);
         outcome
     }
 
@@ -383,19 +267,29 @@ impl Client {
             retry_reason: RefCell::default(),
             maybe_applied: Cell::new(false),
         });
-        self.pending_requests.borrow_mut().push(Rc::clone(&pending));
+        self.activity.pending_requests.borrow_mut().push(Rc::clone(&pending));
         PendingGuard { client: self, pending, answered: false }
     }
 
     /// The pause before the next round over all servers: exponential backoff with jitter.
     fn backoff(&self, round: u32) -> Duration {
         let most = (MAX_BACKOFF / 16).saturating_mul(1 << round.min(5)).min(MAX_BACKOFF);
-        let share = self.rng.borrow_mut().next_u64() % 512 + 512;
+        let share = self.shared.rng.borrow_mut().next_u64() % 512 + 512;
         most * share as u32 / 1024
     }
 
     pub(super) fn skip_server(&self) {
         self.next_server.set(self.server_after(self.next_server.get()));
+    }
+
+    /// The indices of all servers, beginning with that for the next request.
+    pub(super) fn servers(&self) -> impl Iterator<Item = usize> {
+        let first = self.next_server.get();
+        (first..self.endpoints.len()).chain(0..first)
+    }
+
+    pub(super) fn prefer_server(&self, server: usize) {
+        self.next_server.set(server);
     }
 
     /// Chooses the server for an attempt: this one, except for a request without a key. That is
@@ -501,9 +395,14 @@ impl Client {
     async fn until_hanging(&self, endpoint: &Endpoint, request: &Request, state: &AttemptState) {
         sleep(probe::PROMPT).await;
         let can_go_on = request.idempotency != Idempotency::Unkeyed && self.endpoints.len() > 1;
-        let is_taken = request.is_taken(state);
-        if is_taken || !can_go_on || !probe::hangs(endpoint, &self.endpoints).await {
-            pending::<()>().await;
+        if request.is_taken(state) || !can_go_on {
+            return pending().await;
+        }
+        while !probe::hangs(endpoint, &self.endpoints).await {
+            match request.waits_until {
+                Some(_) => sleep(PROBE_INTERVAL).await,
+                None => pending().await,
+            }
         }
     }
 
@@ -517,6 +416,7 @@ impl Client {
         deadline: Instant,
     ) {
         let (silence, mut heard) = (self.silence(), state.last_activity());
+        heard = request.waits_until.map_or(heard, |until| until.max(heard));
         loop {
             let until = heard + silence;
             sleep_until(if state.sent() == 0 { until.min(deadline) } else { until }).await;
@@ -543,7 +443,7 @@ impl Client {
         state: &Rc<AttemptState>,
         deadline: Instant,
     ) -> SendClientRequest {
-        let url = format!("{endpoint}{}", request.target.borrow());
+        let url = format!("{endpoint}{}", request.current_target());
         let mut http = self.http.request(request.method.clone(), url);
         for (name, value) in &request.headers {
             http = http.insert_header((name.clone(), value.as_str()));
@@ -616,9 +516,10 @@ impl PendingRequest {
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         if !self.answered && self.pending.is_in_doubt() {
-            self.client.left_in_doubt.set(true);
+            self.client.activity.left_in_doubt.set(true);
         }
         self.client
+            .activity
             .pending_requests
             .borrow_mut()
             .retain(|pending| !Rc::ptr_eq(pending, &self.pending));

@@ -34,6 +34,9 @@ const REACH: Duration = Duration::from_secs(7);
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
+/// The most connections in use at a time: for files, and for locks.
+const CONNECTIONS: [usize; 2] = [100, 1 << 16];
+
 const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one line";
 
 /// Connects within a timeout that does not include resolving the name: if the first of several name
@@ -113,48 +116,58 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Creates the HTTP client, which pools its connections, for requests to these servers with the
-/// timeout `within`.
-pub(super) fn http_client(
+/// Creates two HTTP clients, which pool their connections, for requests to these servers with the
+/// timeout `within`. The second is for locks: a renewal must not queue behind waiters or uploads.
+pub(super) fn http_clients(
     authority: Option<&Path>,
     token: Option<&str>,
     endpoints: &[Endpoint],
     within: Duration,
-) -> Result<awc::Client, Error> {
-    let invalid = |reason: &str| Error::InvalidRequest(reason.to_owned());
-    // An unreachable machine must leave time to try others.
-    let connect_timeout = CONNECT.min(within / 4);
-    let mut connector = awc::Connector::new()
-        .connector(TimedConnector {
-            names: ResolverService::default(),
-            connect_timeout,
-            endpoints: endpoints.into(),
-        })
-        .timeout(REACH.min(within - within / 8))
-        .handshake_timeout(connect_timeout);
+) -> Result<[awc::Client; 2], Error> {
+    let mut tls = None;
     if endpoints.iter().any(Endpoint::is_secure) {
         let roots = authority.map_or_else(system_authorities, authorities_in)?;
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
-        let config = config.with_root_certificates(roots).with_no_client_auth();
-        connector = connector.rustls_0_23(Arc::new(config));
+        tls = Some(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
     }
-    let mut client = awc::Client::builder()
-        .connector(connector)
-        .disable_timeout()
-        .disable_redirects()
-        .add_default_header((ACCEPT_ENCODING, "identity"))
-        .add_default_header((USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION"))));
-    if let Some(token) = token {
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-            .ok()
-            .filter(|_| is_token(token))
-            .ok_or_else(|| invalid(INVALID_TOKEN))?;
-        value.set_sensitive(true);
-        client = client.add_default_header((AUTHORIZATION, value));
-    }
-    Ok(client.finish())
+    let authorization = token.map(bearer).transpose()?;
+    // An unreachable machine must leave time to try others.
+    let connect_timeout = CONNECT.min(within / 4);
+    Ok(CONNECTIONS.map(|connections| {
+        let mut connector = awc::Connector::new()
+            .connector(TimedConnector {
+                names: ResolverService::default(),
+                connect_timeout,
+                endpoints: endpoints.into(),
+            })
+            .limit(connections)
+            .timeout(REACH.min(within - within / 8))
+            .handshake_timeout(connect_timeout);
+        if let Some(tls) = &tls {
+            connector = connector.rustls_0_23(Arc::clone(tls));
+        }
+        let mut client = awc::Client::builder()
+            .connector(connector)
+            .disable_timeout()
+            .disable_redirects()
+            .add_default_header((ACCEPT_ENCODING, "identity"))
+            .add_default_header((USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION"))));
+        if let Some(value) = &authorization {
+            client = client.add_default_header((AUTHORIZATION, value.clone()));
+        }
+        client.finish()
+    }))
+}
+
+fn bearer(token: &str) -> Result<HeaderValue, Error> {
+    let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
+        .ok()
+        .filter(|_| is_token(token))
+        .ok_or_else(|| Error::InvalidRequest(INVALID_TOKEN.to_owned()))?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 /// The authorities that the system trusts, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.

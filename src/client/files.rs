@@ -17,7 +17,7 @@ use super::call::{Client, Request};
 use super::content::Content;
 use super::error::{Error, Refusal};
 use super::{Appended, FileInfo, Renamed};
-use crate::api::{Page, encode, etag, file_target};
+use crate::api::{Page, Stat, encode, etag, file_target};
 
 /// A list of files, read page by page. See [`Client::list`].
 pub struct FileList<'a> {
@@ -72,7 +72,7 @@ impl Client {
             }
             Precondition::Always | Precondition::Version(..) => target(name, "")?,
         };
-        let request = Request::keyed(Method::PUT, target);
+        let request = self.changing(Method::PUT, target);
         let request = match precondition {
             Precondition::Absent => request,
             precondition => self.with_precondition(request, name, precondition).await?,
@@ -99,7 +99,7 @@ impl Client {
         precondition: Precondition,
         progress: impl Fn(u64) + 'static,
     ) -> Result<Appended, Error> {
-        let request = Request::keyed(Method::POST, target(name, "/append")?);
+        let request = self.changing(Method::POST, target(name, "/append")?);
         let request = self.with_precondition(request, name, precondition).await?;
         let progress: ProgressFn = Rc::new(progress);
         let answer = self.call(request.content(content, progress)).await?;
@@ -156,7 +156,7 @@ impl Client {
     /// Renames a folder: all files whose names begin with `folder/`, at once. There may be a folder
     /// `to` already, but no file may have one of the new names. Returns the log index.
     pub async fn rename_folder(&self, folder: &str, to: &str) -> Result<u64, Error> {
-        let request = Request::keyed(Method::POST, target(folder, "/rename")?);
+        let request = self.changing(Method::POST, target(folder, "/rename")?);
         self.change(request.json(&json!({ "to": to, "folder": true }))).await
     }
 
@@ -166,7 +166,7 @@ impl Client {
         new_name: &Value,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
-        let request = Request::keyed(Method::POST, target(name, "/rename")?);
+        let request = self.changing(Method::POST, target(name, "/rename")?);
         let request = self.with_precondition(request, name, precondition).await?;
         let answer = self.call(request.json(new_name)).await?;
         let renamed: Renamed = answer.json()?;
@@ -176,7 +176,7 @@ impl Client {
 
     /// Deletes a file. Returns the log index of the deletion.
     pub async fn delete(&self, name: &str, precondition: Precondition) -> Result<u64, Error> {
-        let request = Request::keyed(Method::DELETE, target(name, "")?);
+        let request = self.changing(Method::DELETE, target(name, "")?);
         let request = self.with_precondition(request, name, precondition).await?;
         self.change(request).await
     }
@@ -197,12 +197,23 @@ impl Client {
         at: Option<u64>,
         consistency: Consistency,
     ) -> Result<FileInfo, Error> {
+        Ok(self.stat_with_ttl(name, at, consistency).await?.file)
+    }
+
+    /// The same with its time to live.
+    #[doc(hidden)]
+    pub async fn stat_with_ttl(
+        &self,
+        name: &str,
+        at: Option<u64>,
+        consistency: Consistency,
+    ) -> Result<Stat, Error> {
         let parameters = [("at", at.map(|at| at.to_string())), consistency_parameter(consistency)];
         let answer =
             self.call(Request::get(with_query(&target(name, "/stat")?, &parameters))).await?;
-        let file: FileInfo = answer.json()?;
-        check_name(&answer, &file.name, name)?;
-        Ok(file)
+        let stat: Stat = answer.json()?;
+        check_name(&answer, &stat.file.name, name)?;
+        Ok(stat)
     }
 
     /// Lists the files whose names begin with `prefix`, by name.
@@ -215,6 +226,14 @@ impl Client {
             over: false,
             indices: None,
         }
+    }
+
+    /// A request that changes a file, under the lock of this client if it has one.
+    fn changing(&self, method: Method, target: String) -> Request {
+        let Some(token) = self.fence else { return Request::keyed(method, target) };
+        // A server from before locks would ignore the header, but refuses this parameter.
+        let target = with_query(&target, &[("fenced", Some("true".to_owned()))]);
+        Request::keyed(method, target).if_lock(token)
     }
 
     async fn with_precondition(
@@ -240,6 +259,11 @@ impl Client {
 impl FileList<'_> {
     /// Returns the next files; none at the end.
     pub async fn next(&mut self) -> Result<Vec<FileInfo>, Error> {
+        Ok(self.next_stats().await?.into_iter().map(|stat| stat.file).collect())
+    }
+
+    /// The same with their times to live.
+    pub(super) async fn next_stats(&mut self) -> Result<Vec<Stat>, Error> {
         while !self.over {
             let limit = Some(PAGE.to_string());
             let after = self.after.clone();
@@ -254,10 +278,10 @@ impl FileList<'_> {
             self.indices = Some((self.indices.map_or(index, |(first, _)| first), index));
             let prefix = self.prefix.as_str();
             let beyond = |name: &str| name > prefix && !name.starts_with(prefix);
-            self.over = next.is_none() || files.last().is_some_and(|file| beyond(&file.name));
+            self.over = next.is_none() || files.last().is_some_and(|it| beyond(&it.file.name));
             self.after = next;
             let here: Vec<_> =
-                files.into_iter().filter(|file| file.name.starts_with(prefix)).collect();
+                files.into_iter().filter(|it| it.file.name.starts_with(prefix)).collect();
             if !here.is_empty() {
                 return Ok(here);
             }
@@ -284,12 +308,17 @@ impl FileList<'_> {
 }
 
 /// The target of a request for a file, or for an `action` on it.
+pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
+    Ok(file_target(valid_name(name)?, action))
+}
+
+/// Checks a name before it becomes a part of a path.
 ///
 /// # Errors
 /// If no file can have the name. A proxy would make another one of it: `b` of `a/../b`.
-pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
+pub(super) fn valid_name(name: &str) -> Result<&str, Error> {
     match FileName::new(name) {
-        Ok(_) => Ok(file_target(name, action)),
+        Ok(_) => Ok(name),
         Err(reason) => {
             Err(Refusal::foreseen(400, "bad_name", format!("the file name is not valid: {reason}")))
         }
@@ -297,7 +326,7 @@ pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
 }
 
 /// Checks that an answer is about the file that was named.
-fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(), Error> {
+pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(), Error> {
     if found == wanted {
         return Ok(());
     }
@@ -310,7 +339,7 @@ fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(), Error> {
 /// Checks a page of files after this name. Names are printed and become paths, and a list that does
 /// not advance never ends.
 fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
-    for file in &page.files {
+    for Stat { file, .. } in &page.files {
         FileName::new(&file.name)
             .map_err(|reason| format!("a file's name is invalid: {reason}"))?;
     }

@@ -58,9 +58,12 @@ mod download;
 mod endpoint;
 mod error;
 mod files;
+mod guard;
 mod level;
+mod locks;
 mod probe;
 mod proxy;
+mod request;
 mod retry;
 mod watch;
 
@@ -73,16 +76,17 @@ pub use download::{Download, ReadOptions};
 pub use endpoint::{DEFAULT_ENDPOINTS, Endpoint, EndpointError};
 pub use error::{Error, FailureKind, Refusal};
 pub use files::{FileList, Precondition};
+pub use guard::Lock;
 pub use watch::Watch;
 
 #[doc(inline)]
 pub use api::{
-    Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, File as FileInfo, Member,
+    Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, File as FileInfo, Holder, Member,
     MemberLevel, Membership, NewMember, Priority, Progress, Renamed, Status,
 };
 use jangada_actors::ClockKind;
 
-jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Watch<'_>);
+jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>);
 
 /// Runs a future that uses [`Client`]s to completion, on the current thread. Any other actix system
 /// works as well.

@@ -24,6 +24,8 @@ pub(super) struct RetryState<'a> {
     unreachable: u32,
     /// The request is a change, and a server may have received it.
     pub(super) in_doubt: bool,
+    /// A server has taken the request before, and may be restarting.
+    begun: bool,
     /// The longest time that a server took to refuse.
     slowest: Duration,
     /// The latest error of a server that was reachable and did not reject the client.
@@ -44,7 +46,7 @@ const FOREVER: Duration = Duration::from_secs(1 << 30);
 
 impl<'a> RetryState<'a> {
     pub(super) fn new(request: &'a Request, servers: usize, timeout: Duration) -> Self {
-        let began = Instant::now();
+        let began = request.waits_until.unwrap_or_else(Instant::now);
         Self {
             request,
             servers: servers as u32,
@@ -53,6 +55,7 @@ impl<'a> RetryState<'a> {
             count: 0,
             unreachable: 0,
             in_doubt: false,
+            begun: request.begun,
             slowest: Duration::ZERO,
             last_error: None,
         }
@@ -63,10 +66,13 @@ impl<'a> RetryState<'a> {
         self.count += 1;
         let unreachable = matches!(kind, FailureKind::Unreachable | FailureKind::Unauthorized);
         self.unreachable = if unreachable { self.unreachable + 1 } else { 0 };
+        let waits = self.request.waits_until.is_some();
+        self.begun |= waits && !unreachable;
         match kind {
             FailureKind::MaybeApplied => {
                 self.in_doubt = self.request.idempotency != Idempotency::ReadOnly;
             }
+            _ if waits => {}
             _ => self.slowest = self.slowest.max(took),
         }
     }
@@ -145,7 +151,7 @@ impl<'a> RetryState<'a> {
         };
         let error = error.or_unknown(self.in_doubt && failure.kind == FailureKind::MaybeApplied);
         let all_tried = self.unreachable >= self.servers && self.rounds() >= ROUNDS;
-        let none_reachable = all_tried && !self.request.begun;
+        let none_reachable = all_tried && !self.begun;
         let unsafe_to_repeat = self.request.idempotency == Idempotency::Unkeyed && self.in_doubt;
         if !none_reachable && !unsafe_to_repeat && self.has_time(pause) {
             if self.unreachable == 0 {

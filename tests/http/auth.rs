@@ -102,6 +102,8 @@ fn token_roles_limit_what_is_allowed() {
     let cases = [
         ("PUT", "/v1/files/a", "x", "writer"),
         ("POST", "/v1/files/a/append", "x", "writer"),
+        ("PUT", "/v1/locks/l?ttl=1h", "x", "writer"),
+        ("GET", "/v1/locks/l", "", "reader"),
         ("GET", "/v1/files/a", "", "reader"),
         ("GET", "/v1/files/a/stat", "", "reader"),
         ("GET", "/v1/files", "", "reader"),

@@ -15,6 +15,7 @@ mod cluster;
 mod files;
 mod https;
 mod limits;
+mod locks;
 mod manual;
 #[path = "../daemon/process.rs"]
 #[allow(dead_code, reason = "the tests of the servers use the rest of it")]

@@ -194,6 +194,7 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
             format!("/v1/files/{{name}}/{action}")
         }
         Some(_) => "/v1/files/{name}".to_owned(),
+        None if path.starts_with("/v1/locks/") => "/v1/locks/{name}".to_owned(),
         None => path.to_owned(),
     };
     let operations = &DOCUMENT["paths"][path];

@@ -18,6 +18,11 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("POST", "/v1/files/a/b/rename?by=any&redirect=true", r#"{"to":"a/c"}"#, 200),
     ("POST", "/v1/files/a/rename", r#"{"to":"d","folder":true}"#, 204),
     ("DELETE", "/v1/files/d/c?by=any&redirect=true", "", 204),
+    ("PUT", "/v1/locks/a/b?ttl=1h&wait=1s&replace=false", "value", 201),
+    ("GET", "/v1/locks/a/b?wait=1s", "", 200),
+    // They lack a token.
+    ("POST", "/v1/lock/renew", "", 400),
+    ("POST", "/v1/lock/release", "", 400),
     ("GET", "/v1/cluster", "", 200),
     ("POST", "/v1/cluster/members?redirect=true", r#"{"add":{"id":2,"learner":true}}"#, 202),
     // There is no other voter.

@@ -27,6 +27,17 @@ pub struct File {
     pub replaced: Option<Uuid>,
 }
 
+/// The metadata of a file, as `stat` and lists have it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Stat {
+    /// What every file has.
+    #[serde(flatten)]
+    pub file: File,
+    /// Its time to live in milliseconds, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+}
+
 /// The result of an append.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -66,7 +77,8 @@ pub struct Renamed {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Page {
     /// The files, sorted by name.
-    pub files: Vec<File>,
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<File>))]
+    pub files: Vec<Stat>,
     /// Where the next page starts: the value for `after`. `null` on the last page.
     pub next: Option<String>,
     /// The log index that the page reflects.
@@ -185,9 +197,13 @@ pub fn encode(name: &str) -> String {
 /// Returns the path of a file, or of an `action` on it such as `/stat`, with a query if that is
 /// needed. It has no `%2F`, which some proxies decode and others refuse.
 pub fn file_target(name: &str, action: &str) -> String {
-    let segments: Vec<_> = name.split('/').map(encode).collect();
     let end = if action.is_empty() { verbatim(name) } else { action };
-    format!("{FILES}{}{end}", segments.join("/"))
+    format!("{FILES}{}{end}", encode_path(name))
+}
+
+/// Encodes a name, except its slashes.
+pub fn encode_path(name: &str) -> String {
+    name.split('/').map(encode).collect::<Vec<_>>().join("/")
 }
 
 /// Returns the `Location` of a file. It means the same if `%2F` is decoded.

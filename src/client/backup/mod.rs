@@ -3,7 +3,7 @@
 //! A backup has a `manifest.json`, which lists the files and the hashes of their contents, and a
 //! directory `contents`, which has each distinct content under its hash. So any file names work on
 //! any file system, and `b3sum` can check a content. The manifest is written last: without it,
-//! there is no backup.
+//! there is no backup. Files with a time to live are left out: nobody would renew them.
 //!
 //! The servers keep old versions only for a while, and a backup may take much longer. So it works
 //! in passes, like the live migration of a machine: each lists the files at one index, and fetches
@@ -142,7 +142,8 @@ impl Client {
             progress(files.borrow().len(), wanted.len());
             let then = ReadOptions { at: Some(index), consistency, ..ReadOptions::default() };
             match self.fetch(target, name, version, then).await {
-                Ok((size, hash)) => {
+                Ok(None) => {}
+                Ok(Some((size, hash))) => {
                     let (name, uuid, revision) = (name.clone(), version.uuid, version.revision);
                     files.borrow_mut().push(BackupEntry { name, size, hash, uuid, revision });
                 }
@@ -174,11 +175,14 @@ impl Client {
         consistency: Consistency,
     ) -> Result<(u64, BTreeMap<String, Version>), Error> {
         let mut list = self.list("", consistency);
-        let files = list.all().await?.into_iter().map(|file| {
-            let FileInfo { name, uuid, revision, index, size, hash, .. } = file;
-            (name, Version { uuid, revision, index, content: hash.map(|hash| (size, hash)) })
-        });
-        let mut wanted: BTreeMap<_, _> = files.collect();
+        let mut wanted = BTreeMap::new();
+        while let Some(files) = Some(list.next_stats().await?).filter(|it| !it.is_empty()) {
+            for stat in files.into_iter().filter(|stat| stat.ttl_ms.is_none()) {
+                let FileInfo { name, uuid, revision, index, size, hash, .. } = stat.file;
+                let content = hash.map(|hash| (size, hash));
+                wanted.insert(name, Version { uuid, revision, index, content });
+            }
+        }
         let (first, last) = list.indices().unwrap_or_default();
         for (name, changed) in self.changed_files(first, last).await? {
             match changed {
@@ -213,27 +217,41 @@ impl Client {
         Ok(changed)
     }
 
-    /// Downloads a content, as of `then`, and stores it under its hash. Returns its size and hash.
+    /// Whether a file has a time to live, which a change does not tell. The history is asked only
+    /// if the file is gone.
+    async fn has_ttl(&self, name: &str, uuid: Uuid, then: &ReadOptions) -> Result<bool, Error> {
+        let stat = match self.stat_with_ttl(name, None, then.consistency).await {
+            Ok(stat) if stat.file.uuid == uuid => stat,
+            _ => self.stat_with_ttl(name, then.at, then.consistency).await?,
+        };
+        Ok(stat.ttl_ms.is_some())
+    }
+
+    /// Downloads a content, as of `then`, and stores it under its hash. Returns its size and hash;
+    /// `None` if the file has a time to live.
     async fn fetch(
         &self,
         target: &impl Target,
         name: &str,
         version: &Version,
         then: ReadOptions,
-    ) -> Result<(u64, String), Error> {
+    ) -> Result<Option<(u64, String)>, Error> {
+        if version.content.is_none() && self.has_ttl(name, version.uuid, &then).await? {
+            return Ok(None);
+        }
         if let Some((size, hash)) = &version.content
             // A server sent it, so it may be a path instead of a hash.
             && blake3::Hash::from_hex(hash).is_ok()
             && target.has(hash)
         {
-            return Ok((*size, hash.clone()));
+            return Ok(Some((*size, hash.clone())));
         }
         let version = Some((version.uuid, version.revision));
         let now = ReadOptions { version, at: None, ..then.clone() };
         let keep = async |options| -> Result<_, Error> {
             let mut download = self.read(name, options).await?;
             target.keep(&mut download).await?;
-            Ok((download.length(), download.hash().to_string()))
+            Ok(Some((download.length(), download.hash().to_string())))
         };
         match keep(now).await {
             Err(error)

@@ -75,8 +75,10 @@ pub(super) struct RequestTracker {
     refused: Cell<bool>,
     /// The size of the input since the last request began: of the headers of the next one.
     header_bytes: Cell<usize>,
-    /// The response to the latest request is a watch, which lasts until the client closes it.
+    /// The latest request is a watch or waits for a lock, which lasts until the client closes it.
     is_watch: Cell<bool>,
+    /// The client has closed its side of the connection.
+    has_ended: Cell<bool>,
     /// Input arrived that belongs to no known request, and nothing was written since. Only then can
     /// a response be actix-web's own, and not a content that looks like one.
     fresh: Cell<bool>,
@@ -93,6 +95,9 @@ pub(super) struct RequestTracker {
 
 /// Counts a request as being answered until it is dropped.
 pub(super) struct InFlight(Rc<RequestTracker>);
+
+/// Until it is dropped, a request ends when its client closes the connection.
+pub(super) struct Waiting(Rc<RequestTracker>);
 
 /// A timer whose deadline may change.
 #[derive(Default)]
@@ -130,6 +135,7 @@ impl Connection {
             refused: Cell::new(false),
             header_bytes: Cell::new(0),
             is_watch: Cell::new(false),
+            has_ended: Cell::new(false),
             fresh: Cell::new(true),
             wanted: Cell::new(0),
             blocked_reader: Cell::new(None),
@@ -285,6 +291,13 @@ impl RequestTracker {
         self.is_watch.set(true);
     }
 
+    /// The same as [`watch`](Self::watch), for a while. `None` if the client has closed its side
+    /// already.
+    pub(super) fn wait(self: Rc<Self>) -> Option<Waiting> {
+        self.watch();
+        Some(Waiting(self)).filter(|waiting| !waiting.0.has_ended.get())
+    }
+
     /// Records that the latest request waits for its body, of which this much is `left`.
     pub(super) fn read_body(&self, left: u64) {
         if self.wanted.get() == 0 {
@@ -341,6 +354,12 @@ impl Drop for InFlight {
             wanted.set(0);
         }
         self.0.wake_reader();
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.is_watch.set(false);
     }
 }
 
@@ -425,6 +444,8 @@ impl AsyncRead for Connection {
                 }
             } else if this.requests.is_watch.get() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            } else {
+                this.requests.has_ended.set(true);
             }
             return read;
         }

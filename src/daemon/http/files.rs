@@ -15,9 +15,9 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use jangada_actors::{Client, ClientResponse, Consistency};
 use jangada_client::api::file_location;
-use jangada_client::api::{Appended, File, Page, Renamed};
+use jangada_client::api::{Appended, File, Page, Renamed, Stat};
 use jangada_client::api::{Version, etag};
-use jangada_files::{Answer, CHUNK_BYTES, Command, FileName, MAX_PAGE, Query};
+use jangada_files::{Answer, CHUNK_BYTES, Command, FileName, LockInfo, LockToken, MAX_PAGE, Query};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -25,7 +25,9 @@ use super::auth::AuthContext;
 use super::body::{Body, Upload};
 use super::connection::RequestTracker;
 use super::content::{ContentSource, DOWNLOAD_MEMORY, HeadBody, PagedBody};
+use super::fence;
 use super::idempotency::RequestId;
+use super::locks::query_with_locks;
 use super::parameters::{self, By, Change, Get, List, Put};
 use super::preconditions::{Preconditions, if_range_matches, parse_version};
 use super::prefer::{wants_hash, with_wait};
@@ -59,8 +61,16 @@ struct ContentChange {
 
 struct ChangeHeaders {
     conditions: Preconditions,
+    sender: Sender,
+}
+
+/// Who makes a change.
+#[derive(Clone, Copy)]
+pub(super) struct Sender {
     /// From the idempotency key, if there is one.
-    request_id: Option<RequestId>,
+    pub(super) request_id: Option<RequestId>,
+    /// The lock that it must hold.
+    fence: Option<LockToken>,
 }
 
 /// The number of files in a page, if the request has no `limit`.
@@ -75,10 +85,32 @@ const HASH: &str = "x-jangada-hash";
 const BODY_HASH: &str = "x-jangada-body-hash";
 
 impl ChangeHeaders {
-    fn from_request(request: &HttpRequest, auth: &AuthContext) -> Result<Self, Problem> {
-        let headers = request.headers();
-        let request_id = RequestId::from_headers(headers, auth.owner())?;
-        Ok(Self { conditions: Preconditions::from_headers(headers)?, request_id })
+    fn from_request(
+        request: &HttpRequest,
+        auth: &AuthContext,
+        fenced: bool,
+    ) -> Result<Self, Problem> {
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        Ok(Self { conditions: Preconditions::from_headers(request.headers())?, sender })
+    }
+}
+
+impl Sender {
+    pub(super) fn of(
+        request: &HttpRequest,
+        auth: &AuthContext,
+        fence: Option<LockToken>,
+    ) -> Result<Self, Problem> {
+        let request_id = RequestId::from_headers(request.headers(), auth.owner())?;
+        Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
+    }
+
+    /// Wraps a command so that it is applied only if the lock is held at that time.
+    pub(super) fn guard(self, command: Command) -> Command {
+        match self.fence {
+            Some(token) => command.if_lock(token),
+            None => command,
+        }
     }
 }
 
@@ -111,13 +143,13 @@ impl ContentChange {
             (None, Some(upload)) => Command::AppendStaged { file, upload, size },
             (None, None) => Command::Append { file },
         };
-        self.headers.conditions.guard(&self.file, command)
+        self.headers.sender.guard(self.headers.conditions.guard(&self.file, command))
     }
 
     /// The client to make this change with: under the request's idempotency key, if it has one.
     /// `content` is the hash of the content, which only a key needs.
     fn client(&self, client: Client, content: Option<blake3::Hash>) -> Client {
-        let Some((request_id, content)) = self.headers.request_id.zip(content) else {
+        let Some((request_id, content)) = self.headers.sender.request_id.zip(content) else {
             return client;
         };
         let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
@@ -133,8 +165,8 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Put { replace, redirect, .. } = parameters::from_request(request)?;
-        let headers = ChangeHeaders::from_request(request, auth)?;
+        let Put { replace, fenced, redirect, .. } = parameters::from_request(request)?;
+        let headers = ChangeHeaders::from_request(request, auth, fenced)?;
         let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
         let change = ContentChange { file, headers, create };
         self.check_redirect(request, redirect)?;
@@ -157,8 +189,8 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect, .. } = parameters::from_request(request)?;
-        let headers = ChangeHeaders::from_request(request, auth)?;
+        let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
+        let headers = ChangeHeaders::from_request(request, auth, fenced)?;
         let change = ContentChange { file: file_reference(name, by), headers, create: None };
         self.check_redirect(request, redirect)?;
         let done = self.store_body(request, payload, auth.token.as_deref(), change).await?;
@@ -188,7 +220,7 @@ impl Worker {
         let client = with_wait(self.writer()?, request);
         self.shared.metrics.received.inc_by(first.len() as u64);
         if first.len() < CHUNK_BYTES || body.is_complete() {
-            let hash = change.headers.request_id.map(|_| blake3::hash(&first));
+            let hash = change.headers.sender.request_id.map(|_| blake3::hash(&first));
             let client = change.client(client, hash);
             let command = change.command(client.new_uuid(), first.len() as u64, None);
             return Ok(client.change(command, &first).await?);
@@ -198,14 +230,14 @@ impl Worker {
         // staged data then.
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
-            let keyed = change.headers.request_id.is_some();
+            let keyed = change.headers.sender.request_id.is_some();
             let onto = match &change.create {
                 Some(_) => None,
                 None => client.append_target(&change.file, keyed).await?,
             };
             let size = body.length();
             let hasher =
-                change.headers.request_id.map(|_| Rc::<RefCell<blake3::Hasher>>::default());
+                change.headers.sender.request_id.map(|_| Rc::<RefCell<blake3::Hasher>>::default());
             let source = Upload { first: Some(first), body, hasher: hasher.clone() };
             let (upload, size) = client.stage(size, onto, source, |_| {}).await?;
             shared.metrics.received.inc_by(size - CHUNK_BYTES as u64);
@@ -222,12 +254,13 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect, .. } = parameters::from_request(request)?;
+        let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
-        let ChangeHeaders { conditions, request_id } = ChangeHeaders::from_request(request, auth)?;
+        let ChangeHeaders { conditions, sender } =
+            ChangeHeaders::from_request(request, auth, fenced)?;
         let file = file_reference(name, by);
         let command = conditions.guard(&file, Command::Delete { file: file.clone() });
-        let done = self.change(request, request_id, command).await?;
+        let done = self.change(request, sender, command).await?;
         Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish())
     }
 
@@ -238,15 +271,16 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Change { by, redirect, .. } = parameters::from_request(request)?;
+        let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
-        let ChangeHeaders { conditions, request_id } = ChangeHeaders::from_request(request, auth)?;
+        let ChangeHeaders { conditions, sender } =
+            ChangeHeaders::from_request(request, auth, fenced)?;
         let new_name: NewName = parameters::json(&self.small_body(request, payload).await?)?;
         let (to, replaced) = new_name.parse()?;
         let file = file_reference(name, by);
         if new_name.folder {
             let rename = Command::RenameFolder { folder: name.to_string(), name: to.to_string() };
-            let done = self.change(request, request_id, conditions.guard(&file, rename)).await?;
+            let done = self.change(request, sender, conditions.guard(&file, rename)).await?;
             return Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish());
         }
         let rename = Command::Rename { file: file.clone(), name: to.to_string() };
@@ -261,7 +295,7 @@ impl Worker {
             }
             _ => rename,
         };
-        let done = self.change(request, request_id, command).await?;
+        let done = self.change(request, sender, command).await?;
         let index = done.index.0;
         let renamed = match done.answer {
             Answer::Batch(mut answers) => answers.pop(),
@@ -278,17 +312,17 @@ impl Worker {
     }
 
     /// Applies a change without content, under the request's idempotency key, if it has one.
-    async fn change(
+    pub(super) async fn change(
         &self,
         request: &HttpRequest,
-        request_id: Option<RequestId>,
+        sender: Sender,
         command: Command,
     ) -> Result<ClientResponse, Problem> {
         let mut client = with_wait(self.writer()?, request);
-        if let Some(request_id) = request_id {
+        if let Some(request_id) = sender.request_id {
             client = client.with_key(request_id.key_for_command(&command).ok_or_else(unexpected)?);
         }
-        Ok(client.change(command, &[]).await?)
+        Ok(client.change(sender.guard(command), &[]).await?)
     }
 
     pub(super) async fn get(
@@ -404,7 +438,7 @@ impl Worker {
             Some(index) => Query::StatAt { file, index },
             None => Query::Stat { file },
         };
-        let done = client.query(query).await?;
+        let (done, locks) = query_with_locks(&client, query).await?;
         let file: File = match done.answer {
             Answer::Stat(info) => info.into(),
             Answer::Version(found) => File {
@@ -430,7 +464,7 @@ impl Worker {
         if let Some(hash) = &file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
-        Ok(json(response, &file))
+        Ok(json(response, &with_ttl(file, &locks)))
     }
 
     pub(super) async fn list(
@@ -446,15 +480,21 @@ impl Worker {
             return Err(Problem::new(Code::BadParameter, detail));
         }
         let client = with_wait(self.reader(consistency), request);
-        let done = client.query(Query::List { after, limit }).await?;
+        let (done, locks) = query_with_locks(&client, Query::List { after, limit }).await?;
         let Answer::List { files, more } = done.answer else { return Err(unexpected()) };
         let next = files.last().filter(|_| more).map(|file| file.name.to_string());
-        let files = files.into_iter().map(File::from).collect();
+        let files = files.into_iter().map(|file| with_ttl(file.into(), &locks)).collect();
         let page = to_json(&Page { files, next, index: done.index.0 });
         let mut response = HttpResponse::Ok();
         response.insert_header((CONTENT_TYPE, "application/json"));
         self.shared.buffered_response(token, response, page.into())
     }
+}
+
+/// Adds its time to live to a file, if it is among the locks.
+fn with_ttl(file: File, locks: &[LockInfo]) -> Stat {
+    let lock = locks.iter().find(|lock| lock.uuid == file.uuid);
+    Stat { file, ttl_ms: lock.map(|lock| lock.ttl.as_millis() as u64) }
 }
 
 /// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110
@@ -467,7 +507,7 @@ fn requested_range(headers: &HeaderMap) -> Option<ByteRangeSpec> {
 }
 
 /// The reference to a file in a command or query. A leading `/` makes it match by name only.
-fn file_reference(name: &FileName, by: By) -> String {
+pub(super) fn file_reference(name: &FileName, by: By) -> String {
     match by {
         By::Name => format!("/{name}"),
         By::Any => name.to_string(),
@@ -492,6 +532,6 @@ fn to_json(answer: &impl Serialize) -> Vec<u8> {
 }
 
 /// The answer of the cluster does not match the query or command.
-fn unexpected() -> Problem {
+pub(super) fn unexpected() -> Problem {
     Problem::new(Code::Internal, "the cluster returned an unexpected answer")
 }

@@ -8,7 +8,7 @@
 
 use actix_web::http::header::HeaderMap;
 use jangada_client::api::Version;
-use jangada_files::{BatchPart, Command, IdempotencyKey};
+use jangada_files::{BatchPart, Command, IdempotencyKey, LockToken};
 use uuid::Uuid;
 
 use super::preconditions::{Preconditions, Versions};
@@ -24,6 +24,8 @@ const MAX_BYTES: usize = 256;
 pub(crate) struct RequestId {
     client: u64,
     serial: u64,
+    /// The lock that the request depends on.
+    fence: Option<LockToken>,
 }
 
 impl RequestId {
@@ -46,11 +48,11 @@ impl RequestId {
         Some(match numbered {
             Some((client, serial)) => {
                 let client = hash(&[b"client", owner, client.as_bytes()]);
-                Self { client: client & !IdempotencyKey::ONE_SHOT, serial }
+                Self { client: client & !IdempotencyKey::ONE_SHOT, serial, fence: None }
             }
             None => {
                 let client = hash(&[b"request", owner, text.as_bytes()]);
-                Self { client: client | IdempotencyKey::ONE_SHOT, serial: 0 }
+                Self { client: client | IdempotencyKey::ONE_SHOT, serial: 0, fence: None }
             }
         })
     }
@@ -74,6 +76,20 @@ impl RequestId {
                 Err(Problem::new(Code::BadHeader, detail))
             }
         }
+    }
+
+    /// The same for a request that depends on this lock, which makes it another request.
+    pub(super) fn fenced_by(self, fence: Option<LockToken>) -> Self {
+        Self { fence, ..self }
+    }
+
+    /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt. The
+    /// cluster's keys would not do: it remembers a refusal, and a lock that has long expired.
+    pub(super) fn uuid_for_lock(self, name: &str, value: &[u8]) -> Uuid {
+        let (client, serial) = (self.client.to_le_bytes(), self.serial.to_le_bytes());
+        let half = |which: &[u8]| hash(&[which, &client, &serial, name.as_bytes(), value]);
+        let bits = Uuid::from_u64_pair(half(b"high"), half(b"low"));
+        uuid::Builder::from_random_bytes(bits.into_bytes()).into_uuid()
     }
 
     /// The key for a request that stores content with this hash. `create` is the name of a new file
@@ -100,7 +116,7 @@ impl RequestId {
         self.key(&[change.as_bytes(), content.as_bytes()])
     }
 
-    /// The key for a request that deletes or renames; `None` if the command does something else.
+    /// The key for a request that deletes, renames or releases; `None` if the command does something else.
     pub(super) fn key_for_command(self, command: &Command) -> Option<IdempotencyKey> {
         Some(self.key(&[encode_command(command)?.as_bytes()]))
     }
@@ -108,8 +124,12 @@ impl RequestId {
     /// The key for a request with these contents. If it is reused for other contents, that is
     /// noticed.
     fn key(self, contents: &[&[u8]]) -> IdempotencyKey {
-        let Self { client, serial } = self;
-        IdempotencyKey { client, serial, fingerprint: hash(contents) }
+        let Self { client, serial, fence } = self;
+        let fingerprint = match fence {
+            None => hash(contents),
+            Some(token) => hash(&[contents, &[token.to_string().as_bytes()]].concat()),
+        };
+        IdempotencyKey { client, serial, fingerprint }
     }
 }
 
@@ -120,6 +140,7 @@ fn encode_command(command: &Command) -> Option<String> {
         Command::RenameFolder { folder, name } => {
             format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
         }
+        Command::Release { token } => format!("Release {{ token: {token} }}"),
         Command::IfVersion { file, versions, is, command } => format!(
             "IfVersion {{ file: {file:?}, versions: {}, is: {is}, command: {} }}",
             encode_versions(versions),

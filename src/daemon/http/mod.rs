@@ -22,11 +22,13 @@ mod connection;
 mod connection_permit;
 mod content;
 mod expect_continue;
+mod fence;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
 mod home;
 mod idempotency;
+mod locks;
 mod metrics;
 mod openapi;
 mod parameters;

@@ -1,13 +1,14 @@
 //! Query parameters, and small JSON bodies.
 
 use std::error::Error;
+use std::time::Duration;
 
 use actix_web::HttpRequest;
 use actix_web::error::QueryPayloadError;
 use actix_web::web::Query;
 use jangada_actors::Consistency;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::problem::{Code, Problem};
@@ -29,6 +30,7 @@ pub(super) enum By {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Put {
     pub(super) replace: bool,
+    pub(super) fenced: bool,
     pub(super) redirect: bool,
     /// The route has acted on it.
     #[serde(rename = "verbatim")]
@@ -40,6 +42,7 @@ pub(super) struct Put {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Change {
     pub(super) by: By,
+    pub(super) fenced: bool,
     pub(super) redirect: bool,
     /// The route has acted on it.
     #[serde(rename = "verbatim")]
@@ -67,6 +70,25 @@ pub(super) struct List {
     pub(super) limit: Option<u64>,
     pub(super) consistency: Consistency,
     pub(super) redirect: bool,
+}
+
+/// Parameters of a request for a lock.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Lock {
+    #[serde(deserialize_with = "duration")]
+    pub(super) ttl: Duration,
+    #[serde(deserialize_with = "duration")]
+    pub(super) wait: Duration,
+    pub(super) replace: bool,
+}
+
+/// Parameters of a request for the holder of a lock.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Holder {
+    #[serde(deserialize_with = "duration")]
+    pub(super) wait: Duration,
 }
 
 /// Parameters of `watch`.
@@ -98,7 +120,20 @@ pub(super) struct NoParameters {}
 
 impl Default for Put {
     fn default() -> Self {
-        Self { replace: true, redirect: false, _verbatim: false }
+        Self { replace: true, fenced: false, redirect: false, _verbatim: false }
+    }
+}
+
+impl Default for Lock {
+    fn default() -> Self {
+        Self { ttl: Duration::from_secs(10), wait: Duration::ZERO, replace: false }
+    }
+}
+
+fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+    match jangada_text::duration(&String::deserialize(from)?).map_err(de::Error::custom)? {
+        time if time <= jangada_files::MAX_TTL => Ok(time),
+        _ => Err(de::Error::custom("a duration is at most 24h")),
     }
 }
 

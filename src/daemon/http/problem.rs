@@ -85,6 +85,12 @@ codes! {
     HistoryGone: GONE;
     /// A file with this name exists.
     NameExists: CONFLICT;
+    /// Somebody else holds the lock.
+    LockHeld: CONFLICT;
+    /// The lock of this token has expired, or was released or deleted.
+    LockLost: PRECONDITION_FAILED;
+    /// The feature level of the cluster is too low.
+    NeedsUpgrade: CONFLICT;
     /// The file was changed or deleted while it was read.
     Changed: CONFLICT;
     /// A condition of the request does not hold.
@@ -364,6 +370,11 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
         jangada_files::Refusal::NoSuchFile { file } => {
             format!("no file is named `{}`", file.escape_debug())
         }
+        jangada_files::Refusal::Malformed { .. } => {
+            "the leader is of an older version, which cannot do this: upgrade all servers, then run \
+             `jangada upgrade`"
+                .to_owned()
+        }
         // The session is this server's, which opens another one for the next request. What an
         // upload had staged in it is gone, and the rest of it may be in the next one.
         jangada_files::Refusal::SessionExpired { .. }
@@ -389,7 +400,12 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::FileTooLarge { .. } | Files::DataTooLarge { .. } | Files::FolderTooLarge { .. } => {
             Code::TooLarge
         }
-        Files::StoreFull { .. } | Files::TooManyFiles { .. } => Code::StoreFull,
+        Files::StoreFull { .. } | Files::TooManyFiles { .. } | Files::TooManyLocks { .. } => {
+            Code::StoreFull
+        }
+        Files::LockLost { .. } => Code::LockLost,
+        Files::BadTtl { .. } => Code::BadParameter,
+        Files::NeedsLevel { .. } | Files::Malformed { .. } => Code::NeedsUpgrade,
         Files::Gone { .. } | Files::RevisionChanged { .. } => Code::Changed,
         Files::OtherVersion { .. } => Code::PreconditionFailed,
         Files::TooManyVersions { .. } => Code::BadHeader,
@@ -404,16 +420,11 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         | Files::UploadIncomplete { .. }
         | Files::TooManyUnacknowledged { .. }
         | Files::TooManyUploads { .. }
+        | Files::TooManyWaiters { .. }
         | Files::TooFarAhead { .. } => Code::Overloaded,
         // Bugs, or an incompatible version: no request of a client causes these.
-        Files::Malformed { .. }
-        | Files::NeedsLevel { .. }
-        | Files::UnknownLevel { .. }
-        | Files::LockLost { .. }
-        | Files::BadTtl { .. }
-        | Files::TooManyLocks { .. }
+        Files::UnknownLevel { .. }
         | Files::SecondLockInBatch
-        | Files::TooManyWaiters { .. }
         | Files::UnknownAnswer { .. }
         | Files::AlreadyAcknowledged { .. }
         | Files::UuidExists { .. }
@@ -461,6 +472,18 @@ mod tests {
             let problem = Problem::from_client_error(&ClientError::Refused(refusal));
             assert_eq!(problem.code, Code::Overloaded);
             assert!(problem.detail.ends_with("send the request again"), "{}", problem.detail);
+        }
+    }
+
+    /// An older leader does not know the command, a newer one knows that it is too early for it.
+    #[test]
+    fn a_cluster_without_locks_asks_for_an_upgrade() {
+        use jangada_files::{FeatureLevel, Refusal};
+        let early = Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };
+        for refusal in [Refusal::Malformed { bytes: 7 }, early] {
+            let problem = Problem::from(ClientError::Refused(refusal));
+            assert_eq!(problem.code, Code::NeedsUpgrade);
+            assert!(problem.detail.ends_with("run `jangada upgrade`"), "{}", problem.detail);
         }
     }
 

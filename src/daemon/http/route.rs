@@ -2,7 +2,7 @@
 
 use actix_web::http::Method;
 use actix_web::http::header::ALLOW;
-use jangada_client::api::FILES;
+use jangada_client::api::{FILES, LOCKS, RELEASE, RENEW};
 use jangada_files::FileName;
 
 use super::parameters;
@@ -18,6 +18,10 @@ pub(crate) enum Route {
     Append(FileName),
     Rename(FileName),
     Stat(FileName),
+    Lock(FileName),
+    Holder(FileName),
+    Renew,
+    Release,
     List,
     Watch,
     Cluster,
@@ -45,7 +49,16 @@ impl Route {
         if let Some(tail) = path.strip_prefix(FILES) {
             return Self::of_file(method, tail, parameters::is_verbatim(query));
         }
+        if let Some(name) = path.strip_prefix(LOCKS) {
+            return match *method {
+                Method::PUT => Ok(Route::Lock(decode_name(name)?)),
+                Method::GET | Method::HEAD => Ok(Route::Holder(decode_name(name)?)),
+                _ => Err(Problem::method_not_allowed("GET, HEAD, PUT")),
+            };
+        }
         let (route, allowed) = match path {
+            RENEW => (Route::Renew, Method::POST),
+            RELEASE => (Route::Release, Method::POST),
             "/v1/files" => (Route::List, Method::GET),
             "/v1/watch" => (Route::Watch, Method::GET),
             "/v1/cluster" => (Route::Cluster, Method::GET),
@@ -97,15 +110,20 @@ impl Route {
             Route::Live | Route::Ready | Route::Version | Route::OpenApi | Route::Home => None,
             Route::Get(_)
             | Route::Stat(_)
+            | Route::Holder(_)
             | Route::List
             | Route::Watch
             | Route::Cluster
             | Route::Level
             | Route::Why => Some(Role::Read),
             Route::Metrics => Some(Role::Metrics),
-            Route::Put(_) | Route::Delete(_) | Route::Append(_) | Route::Rename(_) => {
-                Some(Role::Write)
-            }
+            Route::Put(_)
+            | Route::Delete(_)
+            | Route::Append(_)
+            | Route::Rename(_)
+            | Route::Lock(_)
+            | Route::Renew
+            | Route::Release => Some(Role::Write),
             Route::Members | Route::Transfer | Route::Snapshot | Route::Upgrade => {
                 Some(Role::Admin)
             }
@@ -117,6 +135,11 @@ impl Route {
     pub(super) fn has_versions(&self) -> bool {
         use Route::{Append, Delete, Get, Put, Rename, Stat};
         matches!(self, Put(_) | Get(_) | Delete(_) | Append(_) | Rename(_) | Stat(_))
+    }
+
+    /// Whether it acts on the header `If-Lock`.
+    pub(super) fn takes_lock(&self) -> bool {
+        self.role() == Some(Role::Write) || matches!(self, Route::Holder(_))
     }
 
     /// Whether it is for monitoring, and exempt from rate and request limits.
@@ -133,6 +156,10 @@ impl Route {
             Route::Append(_) => "append",
             Route::Rename(_) => "rename",
             Route::Stat(_) => "stat",
+            Route::Lock(_) => "lock",
+            Route::Holder(_) => "holder",
+            Route::Renew => "renew",
+            Route::Release => "release",
             Route::List => "list",
             Route::Watch => "watch",
             Route::Cluster => "cluster",

@@ -8,6 +8,7 @@
 
 mod currency;
 mod feed;
+mod subscription;
 
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 
 pub(super) use feed::Feed;
 use feed::{ChangePage, Head, POLL_INTERVAL};
+pub(super) use subscription::Subscription;
 
 use super::auth::AuthContext;
 use super::connection::RequestTracker;

@@ -17,12 +17,13 @@ use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, Consistency};
 use tokio::time::Instant;
 
-pub(super) use shared::{MEMORY_UNIT, MemoryPermits, Shared, WatchPermits};
+pub(super) use shared::{MEMORY_UNIT, MemoryPermits, Shared, Wait, WatchPermits};
 
 use super::auth::AuthContext;
 use super::body;
 use super::connection::RequestTracker;
 use super::content::without_body;
+use super::fence;
 use super::preconditions::Preconditions;
 use super::problem::{Code, Problem};
 use super::route::Route;
@@ -115,6 +116,9 @@ impl Worker {
         if !route.has_versions() && Preconditions::evaluate_without_version(request)? {
             return Ok(HttpResponse::NotModified().finish());
         }
+        if !route.takes_lock() {
+            fence::refuse(request)?;
+        }
         let token = auth.token.as_deref();
         match route {
             Route::Put(name) => self.put(request, payload, auth, &name).await,
@@ -123,6 +127,10 @@ impl Worker {
             Route::Append(name) => self.append(request, payload, auth, &name).await,
             Route::Rename(name) => self.rename(request, payload, auth, &name).await,
             Route::Stat(name) => self.stat(request, &name).await,
+            Route::Lock(name) => self.lock(request, payload, auth, &name).await,
+            Route::Holder(name) => self.holder(request, &name).await,
+            Route::Renew => self.renew(request).await,
+            Route::Release => self.release(request, auth).await,
             Route::List => self.list(request, token).await,
             Route::Watch => self.watch(request, auth).await,
             Route::Cluster => self.status(request).await,

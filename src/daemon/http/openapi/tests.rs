@@ -7,8 +7,8 @@ use std::pin::Pin;
 use actix_web::body::MessageBody;
 use actix_web::http::{Method, StatusCode};
 use jangada_client::api::ChangeEvent;
-use jangada_client::api::{Appended, File, Page, Renamed};
-use jangada_client::api::{ChangeMembers, ClusterLevel, NewLevel, Status};
+use jangada_client::api::{Appended, File, Holder, Page, Renamed};
+use jangada_client::api::{ChangeMembers, ClusterLevel, NewLevel, RELEASE, RENEW, Status};
 use jangada_files::MAX_PAGE;
 use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
@@ -154,6 +154,31 @@ const IF_NONE_MATCH: Parameter = header(
     "Only if the file is none of these versions (ETags), or does not exist (`*`).",
     Kind::Text,
 );
+const IF_LOCK: Parameter = header(
+    "If-Lock",
+    "The token of a lock, which must be held. A change of a file needs `fenced=true`, too.",
+    Kind::Text,
+);
+const FENCED: Parameter = query(
+    "fenced",
+    "Whether the change depends on `If-Lock`. A server that would ignore that header refuses this.",
+    Kind::Flag,
+);
+const TTL: Parameter = query(
+    "ttl",
+    "How long the lock lives after each renewal, from `1s` to `24h`; `10s` by default.",
+    Kind::Text,
+);
+const WAIT: Parameter = query(
+    "wait",
+    "How long to wait, such as `30s`, up to `24h`; not at all by default.",
+    Kind::Text,
+);
+const TAKE_OVER: Parameter = query(
+    "replace",
+    "Whether any file of this name is replaced, as for presence; false by default.",
+    Kind::Flag,
+);
 const RANGE: Parameter = header("Range", "A single range of bytes.", Kind::Text);
 const IF_RANGE: Parameter =
     header("If-Range", "`Range` applies only to this version (ETag).", Kind::Text);
@@ -195,6 +220,8 @@ const NAMES: &[Code] = &[Code::BadName];
 const EXISTING: &[Code] = &[Code::NoSuchFile];
 const CHANGES: &[Code] =
     &[Code::KeyReused, Code::KeyForgotten, Code::OutcomeUnknown, Code::StoreFull];
+/// Errors of operations that take `If-Lock`.
+const FENCES: &[Code] = &[Code::LockLost, Code::NeedsUpgrade];
 const BODIES: &[Code] = &[
     Code::TooLarge,
     Code::TooSlow,
@@ -221,6 +248,7 @@ const ALWAYS: &[Code] = &[
 const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
 
 const FILE: &str = "/v1/files/{name}";
+const LOCK: &str = "/v1/locks/{name}";
 
 /// What an operation is, unless it says otherwise.
 const DEFAULT: Operation = Operation {
@@ -325,6 +353,39 @@ const OPERATIONS: &[Operation] = &[
         summary: "Lists the files by name, in pages",
         parameters: &[&AFTER, &LIMIT, &CONSISTENCY, &REDIRECT],
         answers: &[("200", "A page of files", Some(Media::Json("Page")))],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Put,
+        path: LOCK,
+        summary: "Takes a lock: a file with a time to live, and the body (up to 4 KiB) as its value",
+        parameters: &[&NAME, &TTL, &WAIT, &TAKE_OVER, &KEY],
+        body: Some(Media::Text),
+        answers: &[("201", "The lock was taken", Some(Media::Json("Holder")))],
+        codes: &[Code::LockHeld, Code::NameExists],
+    },
+    Operation {
+        path: LOCK,
+        summary: "Returns who holds a lock. With `wait`, waits for a holder; with `If-Lock`, too, \
+                  for the end of that one",
+        parameters: &[&NAME, &WAIT],
+        answers: &[("200", "The lock is held", Some(Media::Json("Holder")))],
+        codes: &[Code::NoSuchFile, Code::Incomplete],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: RENEW,
+        summary: "Renews a lock, for its time to live",
+        answers: &[("204", "The lock was renewed", None)],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: RELEASE,
+        summary: "Releases a lock",
+        parameters: &[&KEY],
+        answers: &[("204", "The lock was released", None)],
         ..DEFAULT
     },
     Operation {
@@ -451,11 +512,12 @@ fn document() -> String {
         .description(Some("A token with the role that the operation requires."))
         .build();
     let mut schemas = Vec::new();
-    add::<File>(&mut schemas);
+    schemas.push((File::name().into_owned(), file_with_ttl()));
+    add::<Holder>(&mut schemas);
     add::<Appended>(&mut schemas);
     add::<NewName>(&mut schemas);
     add::<Renamed>(&mut schemas);
-    add::<Page>(&mut schemas);
+    schemas.push((Page::name().into_owned(), Page::schema()));
     add::<ChangeEvent>(&mut schemas);
     add::<Status>(&mut schemas);
     schemas.push((ChangeMembers::name().into_owned(), change_of_members()));
@@ -488,6 +550,17 @@ fn document() -> String {
     let mut text = document.to_pretty_json().expect("invariant: the document serializes");
     text.push('\n');
     text
+}
+
+/// The schema of a file's metadata, with what `Stat` adds to it.
+fn file_with_ttl() -> RefOr<Schema> {
+    let mut schema = File::schema();
+    if let RefOr::T(Schema::Object(file)) = &mut schema {
+        let ttl = ObjectBuilder::new().schema_type(Type::Integer);
+        let ttl = ttl.description(Some("Its time to live in milliseconds, if it has one."));
+        file.properties.insert("ttl_ms".to_owned(), ttl.into());
+    }
+    schema
 }
 
 /// The schema of a change of members, with what the server demands and its type cannot express.
@@ -529,10 +602,15 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .description(Some(format!("Requires the role `{role}`.")))
             .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
     }
-    let of_all_files = operation.path.starts_with("/v1/files").then_some(&&PREFER);
+    let of_all_files = operation.is_about_files().then_some(&&PREFER);
     let of_one_file = (operation.path == FILE).then_some(&&VERBATIM);
-    for parameter in operation.parameters.iter().chain(of_one_file).chain(of_all_files) {
-        let required = matches!(parameter.location, ParameterIn::Path) || parameter.name == "q";
+    let lock = route.takes_lock().then_some(&&IF_LOCK);
+    let fenced = (route.takes_lock() && route.has_versions()).then_some(&&FENCED);
+    let implied = [of_one_file, of_all_files, lock, fenced].into_iter().flatten();
+    for parameter in operation.parameters.iter().chain(implied) {
+        let required = matches!(parameter.location, ParameterIn::Path)
+            || parameter.name == "q"
+            || (parameter.name == IF_LOCK.name && matches!(route, Route::Renew | Route::Release));
         let required = if required { Required::True } else { Required::False };
         let parameter = ParameterBuilder::new()
             .name(parameter.name)
@@ -544,8 +622,8 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
     }
     if let Some(media) = operation.body {
         let content = ContentBuilder::new().schema(Some(media.schema())).build();
-        let required =
-            if operation.path.ends_with("transfer") { Required::False } else { Required::True };
+        let is_optional = matches!(route, Route::Transfer | Route::Lock(_));
+        let required = if is_optional { Required::False } else { Required::True };
         let body = RequestBodyBuilder::new()
             .content(media.kind(), content)
             .required(Some(required))
@@ -587,13 +665,17 @@ impl Operation {
         route.expect("invariant: every operation has a route")
     }
 
+    fn is_about_files(&self) -> bool {
+        ["/v1/files", "/v1/lock"].iter().any(|front| self.path.starts_with(front))
+    }
+
     /// Adds the headers that the response with this status has, besides those of all responses.
     fn with_headers(&self, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
         let of_version =
             self.path.starts_with(FILE) && matches!(status, "200" | "201" | "206" | "304");
         let has = |name: &str| match name {
             "ETag" | "X-Jangada-Revision" => of_version,
-            "X-Jangada-Index" => of_version || status == "204",
+            "X-Jangada-Index" => of_version || (status == "204" && self.path.starts_with(FILE)),
             "X-Jangada-Hash" => of_version && method(self).is_safe() && status != "304",
             "X-Jangada-Body-Hash" => {
                 matches!(self.route(), Route::Get(_))
@@ -602,7 +684,8 @@ impl Operation {
             }
             "Content-Range" => matches!(status, "206" | "416"),
             "Location" => {
-                matches!(status, "201" | "307")
+                status == "307"
+                    || (status == "201" && of_version)
                     || (status == "200" && self.path.ends_with("rename"))
             }
             _ => matches!(status, "429" | "503" | "504"),
@@ -616,16 +699,17 @@ impl Operation {
     /// All possible errors, by status.
     fn problems(&self) -> BTreeMap<u16, Vec<String>> {
         let route = self.route();
-        let of_file = self.path.starts_with("/v1/files");
+        let of_file = self.is_about_files();
         let changes =
             matches!(self.method, HttpMethod::Put | HttpMethod::Post | HttpMethod::Delete);
         let (none, named): (&[Code], _) = (&[], self.path.starts_with(FILE));
         let all = [
             self.codes,
             if of_file { FILES } else { none },
-            if named { NAMES } else { none },
+            if named || self.path == LOCK { NAMES } else { none },
             if named && !matches!(self.method, HttpMethod::Put) { EXISTING } else { none },
             if changes && of_file { CHANGES } else { none },
+            if route.takes_lock() { FENCES } else { none },
             if self.body.is_some() { BODIES } else { none },
             if matches!(self.body, Some(Media::Bytes)) { UPLOADS } else { none },
             if route.role().is_some() { AUTHORIZATION } else { none },

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::currency;
+use super::subscription::Subscribers;
 use crate::http::worker::Worker;
 
 /// The latest changes, shared by the watches of one worker.
@@ -19,6 +20,7 @@ pub(in crate::http) struct Feed {
     /// The latest changes, in contiguous pages.
     pages: RefCell<VecDeque<Rc<ChangePage>>>,
     pub(super) head: watch::Sender<Head>,
+    pub(super) subscribers: Subscribers,
 }
 
 /// How far a feed has come.
@@ -77,6 +79,7 @@ impl Feed {
             // must end at an index that is not older than that.
             let _ = timeout(LAST_POLLS, async { while self.poll_changes(&worker).await {} }).await;
             self.head.send_modify(|head| head.end = Some(problem.detail.clone()));
+            self.subscribers.wake_all();
         }
     }
 
@@ -96,6 +99,7 @@ impl Feed {
                 // The server has discarded the next changes. Let each watch query for itself.
                 self.pages.borrow_mut().clear();
                 self.head.send_modify(|head| head.index = first);
+                self.subscribers.wake_all();
                 false
             }
             // The server is busy. If that lasts, it is not current.
@@ -105,6 +109,7 @@ impl Feed {
 
     pub(super) fn push(&self, page: ChangePage) {
         self.head.send_modify(|head| head.index = page.next);
+        self.subscribers.wake(&page.changes);
         let pages = &mut *self.pages.borrow_mut();
         if pages.len() == MAX_PAGES {
             pages.pop_front();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::admin::Admin;
-use crate::http::config::Config;
+use crate::http::config::{Config, Limits};
 use crate::http::content::{BufferedBody, PAGE_BYTES};
 use crate::http::metrics::HttpMetrics;
 use crate::http::problem::{Code, Problem};
@@ -25,6 +25,8 @@ pub(in crate::http) struct Shared {
     pub(in crate::http) anonymous_limiter: RateLimiter,
     requests: Arc<Semaphore>,
     watches: Arc<Semaphore>,
+    /// For each kind of [`Wait`].
+    waits: [Arc<Semaphore>; 2],
     /// In units of [`MEMORY_UNIT`] bytes.
     memory: Arc<Semaphore>,
     /// The shares of it for request bodies and for response bodies, three quarters each. Otherwise
@@ -41,6 +43,13 @@ pub(in crate::http) type MemoryPermits =
 /// Counts a watch towards the total, and towards those of its token.
 pub(in crate::http) type WatchPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
+/// What a request waits for.
+#[derive(Clone, Copy)]
+pub(in crate::http) enum Wait {
+    Lock,
+    Change,
+}
+
 /// The bytes that one permit for memory stands for.
 pub(in crate::http) const MEMORY_UNIT: usize = 1024;
 /// Responses up to this size are not counted: actix-web has as large a buffer per connection.
@@ -56,6 +65,7 @@ impl Shared {
         Self {
             requests: semaphore(limits.requests),
             watches: semaphore(limits.watches),
+            waits: [(); 2].map(|()| semaphore(max_waits(limits))),
             memory: semaphore(limits.body_memory / MEMORY_UNIT),
             request_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
             response_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
@@ -174,6 +184,25 @@ impl Shared {
         Ok((acquire(&self.watches, self.config.limits.watches, "")?, own))
     }
 
+    /// Counts a request that waits until the permit is dropped.
+    ///
+    /// # Errors
+    /// If too many wait for the same kind of thing.
+    pub(in crate::http) fn acquire_wait(
+        &self,
+        wait: Wait,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.waits[wait as usize]).try_acquire_owned().map_err(|_| {
+            let limit = max_waits(&self.config.limits);
+            let what = match wait {
+                Wait::Lock => "a lock",
+                Wait::Change => "another holder",
+            };
+            let detail = format!("{limit} requests wait for {what}, which is the limit");
+            Problem::new(Code::Overloaded, detail)
+        })
+    }
+
     /// Whether so many connections are open that keep-alive is off. Otherwise idle connections,
     /// which need no token, could lock everybody out.
     pub(super) fn is_crowded(&self) -> bool {
@@ -190,13 +219,17 @@ impl Shared {
     }
 }
 
+/// The most requests of one kind of [`Wait`]. They must leave room for renewals and releases.
+fn max_waits(limits: &Limits) -> usize {
+    limits.requests.min(limits.connections) / 4
+}
+
 #[cfg(test)]
 mod tests {
     use actix_web::body::to_bytes;
     use jangada_actors::{ClockKind, run};
 
     use super::*;
-    use crate::http::config::Limits;
     use crate::http::testing;
     use crate::http::tokens::{Tokens, hash_token};
 

@@ -1,0 +1,41 @@
+//! Locks as the API has them.
+
+use std::time::Duration;
+
+use jangada_files::LockToken;
+use serde::{Deserialize, Serialize};
+
+/// The beginning of the path of every lock.
+pub const LOCKS: &str = "/v1/locks/";
+/// The path that renews a lock.
+pub const RENEW: &str = "/v1/lock/renew";
+/// The path that releases one.
+pub const RELEASE: &str = "/v1/lock/release";
+/// The header with the token of a lock.
+pub const IF_LOCK: &str = "if-lock";
+/// The longest value of a lock, in bytes.
+pub const MAX_VALUE_BYTES: usize = 4096;
+
+/// A lock that is held: of an election, the master.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Holder {
+    /// The name of the lock, and of its file.
+    pub name: String,
+    /// What the holder says about itself: the first 4 KiB of the file, as text.
+    pub value: String,
+    /// The fencing token, `INDEX@CLUSTER`. Every later holder has a higher index.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub token: LockToken,
+    /// For how many milliseconds the lock lives after each renewal.
+    pub ttl_ms: u64,
+}
+
+impl Holder {
+    #[doc(hidden)]
+    pub fn new(name: String, value: &[u8], token: LockToken, ttl: Duration) -> Self {
+        let value = String::from_utf8_lossy(value).into_owned();
+        Self { name, value, token, ttl_ms: ttl.as_millis() as u64 }
+    }
+}

@@ -1,0 +1,193 @@
+//! A lock that is held, and the task that keeps it.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::rc::Rc;
+use std::time::Duration;
+
+use awc::http::Method;
+use jangada_actors::{Loss, Renewal, Tenure};
+use jangada_files::LockToken;
+use tokio::sync::{oneshot, watch};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::call::{Client, Request};
+use super::error::Error;
+use super::probe;
+use crate::api::{RELEASE, RENEW};
+
+/// A lock that this program has taken: see [`Client::lock`]. A task on this thread renews it, so
+/// the thread must not be blocked for long. If it is dropped, that task releases it.
+///
+/// A program can be paused at any moment, also right after [`is_held`](Self::is_held). Only changes
+/// through [`Client::if_lock`] are certain not to be made after the lock has passed to another.
+#[must_use = "the lock is released when this is dropped"]
+pub struct Lock {
+    keeper: Rc<Keeper>,
+    /// Tells the task to end without a release.
+    abandon: oneshot::Sender<()>,
+}
+
+struct Keeper {
+    client: Client,
+    name: String,
+    token: LockToken,
+    state: watch::Sender<State>,
+}
+
+#[derive(Clone, Copy)]
+struct State {
+    deadline: Instant,
+    loss: Option<Loss>,
+}
+
+/// A lock that is held this long is watched, to notice its deletion. Most are released earlier.
+const WATCH_AFTER: Duration = Duration::from_millis(100);
+/// The pause after a watch has failed. Meanwhile, renewals notice a deletion.
+const WATCH_PAUSE: Duration = Duration::from_secs(5);
+/// The pause after a renewal has failed at one server, while another has not answered yet.
+const RENEWAL_PAUSE: Duration = Duration::from_millis(20);
+
+impl Lock {
+    pub(super) fn new(client: Client, name: &str, token: LockToken, tenure: Tenure) -> Self {
+        let state = watch::Sender::new(State { deadline: tenure.deadline(), loss: None });
+        let keeper = Rc::new(Keeper { client, name: name.to_owned(), token, state });
+        let (abandon, abandoned) = oneshot::channel();
+        spawn_local(Rc::clone(&keeper).run(tenure, abandoned));
+        Self { keeper, abandon }
+    }
+
+    /// The name of the lock, and of its file.
+    pub fn name(&self) -> &str {
+        &self.keeper.name
+    }
+
+    /// The fencing token, for [`Client::if_lock`].
+    pub fn token(&self) -> LockToken {
+        self.keeper.token
+    }
+
+    /// When the lock counts as lost, unless it is renewed before: a tenth of its time to live
+    /// before it can expire.
+    pub fn deadline(&self) -> Instant {
+        self.keeper.state.borrow().deadline
+    }
+
+    /// Whether the lock is still held, as far as this program knows.
+    pub fn is_held(&self) -> bool {
+        self.keeper.state.borrow().loss.is_none() && Instant::now() < self.deadline()
+    }
+
+    /// Waits until the lock is lost: at its [`deadline`](Self::deadline), or as soon as it is known
+    /// to be gone. A loss is final.
+    pub async fn lost(&self) -> Loss {
+        loop {
+            if let Err(loss) = self.renewed_beyond(self.deadline()).await {
+                return loss;
+            }
+        }
+    }
+
+    /// Waits for a deadline that is later than `known`, or for the loss.
+    #[doc(hidden)]
+    pub async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
+        let mut states = self.keeper.state.subscribe();
+        let state = states.wait_for(|it| it.loss.is_some() || it.deadline > known).await;
+        let State { deadline, loss } = *state.expect("invariant: the keeper has the sender");
+        loss.map_or(Ok(deadline), Err)
+    }
+
+    /// Releases the lock, so that the next one need not wait for it to expire.
+    ///
+    /// # Errors
+    /// See [`Error`]: `lock_lost` if it is gone already. In any case it is no longer renewed.
+    pub async fn release(self) -> Result<(), Error> {
+        let keeper = Rc::clone(&self.keeper);
+        self.abandon();
+        keeper.release().await
+    }
+
+    /// Stops renewing the lock, and leaves it to expire.
+    pub fn abandon(self) {
+        // Fails if the lock is lost, and the task has ended.
+        let _ = self.abandon.send(());
+    }
+}
+
+impl Keeper {
+    async fn run(self: Rc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
+        // Several servers can be tried before the deadline.
+        let patience = probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
+        let confirmed = |new: Tenure| self.state.send_modify(|it| it.deadline = new.deadline());
+        let keep = async {
+            let loss = tokio::select! {
+                biased;
+                loss = tenure.keep(|| self.renew(patience), confirmed) => loss,
+                () = self.until_gone() => Loss::Gone,
+            };
+            self.state.send_modify(|it| it.loss = Some(loss));
+            // It may still exist, but must not pass on before the program has stopped its work.
+            if loss != Loss::Gone {
+                pending::<()>().await;
+            }
+        };
+        let is_dropped = tokio::select! {
+            biased;
+            told = &mut abandoned => told.is_err(),
+            () = keep => false,
+        };
+        if is_dropped && let Err(error) = self.release().await {
+            log::debug!("the lock `{}` is left to expire: {error}", self.name);
+        }
+    }
+
+    /// Renews the lock. A server that is silent for `patience` may hang, or the cluster may be
+    /// slow: so the next one is asked, too, and the first answer counts.
+    async fn renew(self: &Rc<Self>, patience: Duration) -> Renewal {
+        let (mut idle, mut attempts) = (VecDeque::from_iter(self.client.servers()), JoinSet::new());
+        loop {
+            if let Some(server) = idle.pop_front() {
+                let this = Rc::clone(self);
+                attempts.spawn_local(async move { (server, this.renew_at(server).await) });
+            }
+            let Ok(Some(Ok((server, outcome)))) = timeout(patience, attempts.join_next()).await
+            else {
+                continue;
+            };
+            match outcome {
+                Ok(()) => {
+                    self.client.prefer_server(server);
+                    return Renewal::Confirmed;
+                }
+                Err(error) if error.code() == "lock_lost" => return Renewal::Refused,
+                Err(error) => log::debug!("the lock `{}` was not renewed: {error}", self.name),
+            }
+            idle.push_back(server);
+            if attempts.is_empty() {
+                self.client.prefer_server(idle[0]);
+                return Renewal::Failed;
+            }
+            sleep(RENEWAL_PAUSE).await;
+        }
+    }
+
+    async fn renew_at(&self, server: usize) -> Result<(), Error> {
+        let request = Request::idempotent(RENEW).if_lock(self.token);
+        self.client.call_once(&self.client.endpoints()[server], request).await?.without_content()
+    }
+
+    async fn until_gone(&self) {
+        sleep(WATCH_AFTER).await;
+        let _turn = self.client.watched_locks().acquire().await;
+        while let Err(error) = self.client.until_gone(&self.name, self.token).await {
+            log::debug!("the lock `{}` cannot be watched: {error}", self.name);
+            sleep(WATCH_PAUSE).await;
+        }
+    }
+
+    async fn release(&self) -> Result<(), Error> {
+        let request = Request::keyed(Method::POST, RELEASE).if_lock(self.token);
+        self.client.call(request).await?.without_content()
+    }
+}

@@ -1,0 +1,186 @@
+//! Locks, elections and presence: files with a time to live.
+
+use std::time::Duration;
+
+use awc::http::Method;
+use jangada_actors::{Consistency, Tenure};
+use jangada_files::{LockToken, MAX_TTL, MIN_TTL};
+use tokio::time::Instant;
+
+use super::call::{Client, Request};
+use super::error::{Error, Refusal};
+use super::files::{check_name, valid_name, with_query};
+use super::guard::Lock;
+use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RENEW, encode_path};
+
+/// The longest that one request waits: proxies give up after a minute.
+const ROUND: Duration = Duration::from_secs(50);
+
+impl Client {
+    /// Takes a lock, or wins an election, and keeps it until it is released or lost. `value` tells
+    /// others who holds it. If this program dies, the lock expires after `ttl`.
+    ///
+    /// While another holds the lock, this waits for at most `wait`: [`Duration::ZERO`] is one try,
+    /// [`Duration::MAX`] is for ever. If the future is dropped, it holds nothing, or a lock that
+    /// nobody renews.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use jangada_client::{Client, Content, Error, Precondition};
+    /// # async fn report(client: &Client) -> Result<(), Error> {
+    /// let lock = client.lock("report.lock", "ada", Duration::from_secs(10), Duration::MAX).await?;
+    /// let (fenced, content) = (client.if_lock(lock.token()), Content::from_bytes("all is well"));
+    /// fenced.put("report", &content, Precondition::Always, |_| {}).await?;
+    /// lock.release().await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`]: `lock_held` if the wait is over, and `name_exists` if a file without a time
+    /// to live has the name.
+    pub async fn lock(
+        &self,
+        name: &str,
+        value: &str,
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Lock, Error> {
+        self.acquire(name, value, ttl, wait, false).await
+    }
+
+    /// Says that this program is alive, by a file that lives as long as the guard. It replaces any
+    /// file of that name, such as that of the program's last run. [`holders`](Self::holders) and
+    /// [`watch`](Self::watch) show a group of such files.
+    pub async fn announce(&self, name: &str, value: &str, ttl: Duration) -> Result<Lock, Error> {
+        self.acquire(name, value, ttl, Duration::ZERO, true).await
+    }
+
+    /// Returns who holds a lock, if anybody does.
+    pub async fn holder(&self, name: &str) -> Result<Option<Holder>, Error> {
+        match self.ask_holder(name, Request::get(target(name)?)).await {
+            Err(error) if error.code() == "no_such_file" => Ok(None),
+            holder => holder.map(Some),
+        }
+    }
+
+    /// Returns the holders of the locks whose names begin with `prefix`, by name.
+    pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
+        let (mut list, mut holders) = (self.list(prefix, Consistency::Linearizable), Vec::new());
+        while let files @ [_, ..] = &list.next_stats().await?[..] {
+            for lock in files.iter().filter(|it| it.ttl_ms.is_some()) {
+                holders.extend(self.holder(&lock.file.name).await?);
+            }
+        }
+        Ok(holders)
+    }
+
+    /// Waits until a lock has a holder other than the `known` one: observes an election. One that
+    /// is gone before it is read is skipped.
+    pub async fn next_holder(&self, name: &str, known: Option<LockToken>) -> Result<Holder, Error> {
+        let client = self.for_locks();
+        if let Some(known) = known {
+            client.until_gone(name, known).await?;
+        }
+        let mut begun = known.is_some();
+        loop {
+            let request = Request::get(target(name)?).waiting(ROUND).continuing(begun);
+            match client.ask_holder(name, request).await {
+                Err(error) if error.code() == "no_such_file" => begun = true,
+                holder => return holder,
+            }
+        }
+    }
+
+    /// Waits until the lock with this token no longer has its name.
+    pub(super) async fn until_gone(&self, name: &str, token: LockToken) -> Result<(), Error> {
+        loop {
+            let request = Request::get(target(name)?).if_lock(token).waiting(ROUND);
+            match self.ask_holder(name, request.continuing(true)).await {
+                Err(error) if error.code() == "lock_lost" => return Ok(()),
+                holder => holder?,
+            };
+        }
+    }
+
+    async fn acquire(
+        &self,
+        name: &str,
+        value: &str,
+        ttl: Duration,
+        wait: Duration,
+        replace: bool,
+    ) -> Result<Lock, Error> {
+        check(value, ttl)?;
+        let ttl_parameter = ("ttl", Some(format!("{}ns", ttl.as_nanos())));
+        let replace = ("replace", replace.then(|| "true".to_owned()));
+        let target = with_query(&target(name)?, &[ttl_parameter, replace]);
+        let (client, began, mut begun) = (self.for_locks(), Instant::now(), false);
+        loop {
+            let (sent, left) = (Instant::now(), wait.saturating_sub(began.elapsed()));
+            let mut request = Request::keyed(Method::PUT, &target).text(value).continuing(begun);
+            if let Some(fence) = self.fence {
+                request = request.if_lock(fence);
+            }
+            match client.ask_holder(name, request.waiting(left.min(ROUND))).await {
+                Ok(Holder { token, .. }) => {
+                    if let Some(tenure) = client.refresh(token, ttl, sent).await? {
+                        return Ok(Lock::new(client, name, token, tenure));
+                    }
+                }
+                Err(error) if error.code() == "lock_held" && left > ROUND => {}
+                Err(error) => return Err(error),
+            }
+            begun = true;
+        }
+    }
+
+    /// Returns the tenure of a lock that was asked for at `sent`; `None` if it has expired since.
+    /// After a long wait, only a renewal tells how much of its time is left.
+    async fn refresh(
+        &self,
+        token: LockToken,
+        ttl: Duration,
+        sent: Instant,
+    ) -> Result<Option<Tenure>, Error> {
+        let mut tenure = Tenure::new(ttl, sent);
+        let mut is_usable = tenure.is_fresh();
+        while !is_usable {
+            let sent = Instant::now();
+            match self.call(Request::idempotent(RENEW).if_lock(token).continuing(true)).await {
+                Err(error) if error.code() == "lock_lost" => return Ok(None),
+                answer => answer?.without_content()?,
+            }
+            tenure.confirm(sent);
+            is_usable = Instant::now() < tenure.deadline();
+        }
+        Ok(Some(tenure))
+    }
+
+    async fn ask_holder(&self, name: &str, request: Request) -> Result<Holder, Error> {
+        let answer = self.call(request).await.map_err(|error| match error {
+            Error::Refused(refusal) if refusal.code == "no_such_route" => {
+                let detail = format!("{refusal}. A server from before locks has none: upgrade it");
+                Error::Refused(Refusal { detail, ..refusal })
+            }
+            error => error,
+        })?;
+        let holder: Holder = answer.json()?;
+        check_name(&answer, &holder.name, name)?;
+        Ok(holder)
+    }
+}
+
+fn target(name: &str) -> Result<String, Error> {
+    Ok(format!("{LOCKS}{}", encode_path(valid_name(name)?)))
+}
+
+fn check(value: &str, ttl: Duration) -> Result<(), Error> {
+    let reason = match value.len() {
+        _ if !(MIN_TTL..=MAX_TTL).contains(&ttl) => {
+            jangada_files::Refusal::BadTtl { ttl }.to_string()
+        }
+        ..=MAX_VALUE_BYTES => return Ok(()),
+        bytes => format!("the value has {bytes} bytes, and may have {MAX_VALUE_BYTES}"),
+    };
+    Err(Error::InvalidRequest(reason))
+}

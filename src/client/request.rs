@@ -1,0 +1,192 @@
+//! A request, and what it needs from the attempts at it.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use awc::http::Method;
+use awc::http::header::{CONTENT_TYPE, HeaderName};
+use jangada_files::LockToken;
+use tokio::time::Instant;
+
+use super::api::{IF_LOCK, without_verbatim};
+use super::body::{AttemptState, ProgressFn};
+use super::content::Content;
+use super::error::Error;
+use super::files::with_query;
+
+/// A request, for any server.
+pub(super) struct Request {
+    pub(super) method: Method,
+    /// The path and the query.
+    target: RefCell<String>,
+    pub(super) headers: Vec<(HeaderName, String)>,
+    pub(super) body: Body,
+    pub(super) idempotency: Idempotency,
+    /// It continues an interrupted response. It is retried even if no server can be reached,
+    /// because the one that sent the beginning may be restarting.
+    pub(super) begun: bool,
+    /// Until when the server is to hold its answer back, if what it waits for does not happen.
+    pub(super) waits_until: Option<Instant>,
+    pub(super) wanted: Media,
+    /// The server may have to read all of the content before it answers.
+    pub(super) wants_hash: bool,
+    /// Its content waits for `100 Continue`.
+    pub(super) asks_first: Cell<bool>,
+    pub(super) progress: ProgressFn,
+}
+
+/// What a response is to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Media {
+    Json,
+    Text,
+    /// The bytes of a file, which the caller reads piece by piece.
+    Content,
+    /// Server-sent events, which the caller reads, too.
+    Events,
+}
+
+pub(super) enum Body {
+    Nothing,
+    Text(String),
+    Content(Content),
+}
+
+/// Whether a request can safely be repeated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Idempotency {
+    /// Yes: it changes nothing.
+    ReadOnly,
+    /// Yes: it has an idempotency key.
+    Keyed,
+    /// Yes: twice has the same effect as once.
+    Inherent,
+    /// No: it may be carried out twice.
+    Unkeyed,
+}
+
+/// A larger content is sent with `Expect: 100-continue`.
+const LARGE_BODY: u64 = 1 << 20;
+
+impl Request {
+    fn new(method: Method, target: String, idempotency: Idempotency) -> Self {
+        Self {
+            method,
+            target: RefCell::new(target),
+            headers: Vec::new(),
+            body: Body::Nothing,
+            idempotency,
+            begun: false,
+            waits_until: None,
+            wanted: Media::Json,
+            wants_hash: false,
+            asks_first: Cell::new(false),
+            progress: Rc::new(|_| {}),
+        }
+    }
+
+    pub(super) fn get(target: impl Into<String>) -> Self {
+        Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
+    }
+
+    /// A read of something else than JSON.
+    pub(super) fn read(wanted: Media, target: impl Into<String>) -> Self {
+        Self { wanted, ..Self::get(target) }
+    }
+
+    /// Asks for the hash of the bytes in the response.
+    pub(super) fn with_hash(self) -> Self {
+        Self { wants_hash: true, ..self }
+    }
+
+    /// Sets whether this continues a response that has `begun`.
+    pub(super) fn continuing(self, begun: bool) -> Self {
+        Self { begun, ..self }
+    }
+
+    /// A change with an idempotency key, which is made once, however often it is retried.
+    pub(super) fn keyed(method: Method, target: impl Into<String>) -> Self {
+        Self::new(method, target.into(), Idempotency::Keyed)
+    }
+
+    /// A `POST` that is not retried once a server may have received it.
+    pub(super) fn unkeyed(target: impl Into<String>) -> Self {
+        Self::new(Method::POST, target.into(), Idempotency::Unkeyed)
+    }
+
+    /// A `POST` that has the same effect if it is repeated.
+    pub(super) fn idempotent(target: impl Into<String>) -> Self {
+        Self::new(Method::POST, target.into(), Idempotency::Inherent)
+    }
+
+    /// Lets the server wait this long for a lock, or its holder. The timeout begins after that.
+    pub(super) fn waiting(self, wait: Duration) -> Self {
+        Self { waits_until: (!wait.is_zero()).then(|| Instant::now() + wait), ..self }
+    }
+
+    pub(super) fn if_lock(self, token: LockToken) -> Self {
+        self.header(HeaderName::from_static(IF_LOCK), token.to_string())
+    }
+
+    /// The path and the query for an attempt that begins now.
+    pub(super) fn current_target(&self) -> String {
+        let left = self.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
+        let wait = left.map(|left| format!("{}ms", left.as_millis()));
+        with_query(&self.target.borrow(), &[("wait", wait)])
+    }
+
+    pub(super) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub(super) fn json(self, body: &impl serde::Serialize) -> Self {
+        let body = serde_json::to_string(body).expect("invariant: requests serialize");
+        Self { body: Body::Text(body), ..self }.header(CONTENT_TYPE, "application/json")
+    }
+
+    pub(super) fn text(self, text: &str) -> Self {
+        Self { body: Body::Text(text.to_owned()), ..self }.header(CONTENT_TYPE, "text/plain")
+    }
+
+    pub(super) fn content(self, content: &Content, progress: ProgressFn) -> Self {
+        self.asks_first.set(content.size() > LARGE_BODY);
+        Self { body: Body::Content(content.clone()), progress, ..self }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        match &self.body {
+            Body::Content(content) => content.size(),
+            _ => 0,
+        }
+    }
+
+    /// Whether its content is so large that it is sent with `Expect: 100-continue`.
+    pub(super) fn is_large(&self) -> bool {
+        self.size() > LARGE_BODY
+    }
+
+    /// Whether a server has begun to take its large content: it has answered `100 Continue`.
+    pub(super) fn is_taken(&self, state: &AttemptState) -> bool {
+        self.asks_first.get() && state.sent() > 0
+    }
+
+    /// Changes the request after an error that is about its form. Returns whether it has.
+    pub(super) fn adapt_to(&self, error: &Error) -> bool {
+        match error.code() {
+            // From a server that is older than `verbatim`.
+            "bad_parameter" | "method_not_allowed" => {
+                let older = without_verbatim(&self.target.borrow());
+                older.map(|older| self.target.replace(older)).is_some()
+            }
+            "http_417" => self.asks_first.replace(false),
+            _ => false,
+        }
+    }
+
+    /// Whether a part of its content has not been sent.
+    pub(super) fn is_cut_short(&self, state: &AttemptState) -> bool {
+        matches!(&self.body, Body::Content(content) if state.sent() < content.size())
+    }
+}

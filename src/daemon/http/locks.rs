@@ -1,0 +1,280 @@
+//! The API for locks: acquire, renew, release, and see who holds one.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
+use jangada_client::api::{Holder, MAX_VALUE_BYTES};
+use jangada_files::{Answer, Command, FileName, LockInfo, MIN_TTL, Query, Refusal};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use uuid::Uuid;
+
+use super::auth::AuthContext;
+use super::body::Body;
+use super::connection::{RequestTracker, Waiting};
+use super::fence;
+use super::files::{Sender, file_reference, json, unexpected};
+use super::parameters::{self, By, NoParameters};
+use super::prefer::with_wait;
+use super::problem::{Code, Problem};
+use super::watch::Subscription;
+use super::worker::{Wait, Worker};
+
+/// A request for a lock.
+struct Claim<'a> {
+    worker: &'a Worker,
+    request: &'a HttpRequest,
+    name: &'a FileName,
+    /// The uuid that the file is to have.
+    uuid: Uuid,
+    command: Command,
+    value: Bytes,
+}
+
+/// What has a name.
+enum Occupant {
+    Nothing,
+    /// A file without a time to live.
+    File,
+    /// A lock, and its value.
+    Lock(LockInfo, Bytes),
+}
+
+/// After this time, a waiter looks at what it waits for. Most have the lock by then.
+const LOOK_AFTER: Duration = Duration::from_millis(100);
+/// How often a waiter checks whether the server is stopping.
+const TICK: Duration = Duration::from_millis(250);
+
+impl Worker {
+    pub(super) async fn lock(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let parameters::Lock { ttl, wait, replace } = parameters::from_request(request)?;
+        if ttl < MIN_TTL {
+            // Not only when its turn has come.
+            return Err(ClientError::from(Refusal::BadTtl { ttl }).into());
+        }
+        let sender = Sender::of(request, auth, fence::token(request)?)?;
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
+        let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
+        let uuid = match sender.request_id {
+            Some(request_id) => request_id.uuid_for_lock(name.as_str(), &value),
+            None => self.reader(Consistency::Linearizable).new_uuid(),
+        };
+        let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
+        let claim = Claim { worker: self, request, name, uuid, command, value };
+        let lock = claim.pursue(if replace { Duration::ZERO } else { wait }).await?;
+        Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
+    }
+
+    /// Responds with the holder. With `wait`, not before there is one; with `If-Lock`, too, not
+    /// while that lock has the name.
+    pub(super) async fn holder(
+        self: &Rc<Self>,
+        request: &HttpRequest,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let parameters::Holder { wait } = parameters::from_request(request)?;
+        let (token, until) = (fence::token(request)?, Instant::now() + wait);
+        let mut waiting = match wait.is_zero() {
+            true => None,
+            false => {
+                Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
+            }
+        };
+        loop {
+            let (answer, is_news) = match (self.occupant(request, name).await?, token) {
+                (Occupant::Lock(lock, value), _) if token.is_none_or(|it| it == lock.token) => {
+                    (Ok(json(HttpResponse::Ok(), &holder(name, &lock, &value))), token.is_none())
+                }
+                (_, Some(token)) => {
+                    return Err(ClientError::from(Refusal::LockLost { token }).into());
+                }
+                (_, None) => {
+                    let detail =
+                        format!("nobody holds the lock `{}`", name.as_str().escape_debug());
+                    (Err(Problem::new(Code::NoSuchFile, detail)), false)
+                }
+            };
+            let Some((_, changes)) = waiting.as_mut().filter(|_| !is_news) else { return answer };
+            match timeout_at(until, changes.changed()).await {
+                Ok(changed) => changed?,
+                // The answer is old by now.
+                Err(_) => waiting = None,
+            }
+        }
+    }
+
+    pub(super) async fn renew(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        self.sessionless(request).renew(fence::required(request)?).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(super) async fn release(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let release = Command::Release { token: fence::required(request)? };
+        self.change(request, Sender::of(request, auth, None)?, release).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    /// A client for what needs no session, so that it works however many changes are in flight.
+    fn sessionless(&self, request: &HttpRequest) -> Client {
+        with_wait(self.reader(Consistency::Linearizable), request)
+    }
+
+    async fn occupant(&self, request: &HttpRequest, name: &FileName) -> Result<Occupant, Problem> {
+        let file = file_reference(name, By::Name);
+        let query = Query::Fetch { file, offset: 0, limit: MAX_VALUE_BYTES as u64 };
+        match query_with_locks(&self.sessionless(request), query).await {
+            Ok((ClientResponse { answer: Answer::Fetched { bytes, .. }, .. }, mut locks)) => {
+                Ok(locks.pop().map_or(Occupant::File, |lock| Occupant::Lock(lock, bytes)))
+            }
+            Ok(_) => Err(unexpected()),
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => Ok(Occupant::Nothing),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Until the result is dropped, the request counts as waiting, and ends if its client leaves.
+    fn wait(
+        &self,
+        request: &HttpRequest,
+        wait: Wait,
+    ) -> Result<(OwnedSemaphorePermit, Option<Waiting>), Problem> {
+        let detail = "the client has closed its side of the connection, and so waits for nothing";
+        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+        let waiting =
+            requests.map(|it| it.wait().ok_or_else(|| Problem::new(Code::Incomplete, detail)));
+        Ok((self.shared.acquire_wait(wait)?, waiting.transpose()?))
+    }
+}
+
+impl Claim<'_> {
+    /// Takes the lock, and waits for it at most this long. A waiter holds nothing: the time to live
+    /// begins with the attempt that succeeds.
+    async fn pursue(&self, wait: Duration) -> Result<LockInfo, Problem> {
+        let waiting = (!wait.is_zero()).then(|| self.worker.wait(self.request, Wait::Lock));
+        let waiting = waiting.transpose()?;
+        let (until, mut place) = (Instant::now() + wait, None);
+        let client = self.worker.sessionless(self.request);
+        loop {
+            if waiting.is_some() {
+                tokio::select! {
+                    biased;
+                    turn = client.wait_for_turn(self.name.as_str(), &mut place) => turn?,
+                    () = sleep_until(until) => {}
+                    ended = self.until_pointless() => return ended,
+                }
+            }
+            if let Some(lock) = self.attempt().await? {
+                return Ok(lock);
+            }
+            let occupant = self.worker.occupant(self.request, self.name).await?;
+            if let Some(lock) = self.reclaim(&occupant).await? {
+                return Ok(lock);
+            }
+            if Instant::now() >= until {
+                return Err(held(self.name, &occupant));
+            }
+        }
+    }
+
+    /// Returns `None` if the name is taken.
+    async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
+        let client = with_wait(self.worker.writer()?, self.request);
+        match client.change(self.command.clone(), &self.value).await.map(|done| done.answer) {
+            Ok(Answer::Acquired { lock, .. }) => Ok(Some(lock)),
+            Ok(_) => Err(unexpected()),
+            Err(ClientError::Refused(Refusal::NameExists { .. } | Refusal::UuidExists { .. })) => {
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken it.
+    ///
+    /// # Errors
+    /// If the occupant never expires.
+    async fn reclaim(&self, occupant: &Occupant) -> Result<Option<LockInfo>, Problem> {
+        let token = match occupant {
+            Occupant::Lock(lock, _) if lock.uuid == self.uuid => lock.token,
+            Occupant::File => return Err(no_lock(self.name)),
+            _ => return Ok(None),
+        };
+        match self.worker.sessionless(self.request).renew(token).await.map(|done| done.answer) {
+            Ok(Answer::Renewed(lock)) => Ok(Some(lock)),
+            Ok(_) => Err(unexpected()),
+            Err(ClientError::Refused(Refusal::LockLost { .. })) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Completes if there is no point in waiting on: the lock is its own, the name is that of an
+    /// ordinary file, or the server stops.
+    async fn until_pointless(&self) -> Result<LockInfo, Problem> {
+        sleep(LOOK_AFTER).await;
+        let occupant = self.worker.occupant(self.request, self.name).await?;
+        if let Some(lock) = self.reclaim(&occupant).await? {
+            return Ok(lock);
+        }
+        while !self.worker.shared.admin.is_stopping() {
+            sleep(TICK).await;
+        }
+        Err(Problem::new(Code::Unavailable, "this server is shutting down: wait at another one"))
+    }
+}
+
+/// Asks about files, and which of them are locks.
+pub(super) async fn query_with_locks(
+    client: &Client,
+    query: Query,
+) -> Result<(ClientResponse, Vec<LockInfo>), ClientError> {
+    match client.query(query.clone().with_locks()).await {
+        Ok(ClientResponse { index, answer: Answer::WithLocks { answer, locks } }) => {
+            Ok((ClientResponse { index, answer: *answer }, locks))
+        }
+        // The leader is from before locks, so the cluster has none.
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+            Ok((client.query(query).await?, Vec::new()))
+        }
+        other => Ok((other?, Vec::new())),
+    }
+}
+
+fn holder(name: &FileName, lock: &LockInfo, value: &[u8]) -> Holder {
+    Holder::new(name.to_string(), value, lock.token, lock.ttl)
+}
+
+fn held(name: &FileName, occupant: &Occupant) -> Problem {
+    let whom = match occupant {
+        Occupant::Lock(_, value) if !value.is_empty() => {
+            format!("`{}`", String::from_utf8_lossy(value).escape_debug())
+        }
+        _ => "somebody else".to_owned(),
+    };
+    let name = name.as_str().escape_debug();
+    Problem::new(Code::LockHeld, format!("the lock `{name}` is held by {whom}"))
+}
+
+fn no_lock(name: &FileName) -> Problem {
+    let detail = format!(
+        "`{}` is a file without a time to live, not a lock: delete it, or choose another name",
+        name.as_str().escape_debug()
+    );
+    Problem::new(Code::NameExists, detail)
+}
