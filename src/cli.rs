@@ -34,6 +34,8 @@ use jangada::console;
 use jangada::daemon::config::log_filter;
 use jangada::files::escape_control;
 
+use self::remote::lock::watchdog;
+
 const EXAMPLES: &str = "\
 Examples:
   jangada                             a prompt over five live servers
@@ -136,6 +138,9 @@ pub(crate) struct Failure {
 /// Runs the command. Exits with 0 on success, 1 on failure, and 2 if the arguments or a scenario
 /// are invalid.
 pub(crate) fn main() -> ExitCode {
+    if std::env::args_os().next().is_some_and(|name| name == watchdog::NAME) {
+        return watchdog::main();
+    }
     memory::configure_allocator();
     let matches = without_empty_variables(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -1,16 +1,19 @@
-//! Runs the examples of docs/client.md.
+//! Runs the examples of docs/client.md and docs/locks.md.
+
+use std::time::Duration;
 
 use jangada::actors::{ClockKind, run};
+use jangada::client::{Client, Content, Options, Precondition};
 
 use crate::process::{Cluster, output_of, shell};
 use crate::program;
-use crate::support::all_endpoints;
+use crate::support::{all_endpoints, http};
 
 const PAGE: &str = include_str!("../../docs/client.md");
 
-/// Returns the language and the text of each block of the page.
-fn blocks() -> Vec<(&'static str, &'static str)> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+/// Returns the language and the text of each block of a page.
+fn blocks(page: &'static str) -> Vec<(&'static str, &'static str)> {
+    let blocks = page.split("```").skip(1).step_by(2);
     blocks.map(|block| block.split_once('\n').expect("a kind and a block")).collect()
 }
 
@@ -21,7 +24,7 @@ fn the_commands_of_the_page_succeed() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("notes.txt"), "first line\n").unwrap();
     let (commands, rest): (Vec<_>, Vec<_>) =
-        blocks().into_iter().partition(|(kind, _)| *kind == "sh");
+        blocks(PAGE).into_iter().partition(|(kind, _)| *kind == "sh");
     assert!(commands.len() >= 6, "the page has lost its commands");
     // Other tests run these.
     assert!(matches!(rest[..], [("nginx", _), ("rust", _)]), "no test runs one of these: {rest:?}");
@@ -34,7 +37,7 @@ fn the_commands_of_the_page_succeed() {
 
 #[test]
 fn the_program_of_the_page_writes_its_notes() {
-    let shown = blocks().into_iter().find(|(kind, _)| *kind == "rust").expect("a program").1;
+    let shown = blocks(PAGE).into_iter().find(|(kind, _)| *kind == "rust").expect("a program").1;
     let shown = shown.replace("pub async fn", "pub(crate) async fn");
     assert!(include_str!("program.rs").ends_with(&shown), "another program is shown");
     let cluster = Cluster::start(3);
@@ -51,4 +54,39 @@ fn the_program_of_the_page_writes_its_notes() {
     let (_, content, error) =
         crate::process::run(&["cat", "--endpoints", &all_endpoints(&cluster), "log.txt"]);
     assert_eq!((content.as_str(), error.as_str()), ("hello\nhello again\n", ""));
+}
+
+#[test]
+fn the_page_on_locks_works() {
+    let (cluster, folder) = (Cluster::alone(&[]), tempfile::tempdir().unwrap());
+    let (endpoint, mut shown) = (http(&cluster, 1), String::new());
+    for (kind, block) in blocks(include_str!("../../docs/locks.md")) {
+        if kind == "rust" {
+            let indented: String = block.lines().map(|line| format!("    {line}\n")).collect();
+            assert!(include_str!("manual.rs").contains(&indented), "another program is shown");
+            jangada::client::run(be_the_master(&endpoint)).unwrap();
+            continue;
+        }
+        let mut command = shell(&block.replace("http://127.0.0.1:3001", &endpoint), folder.path());
+        command.env("JANGADA_ENDPOINTS", &endpoint);
+        shown += &output_of(command);
+    }
+    assert!(shown.contains("10.0.0.7:5432\n") && shown.contains(" workers/7\n"), "{shown}");
+    let (_, files, _) =
+        crate::process::run(&["cat", "--endpoints", &endpoint, "counter", "report"]);
+    assert_eq!(files, "1\nall is well, says the master");
+}
+
+#[rustfmt::skip]
+async fn be_the_master(endpoint: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let client = Client::new(Options { endpoints: vec![endpoint.parse()?], ..Options::default() })?;
+    let words = Content::from_bytes(", says the master");
+    let serve = async |it: &Client| it.append("report", &words, Precondition::Always, drop).await.map(drop);
+    let lock = client.lock("db/master", "10.0.0.7:5432", Duration::from_secs(10), Duration::MAX).await?;
+    let fenced = client.if_lock(lock.token());
+    tokio::select! {
+        loss = lock.lost() => eprintln!("no longer the master: {loss}"),
+        done = serve(&fenced) => done?,
+    }
+    Ok(())
 }

@@ -60,9 +60,13 @@ pub(super) fn code_of(error: &Error) -> u8 {
     match error {
         Error::Refused(refusal) => match refusal.code.as_str() {
             "no_such_file" | "not_yet" | "history_gone" => NOT_FOUND,
-            "name_exists" | "changed" | "precondition_failed" | "refused" | "key_reused" => {
-                CONFLICT
-            }
+            "name_exists"
+            | "changed"
+            | "precondition_failed"
+            | "refused"
+            | "key_reused"
+            | "lock_held"
+            | "lock_lost" => CONFLICT,
             "bad_name" | "bad_parameter" | "bad_body" | "range_not_satisfiable" | "wrong_port" => {
                 USAGE
             }

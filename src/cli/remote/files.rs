@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::slice;
+use std::time::Duration;
 
 use clap::Args;
 use jangada::actors::Consistency;
@@ -220,12 +221,12 @@ impl ClientCommand for Stat {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let file = client.stat(&self.name, self.at, self.reads.consistency()).await?;
+        let stat = client.stat_with_ttl(&self.name, self.at, self.reads.consistency()).await?;
         if screen.is_json() {
-            screen.print_json(&file)?;
+            screen.print_json(&stat)?;
             return Ok(());
         }
-        let mut out = screen.out();
+        let (file, mut out) = (stat.file, screen.out());
         writeln!(out, "name      {}", escape_control(&file.name))?;
         writeln!(out, "size      {}", file.size)?;
         if let Some(hash) = &file.hash {
@@ -234,6 +235,9 @@ impl ClientCommand for Stat {
         writeln!(out, "revision  {}", file.revision)?;
         writeln!(out, "version   {}", file.version())?;
         writeln!(out, "index     {}", file.index)?;
+        if let Some(ttl) = stat.ttl_ms {
+            writeln!(out, "ttl       {:?}", Duration::from_millis(ttl))?;
+        }
         out.flush()?;
         Ok(())
     }

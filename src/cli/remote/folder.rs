@@ -157,11 +157,12 @@ pub(super) async fn for_each_file(
 }
 
 /// Whether other files would fail for the same reason: no server answers, accepts the client or has
-/// space, or the address is wrong.
+/// space, the address is wrong, or the lock is lost.
 pub(super) fn affects_all_files(error: &Error) -> bool {
     match error {
         // Not from a jangada server. A proxy may refuse just the files that are too large for it.
         Error::Refused(refusal) if refusal.code.starts_with("http_") => refusal.status != 413,
+        Error::Refused(refusal) if refusal.code == "lock_lost" => true,
         Error::Refused(refusal) => [401, 403, 421, 507].contains(&refusal.status),
         Error::Local { .. } | Error::Damaged(_) => false,
         _ => true,

@@ -5,6 +5,7 @@ mod cluster;
 mod failure;
 mod files;
 mod folder;
+pub(super) mod lock;
 mod options;
 mod screen;
 mod transfer;
@@ -16,9 +17,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use jangada::client::Client;
+use jangada::files::LockToken;
 
 use self::failure::Failure;
-use self::options::Options;
+use self::options::{Fence, Options};
 use self::screen::Screen;
 use self::twins::Names;
 use super::{print_error, print_result};
@@ -39,10 +41,22 @@ pub(crate) struct WithOptions<T: Args> {
     options: Options,
 }
 
+/// A command that changes files, and the lock that it may depend on.
+#[derive(Args)]
+#[command(after_help = EXIT_CODES)]
+pub(crate) struct Fenced<T: Args> {
+    #[command(flatten)]
+    command: T,
+    #[command(flatten)]
+    fence: Fence,
+    #[command(flatten)]
+    options: Options,
+}
+
 #[derive(Subcommand)]
 pub(crate) enum Remote {
     /// Store a file, or all files of a folder.
-    Put(WithOptions<transfer::Put>),
+    Put(Fenced<transfer::Put>),
     /// Fetch a file, a part of it, or an earlier version; or all files of a folder.
     Get(WithOptions<transfer::Get>),
     /// Print a file.
@@ -50,15 +64,23 @@ pub(crate) enum Remote {
     /// List the files.
     Ls(WithOptions<files::Ls>),
     /// Append to a file.
-    Append(WithOptions<transfer::Append>),
+    Append(Fenced<transfer::Append>),
     /// Delete files.
-    Rm(WithOptions<files::Rm>),
+    Rm(Fenced<files::Rm>),
     /// Rename a file, or a folder.
-    Mv(WithOptions<files::Mv>),
+    Mv(Fenced<files::Mv>),
     /// Show the metadata of a file.
     Stat(WithOptions<files::Stat>),
     /// Print the changes of files as they happen.
     Watch(WithOptions<watch::Watch>),
+    /// Run a command while holding a lock.
+    #[command(after_help = lock::EXIT_CODES)]
+    Lock(WithOptions<lock::Run>),
+    /// Campaign to be the one master, or observe who is.
+    #[command(after_help = lock::EXIT_CODES)]
+    Elect(WithOptions<lock::Elect>),
+    /// Keep a file for as long as this command runs, to show that something is alive.
+    Announce(WithOptions<lock::Announce>),
     /// Show the state of the servers; fails while a member is down or its disk is full.
     Status(WithOptions<cluster::Status>),
     /// List or change the members of the cluster.
@@ -75,7 +97,7 @@ pub(crate) enum Remote {
     /// Save all files in a folder or a tar archive, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
     /// Restore all files of a backup.
-    Restore(WithOptions<backup::Restore>),
+    Restore(Fenced<backup::Restore>),
 }
 
 #[derive(Subcommand)]
@@ -107,6 +129,11 @@ pub(crate) trait ClientCommand: Args {
         false
     }
 
+    /// Whether signals are left to the command.
+    fn handles_signals(&self) -> bool {
+        self.only_prints()
+    }
+
     /// The names whose twins are worth a remark.
     fn names(&self) -> Names<'_> {
         Names::default()
@@ -126,6 +153,9 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Mv(with) => with.run(),
         Remote::Stat(with) => with.run(),
         Remote::Watch(with) => with.run(),
+        Remote::Lock(with) => with.run(),
+        Remote::Elect(with) => with.run(),
+        Remote::Announce(with) => with.run(),
         Remote::Status(with) => with.run(),
         Remote::Member { command: Member::List(with) } => with.run(),
         Remote::Member { command: Member::Add(with) } => with.run(),
@@ -139,9 +169,20 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
     }
 }
 
+impl<T: ClientCommand> Fenced<T> {
+    fn run(self) -> ExitCode {
+        let Self { command, fence, options } = self;
+        WithOptions { command, options }.run_fenced(fence.if_lock)
+    }
+}
+
 impl<T: ClientCommand> WithOptions<T> {
-    fn run(mut self) -> ExitCode {
-        let outcome = self.try_run();
+    fn run(self) -> ExitCode {
+        self.run_fenced(None)
+    }
+
+    fn run_fenced(mut self, fence: Option<LockToken>) -> ExitCode {
+        let outcome = self.try_run(fence);
         match outcome {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => {
@@ -153,7 +194,7 @@ impl<T: ClientCommand> WithOptions<T> {
         }
     }
 
-    fn try_run(&mut self) -> Result<(), Failure> {
+    fn try_run(&mut self, fence: Option<LockToken>) -> Result<(), Failure> {
         if self.options.standard_inputs() + usize::from(self.command.reads_standard_input()) > 1 {
             let reason = "`-` is given more than once, but standard input can be only one file";
             return Err(Failure::Usage(reason.to_owned()));
@@ -162,6 +203,10 @@ impl<T: ClientCommand> WithOptions<T> {
         self.command.prepare()?;
         jangada::client::run(async {
             let client = Client::new(options)?;
+            let client = match fence {
+                Some(token) => client.if_lock(token),
+                None => client,
+            };
             let screen = Screen::new(&self.options);
             let run = async {
                 let done = self.command.run(&client, &screen).await;
@@ -169,7 +214,7 @@ impl<T: ClientCommand> WithOptions<T> {
             };
             tokio::select! {
                 done = run => done,
-                signal = options::signal(), if !self.command.only_prints() => {
+                signal = options::signal(), if !self.command.handles_signals() => {
                     let signal = signal?;
                     let in_doubt = match client.is_in_doubt() {
                         true => "; it is not known whether the change was made",

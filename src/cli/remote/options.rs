@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use jangada::actors::Consistency;
 use jangada::client::{self, DEFAULT_ENDPOINTS, Endpoint, Precondition};
+use jangada::files::LockToken;
 use jangada::script::parse_duration;
 use tokio::signal::unix::{SignalKind, signal as on};
 use uuid::Uuid;
@@ -70,6 +71,14 @@ pub(super) struct PreconditionArguments {
     /// 0: only if no file has the name
     #[arg(long, value_name = "N", value_parser = parse_precondition)]
     if_revision: Option<Precondition>,
+}
+
+/// The lock that a change depends on. No variable stands for it: a fence is asked for.
+#[derive(Args)]
+pub(super) struct Fence {
+    /// Only while the lock with this token is held, as in `--if-lock "$JANGADA_LOCK"`
+    #[arg(long, value_name = "TOKEN")]
+    pub(super) if_lock: Option<LockToken>,
 }
 
 /// An argument that is a list, with commas or blanks between its items.

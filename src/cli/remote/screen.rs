@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
-use jangada::client::Client;
+use jangada::client::{Client, Holder};
 use jangada::files::escape_control;
 use rustix::io::Errno;
 use serde::Serialize;
@@ -103,6 +103,18 @@ impl Screen {
                 }
             };
             self.say(format_args!("jangada: {last}; still trying"));
+        }
+        pending().await
+    }
+
+    /// Prints who holds a lock that takes long to get, if standard error is a terminal. Never
+    /// returns.
+    pub(super) async fn report_holder<T>(&self, client: &Client, name: &str) -> T {
+        if !self.quiet && io::stderr().is_terminal() {
+            sleep(LONG).await;
+            if let Ok(Some(Holder { value, .. })) = client.holder(name).await {
+                self.say(format_args!("jangada: `{name}` is held by `{value}`; waiting"));
+            }
         }
         pending().await
     }

@@ -7,6 +7,7 @@
 //! varies.
 
 mod clients;
+mod counter;
 mod cycle;
 mod rolling_upgrade;
 mod verdict;

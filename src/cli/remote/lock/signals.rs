@@ -1,0 +1,110 @@
+//! The signals and the terminal of a wrapper.
+#![expect(unsafe_code, reason = "signal dispositions and terminals are set through libc")]
+
+use std::fs::File;
+use std::future::poll_fn;
+use std::os::fd::AsRawFd;
+use std::task::Poll;
+use std::{io, mem, ptr};
+
+use rustix::process::{Pid, Signal, getpgrp, getpid, kill_current_process_group, kill_process};
+use tokio::signal::unix::{self, SignalKind};
+
+/// The signals that a wrapper catches, to pass them on.
+pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+
+const CAUGHT: [Signal; 8] = [
+    Signal::HUP,
+    Signal::INT,
+    Signal::QUIT,
+    Signal::TERM,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::TSTP,
+    Signal::WINCH,
+];
+
+impl Signals {
+    /// Catches them, except those that are ignored, as under `nohup`: the command inherits that.
+    pub(super) fn catch() -> io::Result<Self> {
+        let caught = CAUGHT.into_iter().filter(|it| action(*it).sa_sigaction != libc::SIG_IGN);
+        let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
+        caught.map(listen).collect::<io::Result<_>>().map(Self)
+    }
+
+    pub(super) async fn next(&mut self) -> Signal {
+        poll_fn(|context| {
+            let mut all = self.0.iter_mut();
+            let came = all.find_map(|(it, from)| from.poll_recv(context).is_ready().then_some(*it));
+            came.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    /// While there is no command: waits for a signal that ends a program, and stops at Ctrl+Z.
+    pub(super) async fn fatal(&mut self) -> Signal {
+        loop {
+            match self.next().await {
+                Signal::WINCH => {}
+                Signal::TSTP => suspend(false),
+                signal => return signal,
+            }
+        }
+    }
+}
+
+pub(super) fn ignore(signals: &[Signal]) {
+    for signal in signals {
+        // SAFETY: with `SIG_IGN`, no handler of this program runs.
+        unsafe { libc::signal(signal.as_raw(), libc::SIG_IGN) };
+    }
+}
+
+/// Stops this process, or its whole job, as Ctrl+Z does. Returns when it is continued, or at once
+/// if no shell could do that.
+pub(super) fn suspend(whole_job: bool) {
+    with_disposition(Signal::TSTP, libc::SIG_DFL, || match whole_job {
+        true => kill_current_process_group(Signal::TSTP),
+        false => kill_process(getpid(), Signal::TSTP),
+    })
+    .expect("invariant: a process may signal itself");
+}
+
+/// Makes `to` the foreground group of the terminal if `from` is. Returns whether it has.
+pub(super) fn pass_terminal(from: Pid, to: Pid) -> bool {
+    let Ok(terminal) = File::open("/dev/tty") else { return false };
+    let descriptor = terminal.as_raw_fd();
+    // Otherwise a process in the background is stopped for this.
+    with_disposition(Signal::TTOU, libc::SIG_IGN, || {
+        // SAFETY: both functions take plain numbers.
+        unsafe {
+            libc::tcgetpgrp(descriptor) == from.as_raw_pid()
+                && libc::tcsetpgrp(descriptor, to.as_raw_pid()) == 0
+        }
+    })
+}
+
+/// Takes the terminal back from a group. Returns whether that had it.
+pub(super) fn take_terminal(from: Pid) -> bool {
+    pass_terminal(from, getpgrp())
+}
+
+/// Runs `work` while a signal has the disposition `SIG_DFL` or `SIG_IGN`.
+fn with_disposition<T>(signal: Signal, plain: libc::sighandler_t, work: impl FnOnce() -> T) -> T {
+    let before = action(signal);
+    // SAFETY: no handler of this program runs with either disposition.
+    unsafe { libc::signal(signal.as_raw(), plain) };
+    let done = work();
+    // SAFETY: this restores what the system has returned.
+    unsafe { libc::sigaction(signal.as_raw(), &raw const before, ptr::null_mut()) };
+    done
+}
+
+fn action(signal: Signal) -> libc::sigaction {
+    // SAFETY: zeros are a valid `sigaction`, and without a new action nothing is changed.
+    unsafe {
+        let mut action = mem::zeroed();
+        libc::sigaction(signal.as_raw(), ptr::null(), &raw mut action);
+        action
+    }
+}
