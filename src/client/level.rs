@@ -6,6 +6,7 @@ use super::cluster::CLUSTER;
 use super::endpoint::Endpoint;
 use super::error::{Error, Refusal};
 
+const LEVEL: &str = "/v1/cluster/level";
 /// How a server of release 0.1.0 answers.
 const TOO_OLD: &str = "no_such_route";
 
@@ -13,7 +14,7 @@ impl Client {
     /// The feature level as each configured server knows it, or why it does not say.
     pub async fn levels(&self) -> Vec<(Endpoint, Result<ClusterLevel, Error>)> {
         self.ask_all(async |endpoint: &Endpoint| {
-            match self.call_once(endpoint, Request::get("/v1/cluster/level")).await {
+            match self.call_once(endpoint, Request::get(LEVEL)).await {
                 Err(error) if error.code() == TOO_OLD => {
                     let status = self.call_once(endpoint, Request::get(CLUSTER)).await?;
                     Ok(of_old_server(&status.json()?))
@@ -29,13 +30,12 @@ impl Client {
         let knowledge = |it: &ClusterLevel| {
             (it.level, it.understands, it.members.iter().filter(|it| it.connected).count())
         };
-        let answers = self.levels().await.into_iter().map(|(_, answer)| answer);
-        // Among errors, a refusal says more than an address at which nobody listens.
-        let best = answers.max_by_key(|answer| match answer {
-            Ok(level) => (Some(knowledge(level)), true),
-            Err(error) => (None, matches!(error, Error::Refused(_))),
-        });
-        best.expect("invariant: a client has endpoints")
+        let answers = self.levels().await.into_iter().filter_map(|(_, answer)| answer.ok());
+        match answers.max_by_key(knowledge) {
+            Some(level) => Ok(level),
+            // With the retries, and the explanation, of any other request.
+            None => self.call(Request::get(LEVEL)).await?.json(),
+        }
     }
 
     /// Raises the feature level for good: servers that do not understand it are refused from then
