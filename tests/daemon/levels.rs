@@ -13,7 +13,7 @@ use jangada::raft::ServerId;
 use serde_json::json;
 
 use crate::load::{connect, patient, with_runtime};
-use crate::process::{Cluster, ClusterOptions, output_of, run, until};
+use crate::process::{Cluster, ClusterOptions, PATIENCE, output_of, run, until};
 
 /// Returns the released program, which is built if necessary.
 pub(crate) fn released() -> &'static Path {
@@ -88,13 +88,23 @@ pub(crate) fn has_locks(cluster: &Cluster) -> bool {
 pub(crate) fn assert_clients_cannot_raise(cluster: &Cluster) {
     with_runtime(async {
         let client = connect(cluster).await.state_machine_client();
-        while client.propose(jangada_files::raise_level(FeatureLevel::NEWEST)).await.is_err() {}
+        client.set_timeout(PATIENCE);
+        let answer = loop {
+            match client.propose(jangada_files::raise_level(FeatureLevel::NEWEST)).await {
+                Ok(response) => break Answer::decode(&response.answer),
+                Err(error) => println!("it is proposed again: {error}"),
+            }
+        };
+        assert_first_level(&answer);
     });
     for id in cluster.running() {
-        let level = replicated_level(cluster, id);
-        let is_old = matches!(level, Err(Refusal::Malformed { .. }));
-        assert!(is_old || level == Ok(Answer::Level(FeatureLevel::FIRST)), "S{id}: {level:?}");
+        assert_first_level(&replicated_level(cluster, id));
     }
+}
+
+fn assert_first_level(answer: &Result<Answer, Refusal>) {
+    let is_old = matches!(answer, Err(Refusal::Malformed { .. }));
+    assert!(is_old || *answer == Ok(Answer::Level(FeatureLevel::FIRST)), "{answer:?}");
 }
 
 /// Asks a server for the level of its own state, once it has applied what is committed.

@@ -7,8 +7,6 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use serde_json::json;
-
 use super::clients::Clients;
 use super::verdict;
 use crate::levels::{
@@ -36,6 +34,7 @@ fn a_cluster_is_upgraded_without_a_stop() {
     run.restart_from_snapshot(1, NEW, 2);
     run.cluster.transfer_leadership(2, 2);
     assert_clients_cannot_raise(&run.cluster);
+    run.use_new_clients_with_an_old_leader(1);
     assert_stays(&run.cluster, "S2 understands only level 1, S3 understands only level 1");
     run.restart(2, NEW);
     run.restart_from_snapshot(3, old, 1);
@@ -87,7 +86,7 @@ impl Run {
         let last = index(&self.cluster, sender, "last_log_index").expect("it runs");
         for other in self.cluster.running() {
             until("the others no longer have its entries", || {
-                self.cluster.post(other, "/v1/cluster/snapshot", &json!({}));
+                self.cluster.post_text(other, "/v1/cluster/snapshot", "");
                 index(&self.cluster, other, "log_base_index").filter(|base| *base > last + 100)
             });
         }
@@ -117,6 +116,14 @@ impl Run {
         let mut command = shell(line, &self.cluster.path(""));
         command.env("JANGADA_ENDPOINTS", endpoints(&self.cluster));
         output_of(command)
+    }
+
+    /// Asks a new server for what the leader understands, and for a lock, which it does not.
+    fn use_new_clients_with_an_old_leader(&self, id: u64) {
+        let url = format!("http://{}", self.cluster.http(id));
+        self.shell(&format!("jangada stat before --endpoints {url}; jangada ls --endpoints {url}"));
+        let refusal = self.shell(&format!("curl -sS -X PUT '{url}/v1/locks/a?ttl=10s'"));
+        assert!(refusal.contains("needs_upgrade"), "{refusal}");
     }
 
     /// Writes a file with the old HTTP client, and appends to it with the old console, which is a
