@@ -207,7 +207,8 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
         return;
     }
     if operation.is_null() {
-        assert!(answer.status >= 300, "{method} {target} is not documented");
+        // The root is a page for people, and no part of the API.
+        assert!(answer.status >= 300 || target == "/", "{method} {target} is not documented");
         return;
     }
     let listed = &operation["responses"][answer.status.to_string()];
