@@ -46,7 +46,7 @@ main_job() {
 
 # service PREFIX: the pages, the completions, and the unit's command as the unit's user.
 service() {
-    local unit
+    local unit n
     [[ $(readelf --sections "$1/bin/jangada") != *symtab* ]] || fail "$1/bin/jangada is not stripped"
     [[ $(man --where jangada-serve) == "$1"/*man/man1/* ]] || fail "there is no manual page in $1"
     bash -c '. "$0" && complete -p jangada' "$1/share/bash-completion/completions/jangada"
@@ -54,16 +54,18 @@ service() {
     unit=$(systemd-analyze verify jangada@1.service 2>&1) && [[ $unit != *jangada* ]] ||
         fail "systemd-analyze says: $unit"
 
-    rm -rf machines && jangada cluster create 127.0.0.1 --dir machines
-    install -D -o jangada -g jangada -m 600 -t /etc/jangada machines/1/*
+    rm -rf machines && jangada cluster create 127.0.0.1,127.0.0.2,127.0.0.3 --dir machines >/dev/null
     install -d -o jangada -g jangada -m 700 /var/lib/jangada
-    unit=$(sed -n 's/%i/1/; s/^ExecStart=//p' "$1/lib/systemd/system/jangada@.service")
-    [[ $unit == "$1/bin/jangada "* ]] || fail "the unit runs $unit"
-    # shellcheck disable=SC2086 # It is a command line.
-    STATE_DIRECTORY=/var/lib/jangada setpriv --reuid jangada --regid jangada --clear-groups $unit &
-    await "the service is ready" curl -fk --noproxy '*' https://127.0.0.1:3001/readyz
-    kill $! && wait $!
-    jangada log verify /var/lib/jangada/1
+    for n in 1 2 3; do
+        install -D -o jangada -g jangada -m 600 -t /etc/jangada "machines/$n"/*
+        unit=$(sed -n "s/%i/$n/; s/^ExecStart=//p" "$1/lib/systemd/system/jangada@.service")
+        [[ $unit == "$1/bin/jangada "* ]] || fail "the unit runs $unit"
+        STATE_DIRECTORY=/var/lib/jangada setpriv --reuid jangada --regid jangada --clear-groups $unit --log error >/dev/null &
+    done
+    eval "$(jangada cluster env --dir machines/client)"
+    await "the services are a cluster" jangada status
+    jobs -p | xargs kill && wait
+    jangada log verify /var/lib/jangada/1 >/dev/null
 }
 
 # Whatever an installation changes is gone with this process.
@@ -110,7 +112,7 @@ fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work"/{cargo,changes} && cp "$1" "$work/cargo/jangada"
-DPKG_DEB_COMPRESSOR_LEVEL=0 "$root/scripts/package" --program "$1" --out "$work"
+DPKG_DEB_COMPRESSOR_TYPE=none "$root/scripts/package" --program "$1" --out "$work"
 if ! unshare --mount --net --pid --fork true 2>/dev/null; then
     echo "skipped: only root can install the packages into a system of their own"
     exit

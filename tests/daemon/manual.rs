@@ -45,7 +45,9 @@ const RUN: [&str; 12] = [
     CLIENTS,
 ];
 /// How the other blocks begin, and why they are not run.
-const NOT_RUN: [(&str, &str); 2] = [
+const NOT_RUN: [(&str, &str); 4] = [
+    ("dpkg -i ", "tests/packages.sh runs it"),
+    ("tar -xzf ", "tests/packages.sh runs it"),
     ("install -D ", "it needs systemd; `machines` runs a server as the unit does"),
     ("jangada serve: the storage in ", "what a server says; `damage` has one say it, and obeys"),
 ];
