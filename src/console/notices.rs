@@ -102,9 +102,11 @@ impl NoticeFilter {
     }
 }
 
-/// Whether a command is internal to clients: an uploaded chunk, or a session.
+/// Whether a command is internal to clients: an uploaded chunk, a session, or a renewal.
 fn is_routine(command: &str) -> bool {
-    ["stage ", "open session", "close session"].iter().any(|word| command.starts_with(word))
+    ["stage ", "open session", "close session", "renew lock "]
+        .iter()
+        .any(|word| command.starts_with(word))
 }
 
 /// Calls `tell` with each notice that the console would show from now on, as a line without
@@ -202,6 +204,7 @@ mod tests {
     fn does_not_announce_chunk_uploads() {
         let filter = &mut NoticeFilter::default();
         assert!(notice(filter, applied("stage 0f3a… @0 +256 KiB")).is_none());
+        assert!(notice(filter, applied("renew lock 7")).is_none());
         assert!(notice(filter, applied("open session")).is_none());
         let command = notice(filter, applied("create a.txt 5 B"));
         assert!(matches!(command, Some(Notice::Command(text)) if text.contains("create a.txt")));

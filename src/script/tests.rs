@@ -716,7 +716,7 @@ fn completion_offers_matching_candidates() {
         ("& at 3 ap", &["append"]),
         ("cat $o", &["$old"]),
         ("let x = ", &["load", "leader", "follower"]),
-        ("expect no ", &["leader", "file", "learners"]),
+        ("expect no ", &["leader", "file", "learners", "holder"]),
         ("members 1,", &["1,2", "1,3"]),
         ("add 6 ", &["learner"]),
         ("expect members ", &["1", "2", "3"]),

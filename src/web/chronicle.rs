@@ -139,6 +139,11 @@ impl Chronicle {
         };
         // It is told with what was known before it.
         if let Some(happening) = narration::of_line(line, about.as_ref(), &self.servers) {
+            if let TraceKind::Applied { command, .. } = &line.kind
+                && narration::is_expiry(command)
+            {
+                self.track.mark(line.at, "expiry", happening.server, &happening.text);
+            }
             self.tell(happening);
         }
         let at = line.at;

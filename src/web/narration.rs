@@ -72,8 +72,7 @@ pub(crate) fn of_line(
             }
         },
         TraceKind::Applied { server, index, ref command, .. } => {
-            let expires = command.starts_with("expire ");
-            let why = if expires { "No renewal has come in time, so " } else { "" };
+            let why = if is_expiry(command) { "No renewal has come in time, so " } else { "" };
             let text = format!("{why}{server} applies entry {index}: {command}.");
             let notable = entry_kind(command) == "command" && !command.starts_with("renew ");
             Happening { notable, ..routine(server, rule::APPLY, text) }
@@ -121,6 +120,11 @@ pub(crate) fn of_line(
         }
     };
     Some(Happening { at: Moment(line.at), ..happening })
+}
+
+/// Whether this describes an entry by which locks expire.
+pub(crate) fn is_expiry(command: &str) -> bool {
+    command.starts_with("expire ")
 }
 
 fn became(

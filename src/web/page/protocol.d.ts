@@ -301,7 +301,12 @@ export interface Tape {
   terms: { term: number; from: Time; leader: ServerId | null; elected: Time | null }[];
   /** Every line of the run. `at` is `null` if it is never reached; `acts` is false for `wait`, `expect` and the like. */
   orders: { at: Time | null; line: string; acts: boolean; typed: boolean }[];
-  marks: { at: Time; kind: "down" | "up" | "violation"; server: ServerId | null; text: string }[];
+  marks: {
+    at: Time;
+    kind: "down" | "up" | "expiry" | "violation";
+    server: ServerId | null;
+    text: string;
+  }[];
   /** For the talk mode: each comment of the scenario, and the time that the lines below it take, which may be none. */
   captions: { text: string; from: Time; to: Time }[];
 }

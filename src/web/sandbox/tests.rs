@@ -287,3 +287,25 @@ fn a_lesson_is_solved_and_its_link_opens_it_again() {
     assert_eq!(page.open(&script)["frame"]["fingerprint"], solved["fingerprint"]);
     assert_eq!(page.run("check")["frame"]["lesson"]["verdict"]["passed"], true);
 }
+
+#[test]
+fn a_run_with_holders_is_the_same_after_going_back_and_from_its_script() {
+    let mut page = Page::on(CALM, 100);
+    for line in ["lock p as ada ttl 1s", "elect p as bob", "stall ada", "play 2s"] {
+        page.run(line);
+    }
+    let frame = page.frame();
+    let (lock, claims) = (&frame["locks"][0], &frame["locks"][0]["claims"]);
+    assert_eq!(each(claims, "belief"), json!(["holds", "holds"]));
+    assert!(lock["token"] == claims[1]["token"] && lock["token"] != claims[0]["token"]);
+    assert!(has(&page.ok(&json!({ "op": "frame" }))["tape"]["marks"], "kind", "expiry"));
+    let script = page.script();
+    page.ok(&json!({ "op": "goto", "at": 700 }));
+    assert_eq!(each(&page.frame()["locks"][0]["claims"], "belief"), json!(["holds", "waits"]));
+    page.run("locks");
+    page.ok(&json!({ "op": "goto", "at": script["at"] }));
+    for again in [page.frame(), page.open(&script)["frame"].take()] {
+        assert_eq!(again["fingerprint"], frame["fingerprint"]);
+        assert_eq!(again["locks"], frame["locks"]);
+    }
+}

@@ -33,7 +33,11 @@ export function tape(frame) {
   // An order at the same moment says the same, and takes the mark's place.
   const marks = tape.marks
     .filter(({ kind }) => kind !== "violation")
-    .map(({ at, kind, server }) => ({ at, line: `S${server} ${kind}`, cause: false }));
+    .map(({ at, kind, server }) => ({
+      at,
+      line: kind === "expiry" ? kind : `S${server} ${kind}`,
+      cause: false,
+    }));
   const violations = tape.marks.filter(({ kind }) => kind === "violation");
   const orders = thinned([
     ...marks,
