@@ -196,6 +196,15 @@ fn trap_83_lock_does_not_survive_a_salvage() {
 }
 
 #[test]
+fn short_lock_survives_a_leader_that_hangs() {
+    cluster(async |sandbox| {
+        let held = sandbox.client().lock(NAME, "ada", ms(1500), ms(5000)).await.unwrap();
+        order(sandbox, Order::Pause(Servers::Leader)).await;
+        assert!(timeout(ms(5000), held.lost()).await.is_err());
+    });
+}
+
+#[test]
 fn release_wakes_no_herd() {
     cluster(async |sandbox| {
         let first = lock(&sandbox.client(), "first").await;

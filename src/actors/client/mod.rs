@@ -56,11 +56,18 @@ struct Attempts {
     at_most_once: bool,
     /// How long to retry a request that is refused, if that is less than the timeout.
     patience: Duration,
+    /// How long to wait for a server of which nothing is known.
+    per_server: Duration,
 }
 
 impl Attempts {
     /// Any server, as often as the timeout allows.
-    const UNLIMITED: Self = Self { pinned: None, at_most_once: false, patience: Duration::MAX };
+    const UNLIMITED: Self = Self {
+        pinned: None,
+        at_most_once: false,
+        patience: Duration::MAX,
+        per_server: ATTEMPT_TIMEOUT,
+    };
 }
 
 /// One attempt at a request.
@@ -188,7 +195,7 @@ impl Requester {
         attempts: Attempts,
         mut permit: Option<Permit<'a>>,
     ) -> Outcome {
-        let Attempts { pinned, at_most_once, patience } = attempts;
+        let Attempts { pinned, at_most_once, patience, .. } = attempts;
         let (chunk_bytes, mut maybe_applied) = (permit.as_ref().map(|it| it.bytes), false);
         let began = Instant::now();
         let mut timeout = Timeout { from: began, length: self.timeout.get() };
@@ -273,7 +280,7 @@ impl Requester {
         }
         let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
-        let length = if attempts.at_most_once { timeout.length } else { ATTEMPT_TIMEOUT };
+        let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
         let mut attempt = Timeout { from: Instant::now(), length };
         loop {
             tokio::select! {

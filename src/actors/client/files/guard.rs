@@ -7,7 +7,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::{Client, ClientError, LockRequest};
-use crate::client::{Loss, Renewal, Tenure};
+use crate::client::{Attempts, Loss, Renewal, Tenure};
 
 /// A lock that is held, an election that is won, or a presence that is announced. A task of this
 /// thread renews it. If it is dropped, the task releases it.
@@ -31,8 +31,8 @@ impl Client {
     /// after `ttl`.
     ///
     /// It waits for the lock, and for a cluster that cannot be reached, as long as `wait` says:
-    /// [`Duration::MAX`] is for ever. A release wakes one waiter. If the future is dropped, the
-    /// lock may have been taken, and expires.
+    /// [`Duration::MAX`] is for ever. A last attempt follows that time. A release wakes one
+    /// waiter. If the future is dropped, the lock may have been taken, and expires.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -111,8 +111,12 @@ impl Client {
         tenure: Tenure,
         confirmed: impl FnMut(Tenure),
     ) -> Loss {
+        // A leader that hangs must leave time to ask its successor.
+        let half = (tenure.deadline() - tenure.renew_at()) / 2;
+        let attempts = Attempts { per_server: self.attempts.per_server.min(half), ..self.attempts };
+        let client = Self { attempts, ..self.clone() };
         let renew = || async {
-            match self.renew(token).await {
+            match client.renew(token).await {
                 Ok(_) => Renewal::Confirmed,
                 Err(ClientError::Refused(Refusal::LockLost { .. })) => Renewal::Refused,
                 Err(_) => Renewal::Failed,
