@@ -16,11 +16,11 @@ const ABOUT_LOCKS = /^(at \d+ )?(lock|elect|announce|unlock|if-lock) /;
 export function locks(frame) {
   const call = frame.calls.findLast(({ line }) => ABOUT_LOCKS.test(line));
   return [
-    allows("lock") && form(frame),
     frame.locks.length === 0 &&
       h("p.quiet", {}, "A lock is a file that expires unless its holder renews it. None is held."),
     frame.locks.map((it) => lock(it, frame)),
     call && h("ul.calls", {}, callItem(call)),
+    allows("lock") && form(frame),
   ];
 }
 
