@@ -78,6 +78,14 @@ fn what_the_command_leaves_behind_ends_before_the_release() {
     let mut wrapper = Holder::start(&endpoints, &format!("lock a --ttl 5s -- {command}"));
     assert_succeeded_by_another(&endpoints, &wrapper.line(0));
     wrapper.assert_exits(0, "");
+    // It would have six minutes.
+    let mut wrapper = Holder::start(&endpoints, &format!("lock a --ttl 1h -- {command}"));
+    let processes = wrapper.line(0);
+    let command = format!("/proc/{}", processes.split(' ').next().unwrap());
+    until("the command ends", || (!std::path::Path::new(&command).exists()).then_some(()));
+    wrapper.signal("TERM");
+    wrapper.assert_exits(0, "");
+    assert_succeeded_by_another(&endpoints, &processes);
 }
 
 #[test]

@@ -198,7 +198,8 @@ impl Terms {
 }
 
 /// Keeps a job running as long as the lock is held, and returns when all its processes are gone.
-/// Before they are killed, they have `grace` to end, unless the lock may have passed on already.
+/// Before they are killed, they have `grace` to end, unless the lock may have passed on already,
+/// or a signal asks for haste.
 async fn supervise(
     mut job: Job,
     lock: &Lock,
@@ -224,6 +225,7 @@ async fn supervise(
     tokio::select! {
         biased;
         _ = lock.lost() => {}
+        _ = signals.fatal() => {}
         () = job.end(grace) => {}
     }
     job.kill().await;
