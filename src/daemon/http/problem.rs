@@ -372,7 +372,7 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
         }
         jangada_files::Refusal::Malformed { .. } => {
             "the leader is of an older version, which cannot do this: upgrade all servers, then run \
-             `jangada upgrade`"
+             `jangada upgrade --raise`"
                 .to_owned()
         }
         // The session is this server's, which opens another one for the next request. What an
@@ -483,7 +483,7 @@ mod tests {
         for refusal in [Refusal::Malformed { bytes: 7 }, early] {
             let problem = Problem::from(ClientError::Refused(refusal));
             assert_eq!(problem.code, Code::NeedsUpgrade);
-            assert!(problem.detail.ends_with("run `jangada upgrade`"), "{}", problem.detail);
+            assert!(problem.detail.contains("run `jangada upgrade"), "{}", problem.detail);
         }
     }
 
