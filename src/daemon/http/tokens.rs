@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use jangada_net::lock;
+use ring::digest::{SHA256, digest};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant};
 
@@ -34,7 +35,7 @@ pub(super) struct Token {
     /// Names it in logs, and separates its idempotency keys from those of others.
     pub(super) name: String,
     roles: Vec<Role>,
-    hash: blake3::Hash,
+    hash: Hash,
     /// Its own limit of requests per second.
     rate: Option<u32>,
     limiter: RateLimiter,
@@ -42,6 +43,14 @@ pub(super) struct Token {
     pub(super) watches: Arc<Semaphore>,
     /// Limits the memory for its uploads and downloads, in units of [`MEMORY_UNIT`] bytes.
     pub(super) body_memory: Arc<Semaphore>,
+}
+
+/// The hash of a token. Both kinds are kept as a `blake3::Hash`, which compares in constant time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Hash {
+    Blake3(blake3::Hash),
+    /// For tools that have no BLAKE3, such as Helm.
+    Sha256(blake3::Hash),
 }
 
 /// A token bucket that holds the requests of one second.
@@ -79,6 +88,29 @@ impl fmt::Display for Role {
             Role::Admin => "admin",
             Role::Chaos => "chaos",
         })
+    }
+}
+
+impl Hash {
+    /// Those of a token, one of each kind.
+    fn all_of(token: &str) -> [Self; 2] {
+        let sha256 = digest(&SHA256, token.as_bytes());
+        let sha256 = sha256.as_ref().try_into().expect("invariant: SHA-256 has 32 bytes");
+        [
+            Self::Blake3(blake3::hash(token.as_bytes())),
+            Self::Sha256(blake3::Hash::from_bytes(sha256)),
+        ]
+    }
+
+    /// Parses a word of a token file; `None` if it names no kind of hash.
+    fn parse(word: &str) -> Option<Result<Self, blake3::HexError>> {
+        let (kind, digits) = word.split_once(':')?;
+        let kind = match kind.to_ascii_lowercase().as_str() {
+            "blake3" => Self::Blake3,
+            "sha256" => Self::Sha256,
+            _ => return None,
+        };
+        Some(blake3::Hash::from_hex(digits).map(kind))
     }
 }
 
@@ -148,11 +180,10 @@ impl Tokens {
 
     /// Finds the presented token. How long it takes does not say which one matches, or how nearly.
     pub(super) fn find(&self, presented: &str) -> Option<Arc<Token>> {
-        let hash = blake3::hash(presented.as_bytes());
+        let hashes = Hash::all_of(presented);
         let mut found = None;
         for token in lock(&self.0).iter() {
-            // `blake3::Hash` compares in constant time.
-            if token.hash == hash {
+            if hashes.contains(&token.hash) {
                 found = Some(Arc::clone(token));
             }
         }
@@ -162,22 +193,20 @@ impl Tokens {
 
 impl Token {
     fn parse(words: &[&str]) -> Result<Self, String> {
-        const PREFIX: &str = "blake3:";
         let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
         if rest.len() < 2 {
             return Err(format!("it has {} words", words.len()));
         }
-        let at = rest.iter().position(|word| word.to_ascii_lowercase().starts_with(PREFIX));
-        let at = at.ok_or("the hash must begin with `blake3:`")?;
-        let (roles, digits, rate) =
-            (rest[..at].join(" "), &rest[at][PREFIX.len()..], rest[at + 1..].join(" "));
+        let hash = rest.iter().enumerate().find_map(|(at, word)| Some((at, Hash::parse(word)?)));
+        let (at, hash) = hash.ok_or("the hash must begin with `blake3:` or `sha256:`")?;
+        let (roles, rate) = (rest[..at].join(" "), rest[at + 1..].join(" "));
         let role = |word| Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"));
         let roles: Vec<_> = jangada_text::list(&roles).map(role).collect::<Result<_, _>>()?;
         if roles.is_empty() {
             return Err("it has no roles".to_owned());
         }
-        let hash = blake3::Hash::from_hex(digits).map_err(|error| format!("the hash: {error}"))?;
-        if hash == blake3::hash(b"") {
+        let hash = hash.map_err(|error| format!("the hash: {error}"))?;
+        if Hash::all_of("").contains(&hash) {
             return Err("the hash is that of an empty token".to_owned());
         }
         let rate = match rate.as_str() {
@@ -265,6 +294,18 @@ mod tests {
         let clean = parse(line("a", "read,write", "x") + " 5/s");
         let hash = hash_token("x").to_uppercase();
         assert!(parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's")).is(&clean));
+    }
+
+    #[test]
+    fn a_hash_may_be_one_of_sha256() {
+        let digits = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        let admits = |kind, token| {
+            Tokens::parse(&format!("a read,write {kind}:{digits}")).unwrap().admits(token)
+        };
+        assert!(admits("sha256", "abc") && !admits("sha256", "abd") && !admits("blake3", "abc"));
+        let empty =
+            "a read sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        assert!(Tokens::parse(empty).unwrap_err().contains("an empty token"));
     }
 
     /// Otherwise each change of the file would give every client new limits.
