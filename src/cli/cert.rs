@@ -47,7 +47,8 @@ enum CertCommand {
         /// The folder of the authority, where the certificate is written, too
         #[arg(long, value_parser = directory())]
         dir: PathBuf,
-        /// A host name or address that HTTPS clients use for the server; may be repeated
+        /// A host name, `*.DOMAIN` or address that HTTPS clients use for the server; may be
+        /// repeated
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]

@@ -151,7 +151,8 @@ fn reports_invalid_arguments() {
     let said = bad(directory, &["server", "1", "--dir", "certs", "--host", "a/b"]);
     assert!(said.contains("\"a/b\" is neither the name of a host nor an address"), "{said}");
     let too_long = ["a"; 128].join(".");
-    for host in ["10.0.0.256", "10.0.1", "010.0.0.1", "3001", "a:1", "[::1]", "", &too_long] {
+    for host in ["10.0.0.256", "10.0.1", "010.0.0.1", "3001", "a:1", "[::1]", "*.a", "", &too_long]
+    {
         let said = bad(directory, &["server", "1", "--dir", "certs", "--host", host]);
         assert!(said.contains("is neither the name of a host"), "{host}: {said}");
     }

@@ -151,7 +151,7 @@ impl Authority {
         validity: Validity,
     ) -> Result<IdentityFiles, CertError> {
         check_role(role)?;
-        if let Some(wrong) = hosts.iter().find(|host| !is_host(host)) {
+        if let Some(wrong) = hosts.iter().find(|host| !is_host(host) && !is_wildcard(host)) {
             return Err(CertError::Host(wrong.clone()));
         }
         let name = certificate_name(role, self.cluster);
@@ -205,6 +205,12 @@ fn check_role(role: &Role) -> Result<(), CertError> {
 pub fn is_host(host: &str) -> bool {
     let is_name = host.split('.').all(is_label) && DnsName::try_from(host).is_ok();
     is_name || host.parse::<IpAddr>().is_ok()
+}
+
+/// Whether this is `*.` before a domain. Clients match none before a single label.
+fn is_wildcard(host: &str) -> bool {
+    let is_domain = |it: &str| it.contains('.') && is_host(it) && it.parse::<IpAddr>().is_err();
+    host.strip_prefix("*.").is_some_and(is_domain)
 }
 
 /// Whether this can be a label of a host name (RFC 1123).
