@@ -27,7 +27,7 @@ impl Config {
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match DataDir::identify(&settings.data, expected) {
             Ok(identity) => Some(identity.cluster),
-            Err(DataDirError::NotFound { .. }) if !self.founders.is_empty() => {
+            Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
                 Some(cluster_of(settings)?)
             }
             // No error, because settings are often checked before, and on another machine.

@@ -5,6 +5,7 @@
 //! name in capitals) and its key in the file. A value has its origin, for errors and for
 //! `jangada config show`.
 
+mod pod;
 mod portable;
 mod values;
 
@@ -54,6 +55,20 @@ pub const KEYS: &[Key] = &[
         "N,N,...",
         "The servers that the cluster begins with. With this, the server creates a missing data \
          directory: it founds the cluster if none of them has data, and otherwise joins it",
+        None,
+    ),
+    key(
+        "pod",
+        "NAME.DOMAIN",
+        "The DNS name of this pod of a StatefulSet. Its number, its addresses and `peers` follow \
+         from that and from `replicas-file`",
+        None,
+    ),
+    key(
+        "replicas-file",
+        "FILE",
+        "A file with the number of servers. The leader then adds every server that connects, and \
+         removes ended ones beyond that number. Without `founders`, a server with no data joins",
         None,
     ),
     switch(
@@ -255,15 +270,22 @@ pub struct Config {
     pub https: Option<IdentityFiles>,
     /// The servers that the cluster begins with, if a missing data directory is to be created.
     pub founders: Vec<ServerId>,
+    /// A file with the number of servers, if the members are to follow it.
+    pub replicas_file: Option<PathBuf>,
 }
 
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
-        Self { settings, https: None, founders: Vec::new() }
+        Self { settings, https: None, founders: Vec::new(), replicas_file: None }
     }
 }
 
 impl Config {
+    /// Whether a missing data directory is created.
+    pub(crate) fn creates_directory(&self) -> bool {
+        !self.founders.is_empty() || self.replicas_file.is_some()
+    }
+
     pub(crate) fn serves_https(&self) -> bool {
         self.settings.http_settings.secure || self.https.is_some()
     }
@@ -415,6 +437,7 @@ impl Layers {
         if let Some(source) = source {
             layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
         }
+        layers.add_pod_defaults();
         if let Some(Ok(id)) = layers.id_on_disk() {
             layers.0.insert("id", (id.0.to_string(), "from the data directory".to_owned()));
         }
@@ -448,7 +471,9 @@ impl Layers {
     /// # Errors
     /// If a value is invalid or missing, or contradicts another.
     pub fn config(&self) -> Result<Config, ConfigError> {
+        self.pod()?;
         let settings = self.basic_settings()?;
+        let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
         self.required("portable", boolean)?;
         let secure = settings.http_settings.secure;
@@ -456,10 +481,10 @@ impl Layers {
             (None, None) if secure && settings.tls.is_none() => {
                 return Err(ConfigError::https_without_certificate());
             }
-            (None, None) => return Ok(Config { founders, ..settings.into() }),
+            (None, None) => return Ok(Config { founders, replicas_file, ..settings.into() }),
             (Some(certificate), Some(key)) if secure => {
                 let https = Some(IdentityFiles { certificate, key });
-                return Ok(Config { https, founders, ..settings.into() });
+                return Ok(Config { https, founders, replicas_file, ..settings.into() });
             }
             (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
             _ => "`https-cert` and `https-key` must be given together",
@@ -473,8 +498,9 @@ impl Layers {
     /// As [`config`](Self::config), and if something is set that only [`Config`] has.
     pub fn settings(&self) -> Result<Settings, ConfigError> {
         let config = self.config()?;
-        if !config.founders.is_empty() {
-            return Err(ConfigError("this program does not support `founders`".to_owned()));
+        if config.creates_directory() {
+            let why = "this program does not support `founders` and `replicas-file`";
+            return Err(ConfigError(why.to_owned()));
         }
         match config.https {
             None => Ok(config.settings),

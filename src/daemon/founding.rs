@@ -11,8 +11,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
-use jangada_net::{Delivery, lock};
-use jangada_raft::{Message, PersistentState, Position, ServerId, Timing};
+use jangada_net::{Attachment, Delivery, Peers, lock};
+use jangada_raft::{
+    Message, PersistentState, Position, RequestVote, ServerId, Timing, VoteRefusal,
+};
 use jangada_storage::{DataDir, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -31,7 +33,7 @@ const FIRST_REMINDER: Duration = Duration::from_secs(2);
 pub(crate) fn create_if_missing(config: &Config) -> Result<(), ServerError> {
     let Config { settings, founders, .. } = config;
     let Settings { id, data, peers, .. } = settings;
-    if founders.is_empty() || existing(data, *id, settings.cluster)?.is_some() {
+    if !config.creates_directory() || existing(data, *id, settings.cluster)?.is_some() {
         return Ok(());
     }
     let identity = Identity { cluster: cluster_of(settings)?, server: *id };
@@ -57,6 +59,33 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
     Ok(cluster.ok_or_else(|| ConfigError(why.to_owned()))?)
 }
 
+/// The replicas that are no founders. They may be the only ones that still have the data.
+pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
+    let founders = directory.founders();
+    let applies = config.replicas_file.is_some() && directory.is_unanimous();
+    config.settings.peers.0.keys().copied().filter(|id| applies && !founders.contains(id)).collect()
+}
+
+/// Asks these servers for pre-votes while this one recovers and knows no leader. The core asks only
+/// the founders. One that is to join refuses as `Recovering` only if its log is empty.
+pub(crate) async fn ask_whether_empty(
+    later: Vec<ServerId>,
+    server: ReplicaHandle,
+    peers: Peers,
+    timing: Timing,
+) {
+    while let Some(seen) = server.observe().await
+        && seen.raft.recovering
+    {
+        let (term, last_log) = (seen.raft.term.next(), Position::default());
+        for id in later.iter().filter(|_| seen.raft.leader.is_none()) {
+            let request = RequestVote { term, last_log, pre_vote: true, forced: None };
+            peers.send(*id, request.into(), Attachment::Empty);
+        }
+        sleep(timing.election_timeout_min / 2).await;
+    }
+}
+
 /// Holds back the pre-votes that a founder gets, until it has those of all other founders. None
 /// grants one to an empty log if it has entries itself. To the core, this is a slow network.
 pub(crate) struct Unanimity {
@@ -64,6 +93,8 @@ pub(crate) struct Unanimity {
     others: Vec<ServerId>,
     /// The latest pre-vote of each, and when it came.
     granted: BTreeMap<ServerId, (Instant, Delivery)>,
+    /// The [`later_replicas`], and when each has last said that its log is empty.
+    later: BTreeMap<ServerId, Option<Instant>>,
     /// For how long a pre-vote says that the log of its sender is empty.
     validity: Duration,
     /// Whether a server has shown that the cluster exists. It need not be a founder.
@@ -75,11 +106,12 @@ impl Unanimity {
     pub(crate) fn guard(
         server: ReplicaHandle,
         directory: &DataDir,
+        later: &[ServerId],
         timing: Timing,
     ) -> impl Fn(Delivery) + Send + Sync + use<> {
         let mut others = directory.founders();
         others.retain(|other| directory.is_unanimous() && *other != server.id());
-        let this = Arc::new(Mutex::new(Self::new(others, timing.election_timeout_max)));
+        let this = Arc::new(Mutex::new(Self::new(others, later, timing.election_timeout_max)));
         actix_rt::spawn(Self::end_with_recovery(Arc::downgrade(&this), server.clone()));
         move |delivery| match delivery {
             Delivery::Message {
@@ -93,8 +125,9 @@ impl Unanimity {
         }
     }
 
-    fn new(others: Vec<ServerId>, validity: Duration) -> Self {
-        Self { others, granted: BTreeMap::new(), validity, is_founded: false }
+    fn new(others: Vec<ServerId>, later: &[ServerId], validity: Duration) -> Self {
+        let later = later.iter().map(|id| (*id, None)).collect();
+        Self { others, granted: BTreeMap::new(), later, validity, is_founded: false }
     }
 
     /// Takes a delivery, and returns those that the server is to get now.
@@ -113,14 +146,21 @@ impl Unanimity {
                 }
                 return std::mem::take(&mut self.granted).into_values().map(|it| it.1).collect();
             }
+            Message::RequestVoteReply(reply) if !self.others.is_empty() => {
+                if let Some(empty_at) = self.later.get_mut(from) {
+                    *empty_at = (reply.vote == Err(VoteRefusal::Recovering)).then_some(now);
+                    return Vec::new();
+                }
+            }
             _ => {}
         }
         vec![delivery]
     }
 
     fn have_all_granted(&self, now: Instant) -> bool {
-        let is_recent = |(at, _): &(Instant, _)| now < *at + self.validity;
-        self.others.iter().all(|other| self.granted.get(other).is_some_and(is_recent))
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + self.validity);
+        let founders = self.others.iter().map(|other| self.granted.get(other).map(|it| it.0));
+        founders.chain(self.later.values().copied()).all(is_recent)
     }
 
     /// Lets everything pass once the server votes. Until then, says now and then what it waits for.
@@ -134,12 +174,13 @@ impl Unanimity {
             }
             if Instant::now() >= reminder && seen.raft.leader.is_none() {
                 reminder = Instant::now() + REMINDER;
-                let (id, others) = (server.id(), lock(&this).others.clone());
-                let others: Vec<_> = others.iter().map(ToString::to_string).collect();
+                let (id, this) = (server.id(), lock(&this));
+                let others = this.others.iter().chain(this.later.keys());
+                let others: Vec<_> = others.map(ToString::to_string).collect();
                 log::warn!(
                     server = id.0;
                     "{id} has a new disk, and waits for a leader. It founds the cluster only if \
-                     the other founders ({}) all run, and no server has data",
+                     the others ({}) all run, and no server has data",
                     others.join(", ")
                 );
             }
@@ -150,8 +191,7 @@ impl Unanimity {
 
 #[cfg(test)]
 mod tests {
-    use jangada_net::Attachment;
-    use jangada_raft::{Index, RequestVote, RequestVoteReply, Term};
+    use jangada_raft::{Index, RequestVoteReply, Term};
 
     use super::*;
 
@@ -168,7 +208,7 @@ mod tests {
 
     #[test]
     fn pre_votes_pass_together_unless_one_is_old() {
-        let mut unanimity = Unanimity::new(vec![ServerId(2), ServerId(3)], SECOND);
+        let mut unanimity = Unanimity::new(vec![ServerId(2), ServerId(3)], &[], SECOND);
         let began = Instant::now();
         assert_eq!(unanimity.pass(pre_vote(2), began).len(), 0);
         assert_eq!(unanimity.pass(pre_vote(3), began + SECOND).len(), 0);
@@ -176,8 +216,21 @@ mod tests {
     }
 
     #[test]
+    fn later_replicas_must_have_said_that_they_are_empty() {
+        let mut unanimity = Unanimity::new(vec![ServerId(2)], &[ServerId(4)], SECOND);
+        let now = Instant::now();
+        assert_eq!(unanimity.pass(pre_vote(2), now).len(), 0);
+        for (why, passed) in [(VoteRefusal::LogBehind, 0), (VoteRefusal::Recovering, 1)] {
+            let reply =
+                RequestVoteReply { term: Term(0), pre_vote: true, vote: Err(why), early: false };
+            assert_eq!(unanimity.pass(from(4, reply), now).len(), 0);
+            assert_eq!(unanimity.pass(pre_vote(2), now).len(), passed);
+        }
+    }
+
+    #[test]
     fn nothing_is_founded_after_a_later_member_has_shown_a_log() {
-        let (mut unanimity, now) = (Unanimity::new(vec![ServerId(2)], SECOND), Instant::now());
+        let (mut unanimity, now) = (Unanimity::new(vec![ServerId(2)], &[], SECOND), Instant::now());
         let last_log = Position::new(Term(1), Index(1));
         let request = RequestVote { term: Term(2), last_log, pre_vote: true, forced: None };
         assert_eq!(unanimity.pass(from(4, request), now).len(), 1);

@@ -23,6 +23,7 @@ mod level;
 mod logging;
 mod metrics;
 mod peers;
+mod replicas;
 mod serve;
 mod server;
 mod signals;

@@ -29,7 +29,7 @@ use crate::http::Http;
 use crate::jobs::{self, Job, run_jobs};
 use crate::metrics::StateCollector;
 use crate::why::initial_members;
-use crate::{idle_uploads, level, logging, stale_peers};
+use crate::{idle_uploads, level, logging, replicas, stale_peers};
 
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
@@ -83,8 +83,13 @@ impl Process {
         let mut of_peers = peers_config(&settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
-        let inbound = Unanimity::guard(server.handle(), &directory, settings.timing);
+        let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
+        let inbound = Unanimity::guard(server.handle(), &directory, &later, timing);
         let peers = Peers::start_with_levels(of_peers, levels, inbound).await?;
+        if !later.is_empty() {
+            let (handle, peers) = (server.handle(), peers.clone());
+            actix_rt::spawn(founding::ask_whether_empty(later, handle, peers, timing));
+        }
         server.connect(Arc::new(peers.clone()));
         let own_peer = peers.local_address().map(|address| address.to_string());
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
@@ -150,6 +155,7 @@ impl Process {
     ) -> ServerError {
         let Receivers { failed, jobs } = receivers;
         let (handle, peers) = (self.server.handle(), &self.links.peers);
+        let replicas_file = self.config.replicas_file.as_deref();
         let failure = tokio::select! {
             // First, because it has the reason: the others only notice that the actors ended.
             biased;
@@ -157,6 +163,7 @@ impl Process {
             () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
             () = run_jobs(&self.server, jobs) => None,
             () = idle_uploads::drop_abandoned(handle.clone()) => None,
+            () = replicas::follow(replicas_file, handle.clone(), peers) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
