@@ -1,0 +1,94 @@
+{{/* The name of the StatefulSet. Its pods get a label with 11 more characters, of at most 63. */}}
+{{- define "jangada.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-jangada" .Release.Name) (contains "jangada" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "jangada.selector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "jangada.labels" -}}
+{{ include "jangada.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* Takes the root context and what follows the name of the StatefulSet in that of the object. */}}
+{{- define "jangada.metadata" -}}
+{{- $root := first . -}}
+name: {{ include "jangada.name" $root }}{{ last . }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels:
+  {{- include "jangada.labels" $root | nindent 2 }}
+{{- end }}
+
+{{/* The domain in which each pod has its name. */}}
+{{- define "jangada.domain" -}}
+{{ include "jangada.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The names by which clients reach any server, with commas between them. */}}
+{{- define "jangada.hosts" -}}
+{{- $name := include "jangada.name" . -}}
+{{- $local := printf "%s.%s" $name .Release.Namespace -}}
+{{- $own := list $name $local (printf "%s.svc" $local) (printf "%s.svc.%s" $local .Values.clusterDomain) -}}
+{{- concat $own .Values.tls.hosts | join "," -}}
+{{- end }}
+
+{{/* How many servers found the cluster. That is on their disks, so scaling must not change it. */}}
+{{- define "jangada.founders" -}}
+{{- $present := lookup "v1" "ConfigMap" .Release.Namespace (include "jangada.name" .) -}}
+{{- $before := dig "metadata" "annotations" "jangada/founders" "" $present -}}
+{{- $now := $before | default (min 3 .Values.replicas) | toString -}}
+{{- if not (kindIs "invalid" .Values.founders) -}}
+  {{- $now = toString .Values.founders -}}
+{{- end -}}
+{{- if not (or (has $before (list "" "0" $now)) (eq $now "0")) -}}
+  {{- fail (printf "the cluster has %s founders, not %s: leave `founders` as it was, or set it to 0" $before $now) -}}
+{{- end -}}
+{{- if gt (int $now) (int .Values.replicas) -}}
+  {{- fail (printf "%s founders need as many replicas" $now) -}}
+{{- end -}}
+{{- $now -}}
+{{- end }}
+
+{{- define "jangada.settings" -}}
+{{- $own := dict
+  "data" "/var/lib/jangada/data"
+  "replicas-file" "/etc/jangada/config/replicas"
+  "tls-ca" "/etc/jangada/tls/ca.crt"
+  "tls-cert" "/etc/jangada/tls/tls.crt"
+  "tls-key" "/etc/jangada/tls/tls.key"
+  "tokens" "/etc/jangada/tokens/tokens"
+  "https" .Values.tls.https
+  "http-hosts" (include "jangada.hosts" .) -}}
+{{- with include "jangada.founders" . | int -}}
+  {{- $_ := set $own "founders" (seq . | replace " " ",") -}}
+{{- end -}}
+{{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure") -}}
+  {{- if hasKey $.Values.settings . -}}
+    {{- fail (printf "settings.%s is decided by the chart: remove it, and see values.yaml for what can be set" .) -}}
+  {{- end -}}
+{{- end -}}
+{{- /* toToml would write the whole numbers of a values file as fractions. */ -}}
+{{- range $key, $value := merge $own .Values.settings }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses to remove so many pods at once that the others are no majority. */}}
+{{- define "jangada.checkScale" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "jangada.name" .) -}}
+{{- $before := dig "spec" "replicas" 0 $running | int -}}
+{{- $least := add1 (div $before 2) -}}
+{{- if lt (int .Values.replicas) $least -}}
+  {{- $advice := printf "scale to %d first, and wait until `jangada member list` shows no others" $least -}}
+  {{- if lt $least 3 -}}
+    {{- $advice = "for a cluster of one, install another release and restore a backup" -}}
+  {{- end -}}
+  {{- fail (printf "%v of %d servers are no majority, so the cluster would stop: %s" .Values.replicas $before $advice) -}}
+{{- end -}}
+{{- end }}

@@ -1,0 +1,360 @@
+#!/usr/bin/env python3
+"""Tests the Helm chart, and the commands of docs/kubernetes.md: run.py PROGRAM
+
+Needs Linux, root, and what `scripts/need kubernetes` installs. Everything runs in namespaces of its
+own, of which no network leads outside, and leaves nothing behind.
+"""
+
+import json
+import os
+import re
+import socket
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Event
+
+sys.dont_write_bytecode = True
+
+from control_plane import NAMESPACE, ControlPlane, Json  # noqa: E402
+from node import Image, Node, Pod  # noqa: E402
+from system import attempt, background_failures, in_background, refused, shell, until  # noqa: E402
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = "packaging/helm/jangada"
+CONTAINERFILE = (ROOT / "packaging/Containerfile").read_text()
+UPGRADE = f"helm upgrade jangada {CHART} --reuse-values"
+VALIDATE = "kubectl apply --dry-run=server --validate=strict --warnings-as-errors -f -"
+# Less waiting than by default, and more patience with a busy machine.
+FOR_TESTS = " --set minReadySeconds=0,drainSeconds=1,settings.election-timeout=1s..2s" + "".join(
+    f",probes.{probe}.periodSeconds=1,probes.{probe}.timeoutSeconds=10" for probe in ("startup", "readiness")
+)
+# Every value that adds something to the manifests.
+EVERYTHING = """
+replicas: 9
+founders: 0
+image: {digest: "sha256:%s"}
+imagePullSecrets: [{name: pull}]
+settings: {snapshot-entries: 2000000, leases: true, http-origins: ["https://example.org"]}
+env: [{name: MIMALLOC_PURGE_DELAY, value: "0"}]
+tls: {https: false, hosts: [files.example.org]}
+tokens: {generate: {admin: null, app: [read]}}
+persistence: {storageClass: fast}
+service: {type: LoadBalancer, port: 80, annotations: {a: b}}
+antiAffinity: {mode: required}
+nodeAffinity:
+  requiredDuringSchedulingIgnoredDuringExecution:
+    nodeSelectorTerms: [{matchExpressions: [{key: a, operator: Exists}]}]
+nodeSelector: {a: b}
+tolerations: [{operator: Exists}]
+topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {}}]
+priorityClassName: high
+podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
+podAnnotations: {a: b}
+podLabels: {a: b}
+""" % ("0" * 64)
+
+unused_blocks: list[str] = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL)
+
+
+def block(part: str) -> str:
+    """Takes the block of the manual that has this part."""
+    (found,) = [it for it in unused_blocks if part in it]
+    unused_blocks.remove(found)
+    return found
+
+
+@dataclass
+class Release:
+    node: Node
+    name: str = "jangada"
+    authority: str = "ca.pem"
+    token: str = "admin.token"
+
+    def pods(self, count: int) -> list[Pod]:
+        """The present lives of the first pods."""
+
+        def present() -> list[Pod] | None:
+            pods = [self.node.pods.get(f"{self.name}-{ordinal}") for ordinal in range(count)]
+            there = [pod for pod in pods if pod and not pod.is_deleted]
+            return there if len(there) == count else None
+
+        return until(f"{count} pods", present)
+
+    def client(self, arguments: str, ordinal: int | None = None) -> str:
+        """A command for the service, or for one pod."""
+        host = (
+            self.name if ordinal is None else f"{self.name}-{ordinal}.{self.name}-peers.{NAMESPACE}.svc.cluster.local"
+        )
+        return (
+            f"jangada {arguments} --endpoints https://{host}:3000 --cacert {self.authority} --token-file {self.token}"
+        )
+
+    def serves(self, count: int) -> None:
+        """Waits until all pods are ready, and are the voters."""
+        until(f"{count} ready pods", lambda: all(pod.is_ready for pod in self.pods(count)))
+
+        def are_voters() -> bool:
+            members = json.loads(attempt(self.client("member list -o json")).stdout or "{}").get("members", [])
+            return [(it["id"], it["membership"]) for it in members] == [(n + 1, "voter") for n in range(count)]
+
+        until(f"{count} voters", are_voters)
+
+    def has_the_file(self, ordinal: int) -> None:
+        read = self.client("cat notes.txt --consistency stale", ordinal)
+        until(f"the file at pod {ordinal}", lambda: attempt(read).stdout == "first line\n")
+
+    def stay_unready(self, count: int) -> None:
+        """Watches the first pods for two election timeouts, in which they would elect a leader."""
+        pods = self.pods(count)
+        until("probes", lambda: all(pod.is_ready or pod.failures["readinessProbe"] > 4 for pod in pods))
+        assert not any(pod.is_ready for pod in pods), "a pod is ready"
+
+    @contextmanager
+    def late_names(self) -> Iterator[None]:
+        self.node.frozen.add(f"{self.name}-peers")
+        yield
+        self.node.frozen.remove(f"{self.name}-peers")
+
+    def secrets(self) -> dict[str, Json]:
+        return {name: it["data"] for name, it in self.node.api.all("secrets").items() if name.startswith(self.name)}
+
+
+def the_image_fits_the_chart_and_the_program(node: Node) -> None:
+    """It cannot be built here."""
+    block("podman build")
+    manifest, values = (ROOT / "Cargo.toml").read_text(), Path(CHART, "values.yaml").read_text()
+    (profile,) = re.findall(r"cargo build --locked --profile (\w+) ", CONTAINERFILE)
+    assert f"[profile.{profile}]" in manifest and f"/target/{profile}/jangada {node.image.program}" in CONTAINERFILE
+    assert node.image.user == ":".join(re.findall(r"runAs(?:User|Group): (\d+)", values))
+    assert f'appVersion: "{shell("jangada --version").split()[1]}"' in Path(CHART, "Chart.yaml").read_text()
+
+
+def the_api_server_takes_the_chart_and_refuses_a_broken_one(_: Node) -> None:
+    shell(f"helm lint --strict {CHART}")
+    render = f"helm template {'a' * 53} {CHART} -f -"
+    shell(f"{render} | {VALIDATE}", EVERYTHING)
+    good = shell(render)
+    shell(VALIDATE, good)
+    refused(VALIDATE, "unknown field", good.replace("readinessProbe:", "readyProbe:"))
+    refused(VALIDATE, "PodSecurity", good.replace("runAsNonRoot: true", "runAsNonRoot: false"))
+
+
+def wrong_values_are_refused(_: Node) -> None:
+    for values, reason in [
+        ("replicas: 2", "replicas"),
+        ("replicaCount: 3", "replicaCount"),
+        ("settings: {insecure: true}", "decided by the chart"),
+        ("{replicas: 1, founders: 3}", "need as many replicas"),
+    ]:
+        refused(f"helm template {CHART} -f -", reason, values)
+
+
+def the_first_start_founds_a_cluster_when_names_resolve(node: Node) -> None:
+    release = Release(node)
+    install, wait = block("helm install").splitlines()
+    with release.late_names():
+        notes = shell(install + FOR_TESTS)
+        release.stay_unready(3)
+    shell(wait)
+    shell(block("kubectl get secret"))
+    release.serves(3)
+    shell(block("jangada put"))
+    shell("\n".join(line for line in notes.split("NOTES:")[1].splitlines() if line.startswith("  ")))
+    refused(release.client("ls").replace(" --token-file admin.token", ""), "token")
+    status = Path(f"/proc/{release.pods(1)[0].process.pid}/status").read_text()
+    assert re.search(r"Uid:\s65532\s.*NSpid:\s\d+\s1\n.*CapEff:\s0+\n", status, re.DOTALL), status
+
+
+def all_pods_restart_at_new_addresses(node: Node) -> None:
+    release = Release(node)
+    with release.late_names():
+        shell("kubectl delete pod jangada-{0,1,2}")
+        release.stay_unready(3)
+    release.serves(3)
+    release.has_the_file(2)
+
+
+def the_first_pod_recovers_from_a_lost_volume(node: Node) -> None:
+    release = Release(node)
+    volume = node.api.get("persistentvolumeclaims/data-jangada-0")["metadata"]["uid"]
+    with release.late_names():
+        shell(block("kubectl delete pvc"))
+        release.pods(1)
+    assert node.api.get("persistentvolumeclaims/data-jangada-0")["metadata"]["uid"] != volume
+    release.serves(3)
+    release.has_the_file(0)
+
+
+def more_replicas_become_voters_and_nothing_else_changes(node: Node) -> None:
+    release = Release(node)
+    before = release.pods(3), release.secrets()
+    shell(block("replicas=5"))
+    release.serves(5)
+    release.has_the_file(4)
+    assert (release.pods(3), release.secrets()) == before
+    refused(f"{UPGRADE} --set founders=1", "has 3 founders")
+    refused(f"{UPGRADE} --set replicas=1,founders=0", "no majority")
+
+
+def an_update_restarts_one_pod_at_a_time_and_writes_go_on(node: Node) -> None:
+    release = Release(node)
+    before, ready, updated = release.pods(3), set[int](), Event()
+    shell(release.client("put - log.txt"))
+
+    def count_ready() -> bool:
+        ready.add(sum(node.pods[pod.name].is_ready for pod in before))
+        return updated.is_set()
+
+    def update() -> None:
+        shell(block("settings.scrub"))
+        updated.set()
+
+    in_background(update)
+    in_background(lambda: until("the update", count_ready))
+    writes = 0
+    while not updated.wait(0.2):
+        assert not background_failures, background_failures
+        shell(release.client("append - log.txt"), "x")
+        writes += 1
+    assert set(before).isdisjoint(release.pods(3)) and min(ready) == 2, ready
+    assert shell(release.client("cat log.txt")) == "x" * writes
+
+
+def fewer_replicas_are_removed_and_new_secrets_need_no_restart(node: Node) -> None:
+    release = Release(node)
+    pods, before = release.pods(3), release.secrets()
+    shell(f"{UPGRADE} --set replicas=3,tls.generation=2 --set-json 'tokens.generate.app=[\"read\"]'")
+    release.serves(3)
+    changed = {name for name, data in release.secrets().items() if data != before.get(name)}
+    assert changed == {"jangada-tls", "jangada-tokens", "jangada-token-app"}, changed
+    shell("kubectl get secret jangada-token-app -o jsonpath='{.data.token}' | base64 -d > app.token")
+    until("the new token", lambda: attempt(release.client("ls").replace("admin.token", "app.token")).returncode == 0)
+    assert release.pods(3) == pods
+
+
+def only_one_pod_is_evicted_at_a_time(node: Node) -> None:
+    def evict(pod: str) -> int:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+        return node.api.request("POST", f"pods/{pod}/eviction", eviction)[0]
+
+    until("three pods", lambda: not {"jangada-3", "jangada-4"} & node.api.all("pods").keys())
+    until("an eviction", lambda: evict("jangada-1") == 201)
+    assert evict("jangada-2") == 429
+
+
+def one_server_from_a_template_grows_and_survives_the_loss_of_its_volume(node: Node) -> None:
+    release = Release(node, "files-jangada", "files/certs/ca.pem", "files/admin.token")
+    commands = block("helm template").replace(" | kubectl apply", f"{FOR_TESTS},founders=1,replicas=1 | kubectl apply")
+    shell(f"mkdir files; cp -P packaging files; cd files\n{commands}")
+    release.serves(1)
+    shell(release.client("put - notes.txt"), "first line\n")
+    shell(f"namespace={NAMESPACE}\n" + commands[commands.index("helm template") :].replace("replicas=1", "replicas=3"))
+    release.serves(3)
+    with release.late_names():
+        shell("kubectl delete pvc data-files-jangada-0 --wait=false; kubectl delete pod files-jangada-0")
+        release.stay_unready(1)
+    release.serves(3)
+    release.has_the_file(0)
+    shell("kubectl delete statefulset files-jangada")
+
+
+def founders_without_volumes_wait_for_a_slow_replica_that_has_data(node: Node) -> None:
+    release = Release(node, "four-jangada", "four.pem", "four.token")
+    shell(f"""helm install four {CHART} {FOR_TESTS},replicas=4
+        kubectl get secret four-jangada-tls -o jsonpath='{{.data.ca\\.crt}}' | base64 -d > four.pem
+        kubectl get secret four-jangada-token-admin -o jsonpath='{{.data.token}}' | base64 -d > four.token""")
+    release.serves(4)
+    node.pending.add("four-jangada-3")
+    shell("kubectl delete pod four-jangada-3; kubectl delete pvc data-four-jangada-{0,1,2} --wait=false")
+    shell("kubectl delete pod four-jangada-{0,1,2}")
+    release.stay_unready(3)
+    shell("helm uninstall four")
+    assert list(release.secrets()) == ["four-jangada-authority"]
+
+
+Test = Callable[[Node], None]
+# The sequences run side by side. In the first, each test goes on from where the one before has ended.
+SEQUENCES: list[list[Test]] = [
+    [
+        the_first_start_founds_a_cluster_when_names_resolve,
+        all_pods_restart_at_new_addresses,
+        the_first_pod_recovers_from_a_lost_volume,
+        an_update_restarts_one_pod_at_a_time_and_writes_go_on,
+        more_replicas_become_voters_and_nothing_else_changes,
+        fewer_replicas_are_removed_and_new_secrets_need_no_restart,
+        only_one_pod_is_evicted_at_a_time,
+    ],
+    [
+        the_image_fits_the_chart_and_the_program,
+        the_api_server_takes_the_chart_and_refuses_a_broken_one,
+        wrong_values_are_refused,
+        one_server_from_a_template_grows_and_survives_the_loss_of_its_volume,
+        founders_without_volumes_wait_for_a_slow_replica_that_has_data,
+    ],
+]
+
+
+def set_up(folder: Path, program: Path) -> Node:
+    assert [name for _, name in socket.if_nameindex()] == ["lo"]
+    os.umask(0o022)
+    path = f"{folder}/bin:{os.environ['PATH']}"
+    os.environ.clear()
+    os.environ.update(PATH=path, HOME=str(folder), IMAGE="jangada")
+    os.chdir(folder)
+    shell(f"ip link set lo up; mkdir bin; ln -s '{ROOT}/packaging' .; install '{program}' program")
+    api = ControlPlane(folder)
+    api.finish_starting()
+    node = Node(folder, api, Image.parse(CONTAINERFILE), folder / "program")
+    # Clients run where the pods can be reached.
+    Path("bin/jangada").write_text(f'#!/bin/sh\nexec nsenter --net={node.network.path} {node.program} "$@"\n')
+    Path("bin/jangada").chmod(0o755)
+    return node
+
+
+def test(folder: Path, program: Path) -> bool:
+    passed, failed = list[Test](), 0
+
+    def run(sequence: list[Test]) -> None:
+        for each in sequence:
+            began = time.monotonic()
+            each(node)
+            print(f"test {each.__name__} ... ok ({time.monotonic() - began:.0f} s)", flush=True)
+            passed.append(each)
+
+    try:
+        node = set_up(folder, program)
+        threads = ThreadPoolExecutor()
+        for ended in as_completed([threads.submit(run, sequence) for sequence in SEQUENCES]):
+            ended.result()
+        assert not unused_blocks, f"no test runs {unused_blocks}"
+    except Exception:
+        failed = 1
+        for log in sorted(folder.glob("*jangada*.log"), key=os.path.getmtime)[-8:] or folder.glob("*.log"):
+            print(f"-- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
+        traceback.print_exc(file=sys.stdout)
+    print(f"test result: {'FAILED' if failed else 'ok'}. {len(passed)} passed; {failed} failed", flush=True)
+    return not failed
+
+
+def main() -> None:
+    if len(sys.argv) != 2 or os.geteuid() != 0:
+        sys.exit(__doc__)
+    if os.getpid() != 1:
+        # When the first process of a namespace ends, so do all others, and with them the mounts.
+        apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.argv]
+        with tempfile.TemporaryDirectory() as empty:
+            sys.exit(os.spawnvpe(os.P_WAIT, apart[0], apart, os.environ | {"FOLDER": empty}))
+    folder = Path(os.environ["FOLDER"])
+    shell(f"mount -t tmpfs -o mode=755 tmpfs {folder}")
+    os._exit(0 if test(folder, Path(sys.argv[1]).resolve()) else 1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,97 @@
+"""Namespaces, commands and waiting."""
+
+import ctypes
+import os
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+T = TypeVar("T")
+CLONE_NEWPID, CLONE_NEWNET = 0x20000000, 0x40000000
+PATIENCE_SECONDS = 180
+
+libc = ctypes.CDLL(None, use_errno=True)
+background_failures: list[BaseException] = []
+last_command: subprocess.CompletedProcess[str] | None = None
+
+
+def checked(result: int) -> None:
+    if result != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def in_background(work: Callable[[], object]) -> None:
+    """If `work` fails, so does whatever is waited for."""
+
+    def guarded() -> None:
+        try:
+            work()
+        except Exception as error:
+            background_failures.append(error)
+
+    threading.Thread(target=guarded, daemon=True).start()
+
+
+def until(what: str, condition: Callable[[], T | None]) -> T:
+    """Returns the first result of `condition` that is true."""
+    end = time.monotonic() + PATIENCE_SECONDS
+    while not (result := condition()):
+        if background_failures:
+            raise background_failures[0]
+        if time.monotonic() > end:
+            raise TimeoutError(f"{what}: not within {PATIENCE_SECONDS} s; the last command: {last_command}")
+        time.sleep(0.1)
+    return result
+
+
+def attempt(script: str, given: str = "") -> subprocess.CompletedProcess[str]:
+    global last_command
+    command = ["bash", "-euo", "pipefail", "-c", script]
+    last_command = ended = subprocess.run(
+        command, input=given, text=True, capture_output=True, timeout=PATIENCE_SECONDS
+    )
+    return ended
+
+
+def shell(script: str, given: str = "") -> str:
+    """Returns the output of a script that must succeed."""
+    ended = attempt(script, given)
+    assert ended.returncode == 0, f"{script}\n{ended.stdout}{ended.stderr}"
+    return ended.stdout
+
+
+def refused(script: str, reason: str, given: str = "") -> None:
+    ended = attempt(script, given)
+    assert ended.returncode != 0 and reason in ended.stderr, f"{script}\nis not refused with {reason!r}: {ended.stderr}"
+
+
+def in_thread(work: Callable[[], T]) -> T:
+    """A thread has namespaces of its own, and passes them on to its children."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(work).result()
+
+
+class Network:
+    """A new network namespace."""
+
+    def __init__(self) -> None:
+        def create() -> int:
+            checked(libc.unshare(CLONE_NEWNET))
+            return os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+
+        self.descriptor = in_thread(create)
+        self.path = f"/proc/{os.getpid()}/fd/{self.descriptor}"
+        self.ip("link set lo up")
+
+    def call(self, work: Callable[[], T]) -> T:
+        def inside() -> T:
+            checked(libc.setns(self.descriptor, CLONE_NEWNET))
+            return work()
+
+        return in_thread(inside)
+
+    def ip(self, *commands: str) -> None:
+        self.call(lambda: subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True))
