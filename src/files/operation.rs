@@ -17,8 +17,10 @@ const MAX_HEADER: usize = 8 * 1024;
 type Stamp = [u8; 16];
 
 /// The first bytes of the operations that go on with a [`Stamp`].
-const STAMPED: [u8; 2] = [4, 5];
-/// The first bytes of [`Operation::Ages`] and [`Operation::RaiseLevel`].
+const STAMPED: [u8; 2] = [4, RENEW];
+/// The first bytes of the operations that servers recognise without decoding them.
+const RENEW: u8 = 5;
+const EXPIRE: u8 = 6;
 const AGES: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
 
@@ -98,6 +100,18 @@ pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
 #[doc(hidden)]
 pub fn reports_ages(payload: &[u8]) -> bool {
     payload.first() == Some(&AGES)
+}
+
+/// Returns whether a payload is one of [`renew`].
+#[doc(hidden)]
+pub fn renews(payload: &[u8]) -> bool {
+    payload.first() == Some(&RENEW)
+}
+
+/// Returns whether a payload only keeps the time of locks: it renews, ages or expires them.
+#[doc(hidden)]
+pub fn keeps_time(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(&(RENEW | EXPIRE | AGES)))
 }
 
 /// Returns the payload that raises the feature level, if it is lower; answered with `Level`. It

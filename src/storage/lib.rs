@@ -194,6 +194,12 @@ pub trait Storage: ChunkReader {
         Reserve::None
     }
 
+    /// Returns how many bytes of the reserve are left, and how many it has when it is whole.
+    #[doc(hidden)]
+    fn reserve_bytes(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Allows all writes that are waiting for space to use up to three quarters of the reserve, or
     /// more if they are small. Returns whether there is something to retry now.
     fn use_reserve(&mut self) -> bool {
@@ -357,6 +363,10 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn reserve(&self) -> Reserve {
         self.borrow().reserve()
+    }
+
+    fn reserve_bytes(&self) -> Option<(u64, u64)> {
+        self.borrow().reserve_bytes()
     }
 
     fn use_reserve(&mut self) -> bool {

@@ -7,13 +7,17 @@
 //! get rid of what was deleted. When the reserves are whole again, the leader accepts everything.
 //!
 //! They also get rid of what was deleted before, or while a majority had space, if it was much.
+//!
+//! Locks are renewed and expire meanwhile. That never ends and frees nothing, so it causes no
+//! snapshots, and renewals leave half of the reserve to the deletions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jangada_files::{keeps_time, renews};
 use jangada_net::Audit;
-use jangada_raft::{Index, RoleKind, ServerId, Time};
+use jangada_raft::{Entries, Index, Payload, RoleKind, ServerId, Time};
 use jangada_storage::Reserve;
 
 use super::Server;
@@ -25,6 +29,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 /// How long deletions go on to free space when a full disk has some again: whoever deletes files
 /// has rarely finished by then.
 const CLEARING_TIME: Duration = Duration::from_secs(60);
+/// What a renewal takes on a disk, at most.
+const RENEWAL_BYTES: u64 = 128;
 
 /// What a server knows about full disks.
 pub(super) struct DiskSpace {
@@ -36,6 +42,10 @@ pub(super) struct DiskSpace {
     reported_at: Option<Time>,
     /// The last entry for which the log may use the reserve.
     reserve_until: Index,
+    /// The first such entry since all disks had space.
+    reserve_from: Option<Index>,
+    /// The entries after this one only keep the time of locks.
+    timekeeping_after: Option<Index>,
     /// Snapshots must not contain what was deleted up to this entry.
     cleared: Index,
     /// When the disk was last full, or its reserve not whole.
@@ -49,6 +59,8 @@ impl DiskSpace {
             full_peers: BTreeMap::new(),
             reported_at: None,
             reserve_until: Index(0),
+            reserve_from: None,
+            timekeeping_after: None,
             cleared: Index(0),
             full_at: None,
         }
@@ -57,6 +69,7 @@ impl DiskSpace {
     /// Lets the log use the reserve up to this entry, without which nothing can be committed.
     pub(super) fn allow_reserve_until(&mut self, index: Index) {
         self.reserve_until = self.reserve_until.max(index);
+        self.reserve_from.get_or_insert(index);
     }
 
     /// Forgets peers that no longer report a full disk.
@@ -105,7 +118,31 @@ impl Server {
 
     /// Whether a full disk accepts this command nevertheless.
     pub(super) fn makes_room(&self, command: &Bytes) -> bool {
-        self.storage.reserve() != Reserve::None && (self.disk_space.makes_room)(command)
+        let is_renewal = self.stamp.is_some() && renews(command);
+        self.storage.reserve() != Reserve::None
+            && (self.disk_space.makes_room)(command)
+            && (!is_renewal || self.has_half_of_reserve())
+    }
+
+    /// Whether half of the reserve is left, here and, by the number of entries, on other disks.
+    fn has_half_of_reserve(&self) -> bool {
+        let last = self.node.last_log().index.0;
+        let entries = self.disk_space.reserve_from.map_or(0, |from| last.saturating_sub(from.0));
+        let reserve = self.storage.reserve_bytes();
+        reserve.is_none_or(|(left, whole)| left > whole / 2 && entries * RENEWAL_BYTES < whole / 2)
+    }
+
+    /// Records whether the log ends with entries that only keep the time of locks.
+    pub(super) fn note_timekeeping(&mut self, first: Index, entries: &Entries) {
+        let after = &mut self.disk_space.timekeeping_after;
+        for (before, entry) in (first.0 - 1..).map(Index).zip(entries.iter()) {
+            *after = match &entry.payload {
+                Payload::Command(command) if self.stamp.is_some() && keeps_time(command) => {
+                    Some(after.map_or(before, |after| after.min(before)))
+                }
+                _ => None,
+            };
+        }
     }
 
     /// While the disk is full or its reserve is not whole, reports that to the leader, and lets the
@@ -113,11 +150,16 @@ impl Server {
     pub(super) fn poll_disk_space(&mut self, now: Time) {
         let (full, reserve) = (self.storage.is_full(), self.storage.reserve());
         let has_space = reserve == Reserve::Whole && !full;
-        let DiskSpace { reserve_until, cleared, full_at, .. } = &mut self.disk_space;
+        if has_space && self.disk_space.full_peers.is_empty() {
+            self.disk_space.reserve_from = None;
+        }
+        let DiskSpace { reserve_until, timekeeping_after, cleared, full_at, .. } =
+            &mut self.disk_space;
         if reserve == Reserve::None || (has_space && full_at.is_none()) {
             return;
         }
-        *cleared = (*cleared).max(*reserve_until).max(self.shared.last_removal());
+        let deleted = timekeeping_after.map_or(*reserve_until, |after| after.min(*reserve_until));
+        *cleared = (*cleared).max(deleted).max(self.shared.last_removal());
         if has_space {
             full_at.take_if(|full_at| now.since(*full_at) >= CLEARING_TIME);
             return;

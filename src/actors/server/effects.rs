@@ -126,6 +126,7 @@ impl Server {
 
     fn append(&mut self, first: Index, entries: Entries) {
         self.needs_sync = true;
+        self.note_timekeeping(first, &entries);
         if !self.recorder.has_monitor() {
             let write = self.storage.append(first, entries);
             return self.record_write(write);

@@ -575,6 +575,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
         }
     }
 
+    fn reserve_bytes(&self) -> Option<(u64, u64)> {
+        Some((self.disk.reserve()?, self.options.segment_bytes))
+    }
+
     fn use_reserve(&mut self) -> bool {
         self.draw_on_reserve()
     }
