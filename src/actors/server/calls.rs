@@ -44,6 +44,7 @@ impl Server {
             let server = ctx.address();
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
+        self.gather_renewals(&mut calls, ctx);
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
         let accepts_only_cleanup = self.accepts_only_cleanup();

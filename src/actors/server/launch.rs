@@ -17,8 +17,8 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Repairs, Scratch, Server, SnapshotPolicy,
-    Snapshots,
+    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Renewals, Repairs, Scratch, Server,
+    SnapshotPolicy, Snapshots,
 };
 use crate::clock::{Clock, LocalClock};
 use crate::event::EventKind;
@@ -119,6 +119,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         stamp,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),
+        renewals: Renewals::default(),
         reads: BTreeMap::new(),
         next_ticket,
         applying,

@@ -12,6 +12,7 @@ mod launch;
 mod links;
 mod orders;
 mod peers;
+mod renewals;
 mod repair;
 mod snapshots;
 mod timer;
@@ -40,6 +41,7 @@ use disk_space::DiskSpace;
 pub(crate) use launch::{Launch, RunningServer, launch};
 pub(crate) use links::Links;
 pub(crate) use peers::deliver_rpc;
+use renewals::Renewals;
 use repair::Repairs;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
@@ -83,6 +85,7 @@ pub struct Server {
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.
     pending: VecDeque<(Index, Reply)>,
+    renewals: Renewals,
     /// Reads that the node has not confirmed yet. Bounded by the node's limit.
     reads: BTreeMap<Ticket, (Bytes, Reply)>,
     next_ticket: Ticket,
