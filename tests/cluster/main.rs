@@ -13,6 +13,8 @@
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
 //! | `guards` | holders of locks that pause, are cut off, reconnect or die |
 //! | `reads` | linearizable reads from every server |
+//! | `expiry` | files with a time to live, under elections, restarts and wrong clocks |
+//! | `turns` | clients that wait for a lock |
 //! | `load` | 100,000 proposals at once, 64 MiB at once |
 //! | `members` | members that hand over the leadership, or rejoin without their disk |
 //! | `snapshots` | compacted logs, restarts from snapshots, snapshots that are sent |
@@ -27,6 +29,7 @@ mod clients;
 mod clocks;
 mod crashes;
 mod disks;
+mod expiry;
 mod guards;
 mod lifetime;
 mod links;
@@ -39,3 +42,4 @@ mod rates;
 mod reads;
 mod snapshots;
 mod support;
+mod turns;
