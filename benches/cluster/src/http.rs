@@ -33,6 +33,15 @@ impl Http {
         self.answer().await
     }
 
+    /// Makes a `POST` without a body, with one more line in its head.
+    pub(crate) async fn post(&mut self, path: &str, header: &str) -> Result<(u16, BytesMut)> {
+        self.begin("POST", path, Some(0));
+        let end = self.out.len() - 2;
+        self.out.splice(end..end, header.bytes().chain(*b"\r\n"));
+        self.stream.write_all(&self.out).await?;
+        self.answer().await
+    }
+
     /// Uploads a file piece by piece.
     pub(crate) async fn upload(
         &mut self,

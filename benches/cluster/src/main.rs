@@ -6,6 +6,7 @@ mod cluster;
 mod etcd;
 mod http;
 mod load;
+mod locks;
 mod report;
 mod studies;
 mod usage;
@@ -26,7 +27,7 @@ use crate::report::Results;
 /// Measures jangada beside etcd and ZooKeeper, and prints medians and ratios as Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// What to measure: writes, reads, failover, restart, load. All of it if nothing is given.
+    /// What to measure: writes, reads, failover, restart, load, locks. All of it if nothing is given.
     sections: Vec<String>,
     /// Less than five minutes.
     #[arg(long)]
@@ -68,6 +69,8 @@ struct Plan {
     restarts: usize,
     restart_keys: usize,
     loads: usize,
+    contenders: Vec<usize>,
+    holders: usize,
 }
 
 /// The size of the large file.
@@ -86,6 +89,8 @@ impl Plan {
                 restarts: 1,
                 restart_keys: 20_000,
                 loads: 1,
+                contenders: vec![1, 8, 64],
+                holders: 1000,
             }
         } else {
             Self {
@@ -97,11 +102,14 @@ impl Plan {
                 restarts: 3,
                 restart_keys: 100_000,
                 loads: 3,
+                contenders: vec![1, 8, 64],
+                holders: 10_000,
             }
         };
         plan.rounds = arguments.rounds.unwrap_or(plan.rounds);
         if !arguments.clients.is_empty() {
             plan.writes.retain(|(_, clients)| arguments.clients.contains(clients));
+            plan.contenders.retain(|clients| arguments.clients.contains(clients));
             plan.reads.retain(|clients| arguments.clients.contains(clients));
         }
         plan
@@ -140,19 +148,31 @@ async fn compare(arguments: &Arguments) -> Result<Results> {
     if wanted("load") {
         large_files(arguments, &plan, &mut results).await?;
     }
+    if wanted("locks") {
+        lock_studies(arguments, &plan, &mut results).await?;
+    }
     fs::remove_dir_all(dir)?;
     Ok(results)
 }
 
 /// Starts a cluster of every selected system.
 async fn clusters(arguments: &Arguments, dir: &Path) -> Result<Vec<Cluster>> {
+    clusters_of(&[System::Jangada, System::Etcd, System::ZooKeeper], arguments, dir).await
+}
+
+/// Starts a cluster of each of these systems that is selected.
+async fn clusters_of(
+    systems: &[System],
+    arguments: &Arguments,
+    dir: &Path,
+) -> Result<Vec<Cluster>> {
     let all = [
         (System::Jangada, "jangada", &arguments.jangada),
         (System::Etcd, "etcd", &arguments.etcd),
         (System::ZooKeeper, "zookeeper", &arguments.java),
     ];
     let mut clusters = Vec::new();
-    for (system, name, program) in all {
+    for (system, name, program) in all.into_iter().filter(|(it, ..)| systems.contains(it)) {
         if arguments.only.is_empty() || arguments.only.iter().any(|it| it == name) {
             clusters.push(Cluster::start(system, program, &dir.join(name)).await?);
         }
@@ -193,6 +213,16 @@ async fn loads(
     Ok(())
 }
 
+/// Returns the selected ports of a cluster.
+fn ports(arguments: &Arguments, cluster: &Cluster) -> Vec<&'static Port> {
+    let unwanted = match arguments.port.as_deref() {
+        Some("http") => Some(Port::Native),
+        Some("native") => Some(Port::Http),
+        _ => None,
+    };
+    cluster.system.ports().iter().filter(|it| Some(**it) != unwanted).collect()
+}
+
 async fn each_port(
     arguments: &Arguments,
     clusters: &[Cluster],
@@ -201,12 +231,7 @@ async fn each_port(
     results: &mut Results,
 ) -> Result<()> {
     for cluster in clusters {
-        let unwanted = match arguments.port.as_deref() {
-            Some("http") => Some(Port::Native),
-            Some("native") => Some(Port::Http),
-            _ => None,
-        };
-        for port in cluster.system.ports().iter().filter(|it| Some(**it) != unwanted) {
+        for port in ports(arguments, cluster) {
             let measured = load::measure(cluster, *port, work, clients, bytes, seconds).await;
             let measured = match measured {
                 Ok(measured) => measured,
@@ -245,6 +270,41 @@ async fn failovers(arguments: &Arguments, plan: &Plan, results: &mut Results) ->
             let milliseconds = studies::failover(cluster, port).await?;
             eprintln!("{:>14} failover {milliseconds:.0} ms", port.title());
             results.study("Failover after kill -9 of the leader, ms", port.title(), milliseconds);
+        }
+    }
+    Ok(())
+}
+
+async fn lock_studies(arguments: &Arguments, plan: &Plan, results: &mut Results) -> Result<()> {
+    let dir = arguments.dir.join("locks");
+    let clusters = clusters_of(&[System::Jangada, System::Etcd], arguments, &dir).await?;
+    let mut all = Vec::new();
+    for cluster in &clusters {
+        all.extend(ports(arguments, cluster).into_iter().map(|port| (cluster, *port)));
+    }
+    let mut record = |what: &str, port: Port, value: Result<f64>| {
+        let value = value.with_context(|| format!("{}: {what}", port.title()))?;
+        eprintln!("{:>14} {what}: {value:.0}", port.title());
+        results.study(what, port.title(), value);
+        anyhow::Ok(())
+    };
+    let time = Duration::from_secs_f64(plan.seconds);
+    for _ in 0..plan.rounds {
+        for &contenders in &plan.contenders {
+            let what = format!("Lock hand-overs a second, contenders: {contenders:>2}");
+            for &(cluster, port) in &all {
+                let rate = locks::handovers(cluster, port, contenders, time * 2 / 3).await;
+                record(&what, port, rate)?;
+            }
+        }
+        let ttl = locks::DYING_TTL.as_secs();
+        let what = format!("Lock of a dead holder taken over, ms after its {ttl} s");
+        for &(cluster, port) in &all {
+            record(&what, port, locks::succession(cluster, port).await)?;
+        }
+        let what = format!("Locks of {} live holders, servers' CPU ms a second", plan.holders);
+        for &(cluster, port) in &all {
+            record(&what, port, locks::live_holders(cluster, port, plan.holders, time).await)?;
         }
     }
     Ok(())

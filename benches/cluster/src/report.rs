@@ -12,7 +12,7 @@ use crate::load::{Measured, Work};
 pub(crate) struct Results {
     /// By the work, the size of a value and the number of clients.
     pub(crate) loads: BTreeMap<(Work, usize, usize), BTreeMap<Port, Vec<Measured>>>,
-    /// By title, which has the unit. Less is better.
+    /// By title, which has the unit.
     pub(crate) studies: BTreeMap<String, Vec<(&'static str, Vec<f64>)>>,
     /// Durable writes per second of a bare loop, by their size.
     pub(crate) floors: BTreeMap<usize, Vec<f64>>,
