@@ -27,7 +27,7 @@ use crate::report::Results;
 /// Measures jangada beside etcd and ZooKeeper, and prints medians and ratios as Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// What to measure: writes, reads, failover, restart, load, locks. All of it if nothing is given.
+    /// What to measure: writes, reads, failover, restart, load, locks. All of it by default.
     sections: Vec<String>,
     /// Less than five minutes.
     #[arg(long)]

@@ -261,7 +261,8 @@ proptest! {
                     let reply = harness.apply(renew(token));
                     prop_assert_eq!(reply.is_ok(), is_held);
                     if let Ok(Answer::Renewed(lock)) = reply {
-                        holders.values_mut().filter(|it| it.token == token).for_each(|it| *it = lock);
+                        let renewed = holders.values_mut().filter(|it| it.token == token);
+                        renewed.for_each(|it| *it = lock);
                         known.push(lock);
                     }
                 }
