@@ -1,7 +1,7 @@
 //! The locks of a frame: who holds them as the servers have it, and what their clients believe.
 
 use jangada_actors::{ClusterStatus, Condition};
-use jangada_files::{Answer, Query};
+use jangada_files::{Answer, LockToken, Query};
 use jangada_lab::replay::Replayer;
 use jangada_lab::run::Standing;
 
@@ -33,7 +33,7 @@ fn claim(it: &Standing) -> Claim {
             (false, false) => "lost",
         },
         stalled: it.stalled,
-        token: it.token.map(|token| token.index()),
+        token: it.token.map(LockToken::index),
         ttl: milliseconds(it.ttl),
         expiry: Moment(it.expiry),
     }
