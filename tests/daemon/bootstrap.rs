@@ -144,8 +144,8 @@ fn a_sole_founder_recovers_once_the_cluster_has_grown() {
     std::fs::remove_dir_all(cluster.data(1)).expect("it had a disk");
     cluster.serve(1, &founders);
     cluster.leader();
-    let found = cluster.get(1, "/v1/files/notes.txt?consistency=stale");
-    assert_eq!(found, Some((200, "precious".to_owned())));
+    let read = || cluster.get(1, "/v1/files/notes.txt?consistency=stale");
+    until("it has the file", || read().filter(|(_, content)| content == "precious"));
 }
 
 /// New users would wonder what has been lost.

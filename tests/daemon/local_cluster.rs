@@ -169,6 +169,8 @@ fn what_does_not_fit_is_refused_with_the_way_out() {
         "{refusal}"
     );
     assert_eq!(desk.cluster("status"), "S1 down\nS2 down\n");
+    desk.run("rm -r cluster/*/data");
+    assert!(desk.refusal("up").contains("has its data"));
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
     let Some((client, machines)) = network(path) else {
         return println!("skipped: only root can create network namespaces");
     };
-    let create = block(OPERATIONS, CREATE).replace("10.0.0.2,10.0.0.3", "10.0.0.2,third:7000");
+    let create = block(OPERATIONS, CREATE).replace("10.0.0.2,10.0.0.3", "fd00::2,third:7000");
     let printed = output_of(shell(&create, path));
     let printed: Vec<_> = printed.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     let (serve, for_clients) = printed.split_at(3);
@@ -104,12 +104,18 @@ fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
     output_of(client.shell(block(OPERATIONS, CLIENTS), path));
     assert!(run("unset JANGADA_TOKEN_FILE; ! jangada ls 2>&1").contains("token"));
     assert!(path.join("disk 2/lib/2/identity").is_file() && path.join("disk 3/3/data").is_dir());
+    assert!(!third.text().contains("do not reach this server"));
+    // The second machine has this address, too, but its certificate has not.
+    output_of(machines[1].shell("ip address add fd00::7/64 dev eth nodad", path));
+    let refusal = run("! jangada ls --endpoints 'https://[fd00::7]:3002' 2>&1");
+    assert!(refusal.contains("fd00::7") && refusal.contains("certificate"), "{refusal}");
 
     drop(first);
     let first = start_on_new_disk(1);
     all_vote();
     let own = "--consistency stale --endpoints https://10.0.0.1:3001";
-    assert_eq!(run(&format!("jangada cat notes.txt {own}")), "precious\n");
+    let read = format!("jangada cat notes.txt {own} || true");
+    until("it has the file", || (run(&read) == "precious\n").then_some(()));
 
     drop((first, second, third));
     let same = format!("exec {}", serve[0]);

@@ -249,7 +249,8 @@ impl Plan<'_> {
             let (folder, cluster) = (alone.folder(), self.cluster);
             lines.extend([
                 "\nA single server cannot tell a new cluster from a lost disk. Run this once, beside \
-                 its folder:".to_owned(),
+                 its folder\n(for systemd: as the user jangada, with --data /var/lib/jangada/1):"
+                    .to_owned(),
                 format!("  jangada init --id 1 --data {folder}/data --cluster {cluster} --voters 1"),
             ]);
         }

@@ -68,7 +68,11 @@ impl Folder {
         }
         let all =
             (1..=ServerId::MAX_NUMBER).map(|number| ServerFolder::new(path, ServerId(number)));
-        let servers = all.filter(|server| server.data().is_dir()).collect();
+        let servers: Vec<_> = all.filter(|server| server.data().is_dir()).collect();
+        if servers.is_empty() {
+            let path = path.display();
+            return Err(format!("no server in {path} has its data: remove it to begin anew"));
+        }
         let folder = Self { path: path.to_owned(), servers };
         match folder.contradiction(shape) {
             None => Ok(folder),

@@ -172,7 +172,9 @@ fn claim(path: &Path) -> Result<File> {
 fn is_script(pid: &str) -> bool {
     let line =
         pid.parse::<u32>().ok().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
-    line.is_some_and(|line| String::from_utf8_lossy(&line).contains("scripts/cluster\0"))
+    // After a restart, the number may be that of this very process.
+    let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
+    line.contains("scripts/cluster\0") && !line.contains("\0--script\0")
 }
 
 /// Begins to catch the signals that end `up`, and returns the future of the first.

@@ -1,7 +1,7 @@
 //! The addresses of a server: waiting for its names, and whether others can reach it there.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -193,8 +193,13 @@ impl<'a> Surroundings<'a> {
 
 /// The addresses of `HOST:PORT`, to which others are to connect.
 fn resolve_target(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let found = resolve(address)?;
-    if found[0].port() == 0 { Err(io::Error::other("there is no port 0")) } else { Ok(found) }
+    let mut found = resolve(address)?;
+    if found[0].port() == 0 {
+        return Err(io::Error::other("there is no port 0"));
+    }
+    // Debian gives a machine's own name this address, which says nothing about what others get.
+    found.retain(|it| !is_named(address) || it.ip() != Ipv4Addr::new(127, 0, 1, 1));
+    Ok(found)
 }
 
 /// The address of this machine from which it connects to this one.
