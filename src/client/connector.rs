@@ -15,6 +15,7 @@ use awc::http::Uri;
 use awc::http::header::{ACCEPT_ENCODING, AUTHORIZATION, HeaderValue, USER_AGENT};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -22,7 +23,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::endpoint::Endpoint;
 use super::error::Error;
-use super::probe;
+use super::{ipv6, probe};
 
 /// How long connecting may take, and then again the TLS handshake. Connecting is given up earlier
 /// if the machine is off and another server answers.
@@ -69,7 +70,9 @@ impl Service<ConnectInfo<Uri>> for TimedConnector {
             };
             tokio::select! {
                 biased;
-                connection = connection => connection.inspect(|it| keep_little_unsent(it.io_ref())),
+                connection = connection => {
+                    connection.inspect(|it| keep_little_unsent(it.io_ref())).map(ipv6::with_stand_in)
+                }
                 _ = timeout(connect_timeout, until_off) => {
                     let late = io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
                     Err(ConnectError::Io(late))
@@ -127,10 +130,14 @@ pub(super) fn http_clients(
     let mut tls = None;
     if endpoints.iter().any(Endpoint::is_secure) {
         let roots = authority.map_or_else(system_authorities, authorities_in)?;
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let provider = Arc::new(ring::default_provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
+        let verifier = ipv6::Verifier(verifier.build().expect("invariant: there is an authority"));
+        let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
-        tls = Some(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        tls = Some(Arc::new(config.with_no_client_auth()));
     }
     let authorization = token.map(bearer).transpose()?;
     // An unreachable machine must leave time to try others.

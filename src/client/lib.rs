@@ -59,6 +59,7 @@ mod endpoint;
 mod error;
 mod files;
 mod guard;
+mod ipv6;
 mod level;
 mod locks;
 mod probe;

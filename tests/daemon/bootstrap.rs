@@ -135,14 +135,20 @@ fn a_sole_founder_recovers_once_the_cluster_has_grown() {
     }
     let voters = serde_json::json!({ "voters": [1, 2, 3] });
     cluster.post_until_accepted("they are added", 1, "/v1/cluster/members", &voters);
-    cluster.leader();
+    until("the change is over", || {
+        (cluster.status(cluster.leader())?["changing"] == false).then_some(())
+    });
     with_runtime(async {
         patient(&cluster).await.load_bytes("notes.txt", "precious").await.expect("a write");
     });
-    until("both vote", || (cluster.status(2)?["changing"] == false).then_some(()));
-    cluster.kill(1);
+    (1..=3).for_each(|id| cluster.kill(id));
     std::fs::remove_dir_all(cluster.data(1)).expect("it had a disk");
     cluster.serve(1, &founders);
+    let members = until("it answers", || cluster.status(1))["members"].clone();
+    assert_eq!(members, serde_json::json!([]), "it is no cluster of its own");
+    for id in [2, 3] {
+        cluster.serve(id, &founders);
+    }
     cluster.leader();
     let read = || cluster.get(1, "/v1/files/notes.txt?consistency=stale");
     until("it has the file", || read().filter(|(_, content)| content == "precious"));
