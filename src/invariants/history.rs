@@ -6,6 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::lock_calls::LockCall;
+
 /// The content of a file, or a part of it.
 ///
 /// Serialized as a string with one character per byte (U+0000 to U+00FF), so that text remains
@@ -114,9 +116,12 @@ pub struct Call {
 
 /// All calls of all clients, timed by one clock. It grows with every call, including the contents;
 /// the recorder has to limit the number of calls.
+///
+/// One that is [read from JSON lines](Self::read_lines) may have calls on locks, too.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct History {
     calls: Vec<Call>,
+    lock_calls: Vec<LockCall>,
     latest: u64,
 }
 
@@ -157,6 +162,21 @@ impl History {
         Ok(())
     }
 
+    /// Adds a recorded call on a lock.
+    ///
+    /// # Errors
+    /// If it is answered before it is invoked.
+    #[doc(hidden)]
+    pub fn add_lock_call(&mut self, call: LockCall) -> Result<(), AnsweredBeforeInvoked> {
+        let answered = call.answer.as_ref().map_or(call.invoked, |answer| answer.at);
+        if answered < call.invoked {
+            return Err(AnsweredBeforeInvoked(Box::new(call.on_lock_file())));
+        }
+        self.latest = self.latest.max(answered);
+        self.lock_calls.push(call);
+        Ok(())
+    }
+
     /// Records an invocation, `now` nanoseconds after the beginning of the history. Events with the
     /// same time are recorded a nanosecond apart, in the order of the calls.
     pub fn invoke(&mut self, client: u64, operation: Operation, now: u64) -> PendingCall {
@@ -176,9 +196,19 @@ impl History {
         self.calls[place].answer = Some(Answer { at, outcome });
     }
 
-    /// All calls, in the order of recording.
+    /// All calls that involve no lock, in the order of recording.
     pub fn calls(&self) -> &[Call] {
         &self.calls
+    }
+
+    pub(super) fn lock_calls(&self) -> &[LockCall] {
+        &self.lock_calls
+    }
+
+    /// The number of all calls.
+    #[doc(hidden)]
+    pub fn count(&self) -> usize {
+        self.calls.len() + self.lock_calls.len()
     }
 
     fn moment(&mut self, now: u64) -> u64 {

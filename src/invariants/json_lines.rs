@@ -12,6 +12,15 @@
 //! `delete` (`name`) and `rename` (`from`, `to`); the outcomes are `done`, `{"observed":CONTENT}`,
 //! `no_such_file`, `name_exists`, `not_done` and `unknown`. Times are in nanoseconds, all by the
 //! same clock. A content is a string with one character, U+0000 to U+00FF, for each byte.
+//!
+//! The operations on locks are `take` (`lock`), `renew` and `release` (`lock`, `token`), and
+//! `fenced` (`lock`, `token`, and one of the operations above as `change`). A take has the outcome
+//! `{"token":NUMBER}`, or `name_exists` if the lock is held; the others may have `lock_lost`.
+//!
+//! ```json
+//! {"client":3,"operation":{"take":{"lock":"l"}},"invoked":1,"answer":{"at":2,"outcome":{"token":7}}}
+//! {"client":3,"operation":{"fenced":{"lock":"l","token":7,"change":{"delete":{"name":"a"}}}},"invoked":3,"answer":{"at":4,"outcome":"lock_lost"}}
+//! ```
 
 use std::io::{self, BufRead, Read, Write};
 use std::path::Path;
@@ -19,6 +28,7 @@ use std::path::Path;
 use jangada_text::{Limits, Line, Lines};
 
 use super::history::{Call, Content, History, Operation, Outcome};
+use super::lock_calls::{LockCall, LockOperation, LockOutcome};
 
 /// A line has room for a megabyte of content in which every byte is escaped.
 const LIMITS: Limits = Limits { bytes: 1 << 30, line: 8 << 20 };
@@ -32,13 +42,23 @@ const EXAMPLE: &str = concat!(
     r#""answer":{"at":9,"outcome":"no_such_file"}}"#
 );
 
+/// What a line has.
+enum AnyCall {
+    File(Call),
+    Lock(LockCall),
+}
+
 impl History {
-    /// Writes the calls as JSON lines, in the order of recording.
+    /// Writes the calls as JSON lines, in the order of recording; those on locks come last.
     ///
     /// # Errors
     /// If writing to `out` fails.
     pub fn write_lines(&self, mut out: impl Write) -> io::Result<()> {
         for call in self.calls() {
+            serde_json::to_writer(&mut out, call)?;
+            out.write_all(b"\n")?;
+        }
+        for call in self.lock_calls() {
             serde_json::to_writer(&mut out, call)?;
             out.write_all(b"\n")?;
         }
@@ -66,21 +86,25 @@ impl History {
             let line = line?;
             let failed = |why: String| io::Error::other(format!("line {}: {why}", line.number));
             let Some(call) = parse(&line).map_err(failed)? else { continue };
-            bytes += contents(&call).map(|content| content.0.len()).sum::<usize>();
-            if history.calls().len() == max_calls || bytes > MAX_CONTENT {
+            bytes += call.content_bytes();
+            if history.count() == max_calls || bytes > MAX_CONTENT {
                 return Err(failed(format!(
                     "{MAX_CALLS} calls and {MAX_CONTENT} bytes of contents are the limit of a \
                      history"
                 )));
             }
-            history.add(call).map_err(|error| failed(error.to_string()))?;
+            let added = match call {
+                AnyCall::File(call) => history.add(call),
+                AnyCall::Lock(call) => history.add_lock_call(call),
+            };
+            added.map_err(|error| failed(error.to_string()))?;
         }
         Ok(history)
     }
 }
 
 /// Returns the call in a line, unless it is blank.
-fn parse(line: &Line) -> Result<Option<Call>, String> {
+fn parse(line: &Line) -> Result<Option<AnyCall>, String> {
     let text = jangada_text::trim(&line.text);
     if text.is_empty() {
         return Ok(None);
@@ -88,7 +112,11 @@ fn parse(line: &Line) -> Result<Option<Call>, String> {
     if line.guessed {
         return Err("cannot be read: it is not UTF-8; save the history as UTF-8".to_owned());
     }
-    serde_json::from_str(text).map(Some).map_err(|error| {
+    let call = match serde_json::from_str(text) {
+        Err(_) if is_about_a_lock(text) => serde_json::from_str(text).map(AnyCall::Lock),
+        call => call.map(AnyCall::File),
+    };
+    call.map(Some).map_err(|error| {
         // In a string such a blank is content, so it cannot simply be replaced.
         let rest = text.get(error.column().saturating_sub(1)..).unwrap_or_default();
         match rest.chars().next().filter(|it| !it.is_ascii() && jangada_text::is_blank(*it)) {
@@ -102,8 +130,34 @@ fn parse(line: &Line) -> Result<Option<Call>, String> {
     })
 }
 
-fn contents(call: &Call) -> impl Iterator<Item = &Content> {
-    let (written, expected) = match &call.operation {
+fn is_about_a_lock(text: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(text).is_ok_and(|call| {
+        LockOperation::NAMES.iter().any(|name| call["operation"].get(name).is_some())
+    })
+}
+
+impl AnyCall {
+    fn content_bytes(&self) -> usize {
+        let (operation, outcome) = match self {
+            Self::File(call) => (Some(&call.operation), Some(call.outcome())),
+            Self::Lock(call) => (
+                call.operation.change(),
+                match call.outcome() {
+                    LockOutcome::Other(outcome) => Some(outcome),
+                    LockOutcome::Token(_) | LockOutcome::LockLost => None,
+                },
+            ),
+        };
+        let observed = match outcome {
+            Some(Outcome::Observed(content)) => Some(content),
+            _ => None,
+        };
+        operation.into_iter().flat_map(contents).chain(observed).map(|it| it.0.len()).sum()
+    }
+}
+
+fn contents(operation: &Operation) -> impl Iterator<Item = &Content> {
+    let (written, expected) = match operation {
         Operation::Create { content, .. }
         | Operation::Append { content, .. }
         | Operation::AppendBoth { content, .. } => (Some(content), None),
@@ -112,11 +166,7 @@ fn contents(call: &Call) -> impl Iterator<Item = &Content> {
             (None, None)
         }
     };
-    let observed = match call.outcome() {
-        Outcome::Observed(content) => Some(content),
-        _ => None,
-    };
-    written.into_iter().chain(expected).chain(observed)
+    written.into_iter().chain(expected)
 }
 
 #[cfg(test)]
@@ -172,7 +222,11 @@ mod tests {
             .filter_map(|line| line.strip_prefix("//! {"))
             .map(|line| format!("{{{line}\n"))
             .collect();
-        assert_eq!(History::read_lines(text.as_bytes()).expect("calls").calls().len(), 3);
+        let history = History::read_lines(text.as_bytes()).expect("calls");
+        assert_eq!((history.calls().len(), history.count()), (3, 5));
+        let mut written = Vec::new();
+        history.write_lines(&mut written).expect("memory takes it");
+        assert_eq!(written, text.as_bytes());
     }
 
     #[test]
@@ -182,7 +236,17 @@ mod tests {
             let text = [good.as_bytes(), b"\n\n", text].concat();
             History::read_lines(&text[..]).expect_err("is no history").to_string()
         };
-        let cases: [(&str, &str); 7] = [
+        let cases: [(&str, &str); 9] = [
+            (
+                &good.replace(r#"read":{"name"#, r#"renew":{"lock"#),
+                "line 3: this is not a call: missing field `token`",
+            ),
+            (
+                &good
+                    .replace(r#"read":{"name"#, r#"take":{"lock"#)
+                    .replace("null", r#"{"at":4,"outcome":{"token":7}}"#),
+                "line 3: client 1: create a (lock) \"token 7\": done, 0.000005 ms to 0.000004 ms: ",
+            ),
             ("seen", "line 3: this is not a call: expected value"),
             (r#"{"client":1}"#, "line 3: this is not a call: missing field `operation`"),
             (&good[..40], "line 3: this is not a call: EOF"),

@@ -31,6 +31,7 @@ mod json_lines;
 mod leader_append_only;
 mod leader_completeness;
 mod linearizable;
+mod lock_calls;
 mod log_matching;
 mod memory_bounds;
 mod monitor;
@@ -53,6 +54,7 @@ pub use violation::{Property, Violation};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use fact::{DiskState, EntryDigest, Fact};
+pub use lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
 pub use monitor::Monitor;
 pub use one_vote_a_term::vote_in;
 pub use violation::panic_message;

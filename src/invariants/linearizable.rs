@@ -7,6 +7,7 @@
 //! search short (see `search`). If it takes too long anyway, it ends with the verdict "undecided".
 
 mod books;
+mod locks;
 mod model;
 mod required_calls;
 mod search;
@@ -16,7 +17,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use self::model::{Model, touched};
+use self::locks::LockUse;
+use self::model::{Model, Recorded, touched};
 use self::search::{Multiplicity, Search};
 use super::history::{Call, Content, History, Outcome};
 
@@ -32,6 +34,9 @@ pub struct Summary {
 }
 
 /// Evidence that a history is not linearizable.
+///
+/// A lock appears as the file `NAME (lock)`, whose content is its token, and a fenced change as two
+/// calls at the same times: a read of that file, and the change.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub struct NotLinearizable {
     /// The longest order found for the calls on a file, or on several files that are linked by
@@ -79,7 +84,8 @@ const FIRST_PATIENCE: usize = 1 << 13;
 
 /// Checks that every call on a file behaved as if it took effect at one instant between its
 /// invocation and its response (Herlihy and Wing 1990). A call with an unknown outcome may have
-/// taken effect at any time since its invocation, or never.
+/// taken effect at any time since its invocation, or never. A lock may expire at any time; each
+/// holder has a higher token than the one before, and no call with an earlier token succeeds.
 ///
 /// A verdict is definite. It takes a fraction of a second for ten thousand calls by twenty clients
 /// with one in ten outcomes unknown. The problem is NP-complete, however. Hard cases are files
@@ -95,13 +101,14 @@ const FIRST_PATIENCE: usize = 1 << 13;
 /// files, the longest order found, and the calls that do not fit.
 /// [`LinearizabilityError::Undecided`] if the search gave up, with the files concerned.
 pub fn check_linearizable(history: &History) -> Result<Summary, LinearizabilityError> {
-    let most = MAX_CONFIGURATIONS.saturating_add(history.calls().len().saturating_mul(8));
+    let most = MAX_CONFIGURATIONS.saturating_add(history.count().saturating_mul(8));
     check_within(history, most).0
 }
 
 /// Checks a history within `most` configurations. Also returns how many were entered.
 fn check_within(history: &History, most: usize) -> (Result<Summary, LinearizabilityError>, usize) {
-    let groups = partition_by_files(history);
+    let locks: Vec<_> = history.lock_calls().iter().filter_map(LockUse::of).collect();
+    let groups = partition_by_files(history.calls(), &locks);
     let mut left = most;
     let mut open: Vec<_> = groups.iter().map(|calls| Model::new(calls)).collect();
     let files = open.iter().map(|model| model.names.len()).sum();
@@ -126,12 +133,12 @@ fn check_within(history: &History, most: usize) -> (Result<Summary, Linearizabil
         })
     };
     if open.is_empty() {
-        let (calls, unknown) = count(&mut history.calls().iter());
-        return (Ok(Summary { calls, unknown, files }), most - left);
+        let (_, unknown) = count(&mut groups.iter().flatten().map(|it| it.call));
+        return (Ok(Summary { calls: history.count(), unknown, files }), most - left);
     }
     let names: BTreeSet<_> = open.iter().flat_map(|model| &model.names).copied().collect();
-    let concerned = |call: &&&Call| touched(call).any(|name| names.contains(name));
-    let (calls, unknown) = count(&mut groups.iter().flatten().filter(concerned).copied());
+    let concerned = |call: &&Recorded<'_>| call.touched().any(|name| names.contains(name));
+    let (calls, unknown) = count(&mut groups.iter().flatten().filter(concerned).map(|it| it.call));
     let files = names.iter().map(|name| (*name).to_owned()).collect();
     let undecided = Undecided { files, calls, unknown, configurations: most - left };
     (Err(undecided.into()), most - left)
@@ -160,18 +167,18 @@ fn explain(model: &Model<'_>, patience: usize, left: &mut usize) -> Result<bool,
 
 /// Groups the calls that may have taken effect, so that calls in different groups are about
 /// different files. The groups are in the order of their first names.
-fn partition_by_files(history: &History) -> Vec<Vec<&Call>> {
-    let calls = history.calls().iter().filter(|call| *call.outcome() != Outcome::NotDone);
+fn partition_by_files<'h>(calls: &'h [Call], locks: &'h [LockUse]) -> Vec<Vec<Recorded<'h>>> {
+    let calls = calls.iter().filter(|call| *call.outcome() != Outcome::NotDone);
+    let calls = calls.map(Recorded::from).chain(locks.iter().map(Recorded::from));
     let mut groups = Groups::default();
     for call in calls.clone() {
-        let mut names = touched(call);
-        if let Some(first) = names.next() {
-            groups.join(first, names.next().unwrap_or(first));
+        if let Some(first) = call.touched().next() {
+            call.touched().for_each(|name| groups.join(first, name));
         }
     }
-    let mut found: BTreeMap<usize, Vec<&Call>> = BTreeMap::new();
+    let mut found: BTreeMap<usize, Vec<Recorded<'h>>> = BTreeMap::new();
     for call in calls {
-        for name in touched(call).take(1) {
+        for name in call.touched().take(1) {
             found.entry(groups.of(name)).or_default().push(call);
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::model::{Effect, Step};
+use super::model::Step;
 
 /// The invocations and responses of the unplaced calls by time: a doubly linked list from which a
 /// call can be removed, and to which it can be restored, in constant time (in reverse order).
@@ -93,9 +93,9 @@ pub(super) struct Unknowns {
 impl Unknowns {
     pub(super) fn new(first: usize, unknown: &[Step<'_>]) -> Self {
         let mut successors = vec![None; unknown.len()];
-        let mut earliest: BTreeMap<Effect<'_>, usize> = BTreeMap::new();
+        let mut earliest: BTreeMap<_, usize> = BTreeMap::new();
         for (place, step) in unknown.iter().enumerate().rev() {
-            successors[place] = earliest.insert(step.effect, first + place);
+            successors[place] = earliest.insert(step.kind(), first + place);
         }
         let fresh: BTreeSet<usize> = earliest.into_values().collect();
         let leads = (0..unknown.len()).map(|place| fresh.contains(&(first + place))).collect();

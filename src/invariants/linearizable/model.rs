@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::locks::{Lock, LockEffect, LockUse};
 use crate::history::{Call, Content, Operation, Outcome};
 
 /// The state of a file, as far as the history can distinguish it.
@@ -20,9 +21,11 @@ pub(super) enum Slot {
     Unobserved,
     /// Its content is the first `len` bytes of the observed contents `first..end`.
     Prefix { first: usize, end: usize, len: usize },
+    /// It is a lock that some call has involved.
+    Lock(Lock),
 }
 
-/// What a call changes and reveals. Calls with equal effects are interchangeable.
+/// What a call changes and reveals.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Effect<'h> {
     /// Only reveals whether the file exists.
@@ -41,6 +44,8 @@ pub(super) enum Effect<'h> {
     Delete { name: usize },
     /// Renames the file.
     Rename { from: usize, to: usize },
+    /// Involves a lock, and no file.
+    Lock { name: usize, effect: LockEffect },
     /// A response that is impossible in any state.
     Impossible { name: usize },
 }
@@ -48,11 +53,23 @@ pub(super) enum Effect<'h> {
 /// The slots that an effect changes, at most two.
 pub(super) type Changes = [Option<(usize, Slot)>; 2];
 
+/// A call of the history.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recorded<'h> {
+    /// The call on files; if there is none, the one on the file that stands for the lock.
+    pub(super) call: &'h Call,
+    lock: Option<&'h LockUse>,
+}
+
+/// The lock that a change depends on, and what it must reveal.
+pub(super) type Fence = (usize, LockEffect);
+
 /// A call that took effect, or may have.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step<'h> {
-    pub(super) call: &'h Call,
+    pub(super) recorded: Recorded<'h>,
     pub(super) effect: Effect<'h>,
+    pub(super) fence: Option<Fence>,
     pub(super) invoked: u64,
     /// The time of the response; `u64::MAX` if the outcome is unknown.
     pub(super) returned: u64,
@@ -70,11 +87,12 @@ pub(super) struct Model<'h> {
 }
 
 impl<'h> Model<'h> {
-    pub(super) fn new(calls: &[&'h Call]) -> Self {
-        let names: BTreeSet<_> = calls.iter().flat_map(|call| touched(call)).collect();
+    pub(super) fn new(calls: &[Recorded<'h>]) -> Self {
+        let names: BTreeSet<_> = calls.iter().flat_map(Recorded::touched).collect();
         let names: Vec<_> = names.into_iter().collect();
         let observed: BTreeSet<&[u8]> = calls
             .iter()
+            .filter_map(Recorded::on_files)
             .filter_map(|call| match (&call.operation, call.outcome()) {
                 (_, Outcome::Observed(content)) => Some(&content.0[..]),
                 (Operation::AppendIf { holds, .. }, _) => Some(&holds.0[..]),
@@ -84,18 +102,24 @@ impl<'h> Model<'h> {
         let observed: Vec<_> = observed.into_iter().collect();
         let mut model = Self { names, answered: Vec::new(), unknown: Vec::new(), observed };
         let windows = Windows::new(&model.observed);
-        for call in calls {
-            let effect = model.effect(call, &windows);
-            let invoked = call.invoked;
+        for &recorded in calls {
+            let call = recorded.call;
+            let lock =
+                recorded.lock.map(|it| (model.place(it.on_lock.operation.name()), it.effect));
+            let (effect, fence) = match (lock, recorded.on_files()) {
+                (Some((name, effect)), None) => (Effect::Lock { name, effect }, None),
+                _ => (model.effect(call, &windows), lock),
+            };
+            let step = Step { recorded, effect, fence, invoked: call.invoked, returned: u64::MAX };
             match &call.answer {
                 Some(answer) if answer.outcome != Outcome::Unknown => {
-                    model.answered.push(Step { call, effect, invoked, returned: answer.at });
+                    model.answered.push(Step { returned: answer.at, ..step });
                 }
                 // Calls that change nothing need not be placed, nor those that could at most hide a
                 // content from reads.
                 _ if effect.changes_nothing() => {}
                 _ if effect.hides() => {}
-                _ => model.unknown.push(Step { call, effect, invoked, returned: u64::MAX }),
+                _ => model.unknown.push(step),
             }
         }
         model.answered.sort_by_key(|step| step.invoked);
@@ -103,10 +127,13 @@ impl<'h> Model<'h> {
         model
     }
 
-    /// The changes by this effect; `None` if the call cannot have had its outcome in this state.
-    pub(super) fn apply(&self, effect: Effect<'h>, slots: &[Slot]) -> Option<Changes> {
+    /// The changes by this call; `None` if it cannot have had its outcome in this state.
+    pub(super) fn apply(&self, step: &Step<'h>, slots: &[Slot]) -> Option<Changes> {
+        if let Some((name, fence)) = step.fence {
+            fence.apply(slots[name].lock())?;
+        }
         let exists = |name: usize| slots[name] != Slot::Absent;
-        let (possible, changes) = match effect {
+        let (possible, changes) = match step.effect {
             Effect::Exists { name, exists: expected } => (exists(name) == expected, [None, None]),
             Effect::Read { name, rank } => (self.is_observed(slots[name], rank), [None, None]),
             Effect::Create { name, slot, replace } => {
@@ -128,15 +155,21 @@ impl<'h> Model<'h> {
             Effect::Rename { from, to } => {
                 (exists(from) && !exists(to), [Some((from, Slot::Absent)), Some((to, slots[from]))])
             }
+            Effect::Lock { name, effect } => {
+                let lock = effect.apply(slots[name].lock())?;
+                (true, [(lock != slots[name].lock()).then_some((name, Slot::Lock(lock))), None])
+            }
             Effect::Impossible { .. } => (false, [None, None]),
         };
         possible.then_some(changes)
     }
 
+    fn place(&self, name: &str) -> usize {
+        self.names.binary_search(&name).expect("invariant: the model names every file it has")
+    }
+
     fn effect(&self, call: &'h Call, windows: &Windows) -> Effect<'h> {
-        let place = |name: &str| {
-            self.names.binary_search(&name).expect("invariant: the model names every file it has")
-        };
+        let place = |name: &str| self.place(name);
         let rank = |content: &Content| {
             let rank = self.observed.binary_search(&&content.0[..]);
             rank.expect("invariant: observed holds every content and every condition")
@@ -209,6 +242,53 @@ impl<'h> Model<'h> {
     }
 }
 
+impl<'h> From<&'h Call> for Recorded<'h> {
+    fn from(call: &'h Call) -> Self {
+        Self { call, lock: None }
+    }
+}
+
+impl<'h> From<&'h LockUse> for Recorded<'h> {
+    fn from(lock: &'h LockUse) -> Self {
+        Self { call: lock.change.as_ref().unwrap_or(&lock.on_lock), lock: Some(lock) }
+    }
+}
+
+impl<'h> Recorded<'h> {
+    /// What it does to files, as opposed to locks.
+    pub(super) fn on_files(&self) -> Option<&'h Call> {
+        self.lock.map_or(Some(self.call), |lock| lock.change.as_ref())
+    }
+
+    /// The calls that stand for it in an error.
+    pub(super) fn evidence(&self) -> impl Iterator<Item = &'h Call> + use<'h> {
+        self.lock.map(|lock| &lock.on_lock).into_iter().chain(self.on_files())
+    }
+
+    /// The files and the lock that it changes or reveals something about.
+    pub(super) fn touched(&self) -> impl Iterator<Item = &'h str> + use<'h> {
+        self.evidence().flat_map(touched)
+    }
+}
+
+impl<'h> Step<'h> {
+    /// Calls of the same kind are interchangeable.
+    pub(super) fn kind(&self) -> (Effect<'h>, Option<Fence>) {
+        (self.effect, self.fence)
+    }
+
+    /// The names of its effect, and that of its fence.
+    pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
+        self.effect.names().chain(self.fence.map(|(name, _)| name))
+    }
+
+    /// Whether it involves several names.
+    pub(super) fn ties(&self) -> bool {
+        self.fence.is_some()
+            || matches!(self.effect, Effect::Rename { .. } | Effect::AppendBoth { .. })
+    }
+}
+
 impl Effect<'_> {
     /// The names that the call changes or reveals something about.
     pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
@@ -221,6 +301,7 @@ impl Effect<'_> {
             | Self::Append { name, .. }
             | Self::AppendIf { name, .. }
             | Self::Delete { name }
+            | Self::Lock { name, .. }
             | Self::Impossible { name } => (name, None),
             Self::AppendBoth { names: [name, other], .. } => (name, Some(other)),
             Self::Rename { from, to } => (from, Some(to)),
@@ -250,27 +331,30 @@ impl Effect<'_> {
         matches!(self, Self::Append { .. } | Self::AppendIf { .. } | Self::AppendBoth { .. })
     }
 
-    /// Whether it involves two files.
-    pub(super) fn ties(&self) -> bool {
-        matches!(self, Self::Rename { .. } | Self::AppendBoth { .. })
-    }
-
     /// Whether it leaves every state unchanged.
     pub(super) fn changes_nothing(&self) -> bool {
         match self {
             Self::Exists { .. } | Self::Read { .. } | Self::Impossible { .. } => true,
             Self::Rename { from, to } => from == to,
+            Self::Lock { effect, .. } => effect.changes_nothing(),
             _ => false,
         }
     }
 }
 
 impl Slot {
+    fn lock(self) -> Lock {
+        match self {
+            Self::Lock(lock) => lock,
+            _ => Lock::default(),
+        }
+    }
+
     /// The content, if it is a prefix of an observed one.
     pub(super) fn bytes<'h>(self, observed: &[&'h [u8]]) -> Option<&'h [u8]> {
         match self {
             Self::Prefix { first, len, .. } => Some(&observed[first][..len]),
-            Self::Absent | Self::Unobserved => None,
+            Self::Absent | Self::Unobserved | Self::Lock(_) => None,
         }
     }
 
@@ -280,7 +364,7 @@ impl Slot {
         super::tests::count_work();
         match self {
             Self::Prefix { first, end, .. } => first..end,
-            Self::Absent | Self::Unobserved => 0..0,
+            Self::Absent | Self::Unobserved | Self::Lock(_) => 0..0,
         }
     }
 
@@ -288,7 +372,7 @@ impl Slot {
     pub(super) fn len(self) -> usize {
         match self {
             Self::Prefix { len, .. } => len,
-            Self::Absent | Self::Unobserved => 0,
+            Self::Absent | Self::Unobserved | Self::Lock(_) => 0,
         }
     }
 

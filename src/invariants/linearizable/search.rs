@@ -237,7 +237,7 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Places the call if it fits. Returns whether it does.
     fn place(&mut self, step: usize) -> bool {
-        let Some(changes) = self.model.apply(self.steps[step].effect, &self.slots) else {
+        let Some(changes) = self.model.apply(&self.steps[step], &self.slots) else {
             return false;
         };
         let before = changes.map(|change| change.map(|(name, _)| (name, self.slots[name])));
@@ -341,7 +341,8 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Whether the content of the file will never be observed, not even after more appends.
     fn is_unobservable(&self, slot: Slot) -> bool {
-        slot != Slot::Absent && self.awaited_among(slot.ranks()).next().is_none()
+        matches!(slot, Slot::Unobserved | Slot::Prefix { .. })
+            && self.awaited_among(slot.ranks()).next().is_none()
     }
 
     /// The first of these contents that are yet to be read.
@@ -359,7 +360,7 @@ impl<'m, 'h> Search<'m, 'h> {
     /// The calls with unknown outcome to try next, the one invoked first at the end.
     fn unknown_choices(&self, scope: &[usize]) -> Vec<usize> {
         let mut choices = self.fitting(self.open_unknowns(), scope);
-        choices.retain(|step| self.helps(self.steps[*step].effect));
+        choices.retain(|step| self.helps(&self.steps[*step]));
         choices.sort_unstable_by(|one, other| other.cmp(one));
         choices
     }
@@ -374,25 +375,24 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// For each effect among the calls that fit, the call answered first.
     fn fitting(&self, steps: impl Iterator<Item = usize>, scope: &[usize]) -> Vec<usize> {
-        let mut best: BTreeMap<Effect<'h>, usize> = BTreeMap::new();
-        for step in steps.filter(|step| {
-            self.steps[*step].effect.names().any(|name| scope.binary_search(&name).is_ok())
-        }) {
-            let Step { effect, returned, .. } = self.steps[step];
-            let kept = best.entry(effect).or_insert(step);
-            if returned < self.steps[*kept].returned {
+        let mut best: BTreeMap<_, usize> = BTreeMap::new();
+        for step in steps
+            .filter(|step| self.steps[*step].names().any(|name| scope.binary_search(&name).is_ok()))
+        {
+            let kept = best.entry(self.steps[step].kind()).or_insert(step);
+            if self.steps[step].returned < self.steps[*kept].returned {
                 *kept = step;
             }
         }
-        best.retain(|effect, _| self.model.apply(*effect, &self.slots).is_some());
+        best.retain(|_, step| self.model.apply(&self.steps[*step], &self.slots).is_some());
         best.into_values().collect()
     }
 
     /// Whether a call with unknown outcome is worth placing. Merely hiding a content from reads is
     /// not.
-    fn helps(&self, effect: Effect<'h>) -> bool {
-        let changes = self.model.apply(effect, &self.slots).into_iter().flatten().flatten();
-        let hides = |slot| effect.appends() && slot == Slot::Unobserved;
+    fn helps(&self, step: &Step<'h>) -> bool {
+        let changes = self.model.apply(step, &self.slots).into_iter().flatten().flatten();
+        let hides = |slot| step.effect.appends() && slot == Slot::Unobserved;
         changes.into_iter().any(|(name, slot)| self.slots[name] != slot && !hides(slot))
     }
 
@@ -400,19 +400,19 @@ impl<'m, 'h> Search<'m, 'h> {
     ///
     /// A call with unknown outcome that has just been placed could be placed later instead, as long
     /// as none of the calls in between involve its files. So the next call must do so, or must
-    /// involve the other name of a rename, or of an append to two files, that does. Such a call may
-    /// need more than one call before it.
+    /// involve another name of a rename, of an append to two files, or of a fenced change, that
+    /// does. Such a call may need more than one call before it.
     ///
     /// Otherwise, some call must be placed before the first response that is due. Calls on names
     /// that no call links to those of the due one can be placed after it instead.
     fn scope(&self, unused: Option<usize>) -> Vec<usize> {
         let from = unused.unwrap_or_else(|| self.events.first_answered());
-        let mut scope: BTreeSet<usize> = self.steps[from].effect.names().collect();
+        let mut scope: BTreeSet<usize> = self.steps[from].names().collect();
         let open = self.events.candidates().chain(self.open_unknowns());
-        let ties: Vec<_> = open.map(|step| self.steps[step].effect).filter(Effect::ties).collect();
+        let ties: Vec<_> = open.map(|step| &self.steps[step]).filter(|it| it.ties()).collect();
         loop {
             let tied = ties.iter().filter(|tie| tie.names().any(|name| scope.contains(&name)));
-            let (tied, size): (Vec<_>, _) = (tied.flat_map(Effect::names).collect(), scope.len());
+            let (tied, size): (Vec<_>, _) = (tied.flat_map(|it| it.names()).collect(), scope.len());
             scope.extend(tied);
             if unused.is_some() || scope.len() == size {
                 return scope.into_iter().collect();
@@ -441,7 +441,7 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 
     fn share(&self, step: usize, other: Option<usize>) -> bool {
-        let names = |step: usize| self.steps[step].effect.names();
+        let names = |step: usize| self.steps[step].names();
         other.is_some_and(|other| names(step).any(|name| names(other).any(|other| other == name)))
     }
 
@@ -534,15 +534,24 @@ impl<'m, 'h> Search<'m, 'h> {
             let Some(step) = self.answered_choices(&everywhere).pop() else { break };
             self.place(step);
         }
-        let call = |step: usize| self.steps[step].call.clone();
-        let placed: Vec<_> = self.trail.iter().map(|placed| call(placed.step)).collect();
-        let unplaced = self.events.candidates().map(call).collect();
+        let calls = |step: usize| self.steps[step].recorded.evidence().cloned();
+        let trail = || self.trail.iter().map(|placed| placed.step);
         let mut files = BTreeMap::new();
-        for call in &placed {
+        for call in trail().filter_map(|step| self.steps[step].recorded.on_files()) {
             call.operation.perform(&mut files);
         }
-        let files = files.into_iter().map(|(name, content)| (name, content.into())).collect();
-        NotLinearizable { files, placed, unplaced, answered: self.answered }
+        let locks =
+            self.model.names.iter().zip(&self.slots).filter_map(|(name, slot)| match slot {
+                Slot::Lock(lock) => Some(((*name).to_owned(), lock.content()?)),
+                _ => None,
+            });
+        let files = files.into_iter().map(|(name, content)| (name, content.into()));
+        NotLinearizable {
+            files: files.chain(locks).collect(),
+            placed: trail().flat_map(calls).collect(),
+            unplaced: self.events.candidates().flat_map(calls).collect(),
+            answered: self.model.answered.iter().flat_map(|step| step.recorded.evidence()).count(),
+        }
     }
 }
 
@@ -556,6 +565,10 @@ fn slot_key(name: usize, slot: Slot) -> u128 {
         Slot::Absent => key([1, name, 0, 0, 0]),
         Slot::Unobserved => key([2, name, 0, 0, 0]),
         Slot::Prefix { first, end, len } => key([3, name, first, end, len]),
+        Slot::Lock(lock) => {
+            let [kind, high, low] = lock.numbers();
+            key([5, name, kind, high, low])
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! to be obviously correct.
 
 mod growth;
+mod locks;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +13,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 pub(super) use self::growth::count_work;
-use super::model::Model;
+use super::model::{Model, Recorded};
 use super::search::{Linearization, Multiplicity, Search};
 use super::{
     LinearizabilityError, NotLinearizable, Undecided, check_linearizable, check_within,
@@ -414,7 +415,7 @@ fn repeating_an_unknown_delete_is_reported() {
 }
 
 fn search_with_repeats(calls: &[Call]) -> Result<Linearization, NotLinearizable> {
-    let model = Model::new(&calls.iter().collect::<Vec<_>>());
+    let model = Model::new(&calls.iter().map(Recorded::from).collect::<Vec<_>>());
     Search::new(&model, Multiplicity::Unlimited).run(usize::MAX).0.expect("patience without end")
 }
 
@@ -554,8 +555,8 @@ proptest! {
         let calls = small_history(&mut rng, distinct);
         let right = is_linearizable_by_brute_force(&calls);
         prop_assert_eq!(check(&calls).is_ok(), right, "{:#?}", calls);
-        for group in partition_by_files(&History::from_calls(calls.clone()).expect("in order")) {
-            let group: Vec<Call> = group.into_iter().cloned().collect();
+        for group in partition_by_files(&calls, &[]) {
+            let group: Vec<Call> = group.iter().map(|it| it.call.clone()).collect();
             match search_with_repeats(&group) {
                 Ok(explained) if explained.each_once => {
                     prop_assert!(is_linearizable_by_brute_force(&group));

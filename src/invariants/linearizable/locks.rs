@@ -1,0 +1,123 @@
+//! Locks, reduced to what the search has to compare.
+//!
+//! A lock may expire at any moment, so nothing is lost by letting it expire only when a call needs
+//! that: right before the next take, or before the call that finds it lost. Expiries therefore need
+//! no place of their own in the order, and neither do releases of unknown outcome.
+
+use crate::history::{Call, Content, Outcome};
+use crate::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
+
+/// The state of a lock.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Lock {
+    /// The latest token that a client was told.
+    latest: Option<u64>,
+    holder: Holder,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum Holder {
+    #[default]
+    Nobody,
+    /// The client with the latest token.
+    Latest,
+    /// A client whose take has an unknown outcome.
+    Unaware,
+}
+
+/// What a call does to a lock, and reveals about it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum LockEffect {
+    /// Takes it, with this token if the client was told.
+    Take(Option<u64>),
+    /// Reveals that somebody holds it.
+    Busy,
+    /// Reveals that it has this token.
+    Holds(u64),
+    /// Reveals that it does not have this token.
+    Lost(u64),
+    Release(u64),
+    /// Nothing that an expiry could not do as well.
+    Nothing,
+    /// A response that is impossible in any state.
+    Impossible,
+}
+
+/// A call on a lock, as the search needs it.
+#[derive(Debug)]
+pub(super) struct LockUse {
+    pub(super) effect: LockEffect,
+    pub(super) on_lock: Call,
+    /// The change that it fences, unless the lock was lost.
+    pub(super) change: Option<Call>,
+}
+
+impl LockUse {
+    /// Returns nothing for a call that never entered the log.
+    pub(super) fn of(call: &LockCall) -> Option<Self> {
+        use LockOperation::{Fenced, Release, Renew, Take};
+        use LockOutcome::{LockLost, Other, Token};
+        let mut fenced = None;
+        let effect = match (&call.operation, call.outcome()) {
+            (_, Other(Outcome::NotDone)) => return None,
+            (Take { .. }, Token(token)) => LockEffect::Take(Some(*token)),
+            (Take { .. }, Other(Outcome::Unknown)) => LockEffect::Take(None),
+            (Take { .. }, Other(Outcome::NameExists)) => LockEffect::Busy,
+            (Renew { token, .. } | Release { token, .. } | Fenced { token, .. }, LockLost) => {
+                LockEffect::Lost(*token)
+            }
+            (Renew { token, .. }, Other(Outcome::Done)) => LockEffect::Holds(*token),
+            (Release { token, .. }, Other(Outcome::Done)) => LockEffect::Release(*token),
+            (Renew { .. } | Release { .. }, Other(Outcome::Unknown)) => LockEffect::Nothing,
+            (Fenced { token, change, .. }, Other(outcome)) => {
+                fenced = Some(call.as_call(change.clone(), outcome.clone()));
+                LockEffect::Holds(*token)
+            }
+            _ => LockEffect::Impossible,
+        };
+        Some(Self { effect, on_lock: call.on_lock_file(), change: fenced })
+    }
+}
+
+impl LockEffect {
+    /// The state after it; `None` if the call cannot have had its outcome in this one.
+    pub(super) fn apply(self, lock: Lock) -> Option<Lock> {
+        let holds = |token| lock == Lock { latest: Some(token), holder: Holder::Latest };
+        let free = Lock { holder: Holder::Nobody, ..lock };
+        match self {
+            Self::Take(None) => Some(Lock { holder: Holder::Unaware, ..lock }),
+            Self::Take(latest) => {
+                (latest > lock.latest).then_some(Lock { latest, holder: Holder::Latest })
+            }
+            Self::Busy => (lock.holder != Holder::Nobody).then_some(lock),
+            Self::Holds(token) => holds(token).then_some(lock),
+            Self::Lost(token) => Some(if holds(token) { free } else { lock }),
+            Self::Release(token) => holds(token).then_some(free),
+            Self::Nothing => Some(lock),
+            Self::Impossible => None,
+        }
+    }
+
+    pub(super) fn changes_nothing(self) -> bool {
+        matches!(self, Self::Busy | Self::Holds(_) | Self::Nothing | Self::Impossible)
+    }
+}
+
+impl Lock {
+    /// The content of its file in an error, if it is held.
+    pub(super) fn content(self) -> Option<Content> {
+        match self.holder {
+            Holder::Nobody => None,
+            Holder::Latest => self.latest.map(token_text),
+            Holder::Unaware => Some(Content::default()),
+        }
+    }
+
+    /// Numbers that differ between any two states.
+    pub(super) fn numbers(self) -> [usize; 3] {
+        let latest = self.latest.unwrap_or_default();
+        let kind = 2 * self.holder as usize + usize::from(self.latest.is_some());
+        // In halves, because a `usize` of WebAssembly has 32 bits.
+        [kind, (latest >> 32) as usize, latest as u32 as usize]
+    }
+}
