@@ -7,13 +7,14 @@
 
 use std::sync::Arc;
 
-use jangada_raft::{Configuration, Index, Position, RoleKind, ServerId, Term};
+use jangada_raft::{Configuration, Index, Position, RoleKind, ServerId, Term, Time};
 
 use super::acknowledged_is_kept::AcknowledgedIsKept;
 use super::cluster::{Cluster, Vote};
 use super::election_safety::ElectionSafety;
 use super::fresh_reads::FreshReads;
 use super::leader_completeness::LeaderCompleteness;
+use super::locks::{LockFact, Locks};
 use super::log_matching::LogMatching;
 use super::one_vote_a_term::OneVoteATerm;
 use super::sessions_apply_once::SessionsApplyOnce;
@@ -29,7 +30,7 @@ use super::{
 ///
 /// Its memory usage grows with the number of entries ever logged: 16 bytes for each entry of each
 /// server's log, and about 50 for each index. It also stores the last 1,024 digests, and 1,024
-/// requests for each of up to 1,024 sessions.
+/// requests for each of up to 1,024 sessions, and the token of every lock that has expired.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 #[doc(hidden)]
 pub struct Monitor {
@@ -42,6 +43,8 @@ pub struct Monitor {
     sessions_apply_once: SessionsApplyOnce,
     fresh_reads: FreshReads,
     state_hash: StateHash,
+    /// Boxed, because the exploration keeps millions of monitors, and none has locks.
+    locks: Option<Box<Locks>>,
     /// A server was salvaged.
     disabled: bool,
 }
@@ -106,6 +109,14 @@ impl Monitor {
             },
         };
         self.check(place, fact)
+    }
+
+    /// Observes a fact about locks, at the true time `now`.
+    ///
+    /// # Errors
+    /// As [`observe`](Self::observe).
+    pub fn observe_lock(&mut self, now: Time, fact: &LockFact<'_>) -> Result<(), Violation> {
+        if self.disabled { Ok(()) } else { self.locks.get_or_insert_default().observe(now, fact) }
     }
 
     fn check(&mut self, place: usize, fact: &Fact<'_>) -> Check {

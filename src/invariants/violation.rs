@@ -42,6 +42,11 @@ pub enum Property {
     MemoryBounds,
     /// The code's own assertions hold: no part of a server panics.
     Assertion,
+    /// Only the holder of a lock makes changes that depend on it, and tokens only grow.
+    Fencing,
+    /// No lock expires before its time to live has passed on the fastest clock, nor while its guard
+    /// believes that it holds it.
+    NeverEarly,
 }
 
 /// A violated property, and how it was violated.
@@ -77,6 +82,8 @@ impl Property {
         Self::StateHash,
         Self::MemoryBounds,
         Self::Assertion,
+        Self::Fencing,
+        Self::NeverEarly,
     ];
 
     /// The name of the property, which is also the name of its file.
@@ -98,6 +105,8 @@ impl Property {
             Self::StateHash => "state_hash",
             Self::MemoryBounds => "memory_bounds",
             Self::Assertion => "assertion",
+            Self::Fencing => "fencing",
+            Self::NeverEarly => "never_early",
         }
     }
 

@@ -1,0 +1,111 @@
+//! What the monitor is told about locks, and what it keeps of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jangada_raft::{Index, ServerId, Time};
+use uuid::Uuid;
+
+use super::fencing;
+use super::never_early::{Moment, NeverEarly};
+use super::violation::Check;
+
+/// Something that bears on locks. Unlike a [`Fact`](crate::Fact), it is reported with its true
+/// time. A token is given as its index.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub enum LockFact<'a> {
+    /// A state machine applied an entry that did this, in this order.
+    Applied { index: Index, events: &'a [LockEvent] },
+    /// A server's clock counts this many seconds in one from now on.
+    ClockRate { server: ServerId, rate: f64 },
+    /// A server's clock was set forward.
+    ClockJump { by: Duration },
+    /// A client's guard began, or ceased, to tell its owner that it holds the lock.
+    Guard { token: u64, believes: bool },
+}
+
+/// What an entry did, according to its command and its answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum LockEvent {
+    /// Created a file with a time to live.
+    Taken { file: Uuid, token: u64, ttl: Duration },
+    /// Confirmed a renewal.
+    Renewed { token: u64 },
+    /// Carried out a command that depends on this token.
+    Passed { token: u64 },
+    /// Deleted or replaced a file, which need not be a lock.
+    Removed { file: Uuid },
+    /// Removed a file because its time was over.
+    Expired { file: Uuid },
+}
+
+/// The locks that are held after the last entry that any server has applied.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Locks {
+    applied: Index,
+    held: BTreeMap<u64, Held>,
+    tokens: BTreeMap<Uuid, u64>,
+    latest_token: u64,
+    never_early: NeverEarly,
+}
+
+/// A lock that is held.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Held {
+    pub(super) token: u64,
+    pub(super) ttl: Duration,
+    /// When its creation or its last renewal was first applied.
+    pub(super) renewed: Moment,
+}
+
+impl Locks {
+    pub(super) fn observe(&mut self, now: Time, fact: &LockFact<'_>) -> Check {
+        let now = self.never_early.advance(now);
+        match *fact {
+            // That the other servers do the same is the property `state_hash`.
+            LockFact::Applied { index, .. } if index <= self.applied => {}
+            LockFact::Applied { index, events } => {
+                self.applied = index;
+                events.iter().try_for_each(|event| self.apply(now, index, *event))?;
+            }
+            LockFact::ClockRate { server, rate } => self.never_early.set_rate(server, rate),
+            LockFact::ClockJump { by } => self.never_early.jump(by),
+            LockFact::Guard { token, believes } => self.never_early.guard(token, believes)?,
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, now: Moment, index: Index, event: LockEvent) -> Check {
+        match event {
+            LockEvent::Taken { file, token, ttl } => {
+                fencing::grows(index, token, std::mem::replace(&mut self.latest_token, token))?;
+                self.tokens.insert(file, token);
+                self.held.insert(token, Held { token, ttl, renewed: now });
+                Ok(())
+            }
+            LockEvent::Renewed { token } => {
+                let held = self.held.get_mut(&token).map(|held| held.renewed = now);
+                fencing::is_held(index, "confirms a renewal", token, held.is_some())
+            }
+            LockEvent::Passed { token } => {
+                fencing::is_held(index, "makes a change", token, self.held.contains_key(&token))
+            }
+            LockEvent::Removed { file } => {
+                self.remove(file);
+                Ok(())
+            }
+            LockEvent::Expired { file } => {
+                self.remove(file).map_or(Ok(()), |held| self.never_early.expired(index, held))
+            }
+        }
+    }
+
+    fn remove(&mut self, file: Uuid) -> Option<Held> {
+        self.held.remove(&self.tokens.remove(&file)?)
+    }
+}
+
+#[cfg(test)]
+mod tests;
