@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::rc::Rc;
 
-use jangada_invariants::{Fact, Monitor, Property, Violation};
+use jangada_invariants::{Fact, LockFact, Monitor, Property, Violation};
 use jangada_raft::{Message, RequestVoteReply, RoleKind, ServerId, Time};
 
 use super::chronicle::Chronicle;
@@ -167,6 +167,16 @@ impl Recorder {
     pub fn report(&self, fact: &Fact<'_>) {
         if self.monitor.is_some() {
             self.report_to_monitor(fact);
+        }
+    }
+
+    /// Reports a fact about locks to the monitor, if there is one.
+    #[doc(hidden)]
+    pub fn report_lock(&self, fact: &LockFact<'_>) {
+        if let Some(monitor) = &self.monitor
+            && let Err(violation) = monitor.borrow_mut().observe_lock(self.clock().now(), fact)
+        {
+            self.record.borrow_mut().add_violation(violation);
         }
     }
 

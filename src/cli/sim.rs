@@ -221,6 +221,10 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
     };
     let faults = list(&mut tally.faults.iter().map(|(what, count)| (*what, count)));
     let messages = list(&mut tally.messages.iter().map(|(what, count)| (*what, count)));
+    let locks = match list(&mut report.locks.iter().map(|(what, count)| (*what, count))) {
+        none if none.is_empty() => none,
+        locks => format!("locks: {locks}\n"),
+    };
     let unchecked = match tally.unchecked {
         0 => String::new(),
         worlds => format!("; {worlds} worlds have calls that were not checked"),
@@ -240,7 +244,7 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
         more => format!("{more} VIOLATIONS"),
     };
     format!(
-        "faults: {faults}\nmessages: {messages}\n{} seeds in {:.1} s on {jobs} threads: {}; \
+        "faults: {faults}\nmessages: {messages}\n{locks}{} seeds in {:.1} s on {jobs} threads: {}; \
          {} reads, {} calls of unknown outcome{unchecked}; digest {:016x}\n{undecided}{verdict}\n",
         tally.seeds,
         wall.as_secs_f64(),
@@ -307,6 +311,7 @@ fn as_json(report: &Report, shrunk: Option<&Shrunk>, wall: Duration) -> serde_js
         "wall_seconds": wall.as_secs_f64(),
         "faults": tally.faults,
         "messages": tally.messages,
+        "locks": report.locks,
         "elections": tally.elections,
         "writes": tally.writes,
         "reads": tally.reads,

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 use super::catalogue::Catalogue;
@@ -77,6 +78,9 @@ impl Files {
                 self.remove(entry.index, self.held(token, entry.cluster)?.uuid)
             }
             Command::IfLock { token, command } => {
+                if enabled(Bug::FenceIgnoresHolder) {
+                    return self.execute(entry, *command);
+                }
                 self.held(token, entry.cluster)?;
                 self.execute(entry, *command)
             }

@@ -88,6 +88,12 @@ pub fn expired_locks(payload: &Bytes) -> Vec<(Uuid, u64)> {
     }
 }
 
+/// Returns the command of a payload, if it is a request.
+#[doc(hidden)]
+pub fn command_of(payload: &Bytes) -> Option<Command> {
+    Some(Operation::decode(payload).ok()?.0.into_request()?.0.command)
+}
+
 /// Returns the payload with which a leader tells its successors how far it has counted: log
 /// indexes, ascending and at most [`MAX_AGES`], each with how many milliseconds ago it was applied.
 /// The store keeps the last report, and concludes nothing from it.

@@ -38,7 +38,7 @@ pub enum LockEvent {
     /// Deleted or replaced a file, which need not be a lock.
     Removed { file: Uuid },
     /// Removed a file because its time was over.
-    Expired { file: Uuid },
+    Expired { token: u64 },
 }
 
 /// The locks that are held after the last entry that any server has applied.
@@ -54,6 +54,7 @@ pub(super) struct Locks {
 /// A lock that is held.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Held {
+    pub(super) file: Uuid,
     pub(super) token: u64,
     pub(super) ttl: Duration,
     /// When its creation or its last renewal was first applied.
@@ -82,7 +83,7 @@ impl Locks {
             LockEvent::Taken { file, token, ttl } => {
                 fencing::grows(index, token, std::mem::replace(&mut self.latest_token, token))?;
                 self.tokens.insert(file, token);
-                self.held.insert(token, Held { token, ttl, renewed: now });
+                self.held.insert(token, Held { file, token, ttl, renewed: now });
                 Ok(())
             }
             LockEvent::Renewed { token } => {
@@ -93,17 +94,17 @@ impl Locks {
                 fencing::is_held(index, "makes a change", token, self.held.contains_key(&token))
             }
             LockEvent::Removed { file } => {
-                self.remove(file);
+                if let Some(token) = self.tokens.remove(&file) {
+                    self.held.remove(&token);
+                }
                 Ok(())
             }
-            LockEvent::Expired { file } => {
-                self.remove(file).map_or(Ok(()), |held| self.never_early.expired(index, held))
+            LockEvent::Expired { token } => {
+                let Some(held) = self.held.remove(&token) else { return Ok(()) };
+                self.tokens.remove(&held.file);
+                self.never_early.expired(index, held)
             }
         }
-    }
-
-    fn remove(&mut self, file: Uuid) -> Option<Held> {
-        self.held.remove(&self.tokens.remove(&file)?)
     }
 }
 

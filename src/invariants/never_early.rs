@@ -57,7 +57,8 @@ impl NeverEarly {
     }
 
     /// Checks a lock that the entry at `index` has removed just now.
-    pub(super) fn expired(&mut self, index: Index, Held { token, ttl, renewed }: Held) -> Check {
+    pub(super) fn expired(&mut self, index: Index, held: Held) -> Check {
+        let Held { token, ttl, renewed, .. } = held;
         let counted = self.now.fastest.since(renewed.fastest);
         Property::NeverEarly.holds(counted + ROUNDING >= ttl, || {
             format!(

@@ -225,4 +225,19 @@ catalogue! {
     ForgetsRecovering: "storage", "openraft 39690593, RethinkDB 2.2.3; TRAPS 34", "one_vote_a_term";
     /// When a snapshot replaces a conflicting log, the entries after it stay on the disk.
     KeepsLogBehindInstall: "storage", "openraft 674e78aa; TRAPS 7", "a test";
+
+    // Locks.
+
+    /// A fenced change is made although its lock is lost, so a paused holder still writes.
+    FenceIgnoresHolder: "files", "Jepsen on etcd 3.4.3, etcd #11457; TRAPS 75", "fencing";
+    /// A lock that is granted after its time to live is over counts as newly taken.
+    WaiterGetsExpiredLock: "actors", "etcd #11456; TRAPS 76", "never_early";
+    /// An expiry deletes a lock that was renewed after the leader had proposed it.
+    ExpiryIgnoresRenewal: "files", "etcd #15247; TRAPS 77", "never_early";
+    /// The renewal of a lock that has expired is confirmed.
+    RenewsLostLock: "files", "etcd #12528; TRAPS 77", "fencing";
+    /// Each new leader counts the time to live anew, so a dead holder's lock may never expire.
+    ElectionRestartsTtl: "actors", "etcd #13294, #17132; TRAPS 78", "liveness";
+    /// A holder believes in its lock until the cluster says that it is lost.
+    HolderWaitsForRefusal: "actors", "consul #9788, CURATOR-460; TRAPS 79", "never_early";
 }

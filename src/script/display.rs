@@ -371,19 +371,20 @@ impl Display for Statement {
             Self::Messages(Some(number)) => write!(f, "messages {number}"),
             Self::TryFor { time, line } => write!(f, "try for {} {line}", Time(*time)),
             Self::AsTyped => f.write_str("as-typed"),
-            Self::Clients(Clients { count, time, every, at, reading }) => {
+            Self::Clients(Clients { count, time, every, at, reading, locking }) => {
                 write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
                 if let Some(server) = at {
                     write!(f, " at {server}")?;
                 }
-                match reading {
-                    Consistency::Linearizable => Ok(()),
-                    reading => write!(f, " reading{}", Reading(*reading)),
+                if *reading != Consistency::Linearizable {
+                    write!(f, " reading{}", Reading(*reading))?;
                 }
+                locking.map_or(Ok(()), |ttl| write!(f, " locking {}", Time(ttl)))
             }
             Self::File { call, background: false } => call.fmt(f),
             Self::File { call, background: true } => write!(f, "& {call}"),
             Self::ExpectUnknownInBackground(call) => write!(f, "& expect unknown {call}"),
+            Self::Level(level) => write!(f, "level {level}"),
             Self::Stall(holder) => write!(f, "stall {}", MaybeQuoted(holder)),
             Self::Wake(holder) => write!(f, "wake {}", MaybeQuoted(holder)),
             Self::Submit(path) => write!(f, "submit {}", MaybeQuoted(path)),

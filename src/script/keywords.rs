@@ -205,11 +205,12 @@ const FILES: &[Keyword] = &[
     },
     Keyword {
         names: &["clients"],
-        usage: "clients NUMBER for DURATION [every DURATION] [at SERVER] [reading lease|stale]",
-        help: "Starts clients in the background, which read and change files at random",
+        usage: "clients NUMBER for DURATION [every DURATION] [at SERVER] [reading lease|stale] \
+                [locking TTL]",
+        help: "Starts clients in the background, which use files, or locks, at random",
         example: "clients 4 for 10s",
-        arguments: "_ for _ every/at/reading lease/stale at/reading lease/stale reading \
-                    lease/stale",
+        arguments: "_ for _ every/at/reading/locking lease/stale at/reading/locking lease/stale \
+                    reading/locking lease/stale locking",
         grammar: Grammar::Statement(parse::clients),
     },
     locks::LOCK,
@@ -220,6 +221,7 @@ const FILES: &[Keyword] = &[
     locks::LOCKS,
     locks::STALL,
     locks::WAKE,
+    locks::LEVEL,
 ];
 
 const INSPECTION: &[Keyword] = &[

@@ -4,7 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use jangada_files::MIN_TTL;
+use jangada_files::{FeatureLevel, MIN_TTL};
 
 use super::cursor::{Cursor, Result};
 use super::display::MaybeQuoted;
@@ -117,6 +117,15 @@ pub(crate) const WAKE: Keyword = Keyword {
     grammar: Grammar::Statement(|c| holder(c).map(Statement::Wake)),
 };
 
+pub(crate) const LEVEL: Keyword = Keyword {
+    names: &["level"],
+    usage: "level NUMBER",
+    help: "Raises the feature level (locks need 2); as a scenario's first command, begins at it",
+    example: "level 2",
+    arguments: "",
+    grammar: Grammar::Statement(level),
+};
+
 pub(super) fn name(c: &mut Cursor<'_>) -> Result<String> {
     files::not_empty(c.next_word("the name of a lock")?, "the name of a lock")
 }
@@ -135,15 +144,23 @@ pub(super) fn claim(c: &mut Cursor<'_>) -> Result<Claim> {
 }
 
 fn ttl(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
-    c.optional("ttl", |c| {
-        let start = c.position();
-        let ttl = value::duration(c, Some("s"))?;
-        if ttl < MIN_TTL {
-            let message = format!("a time to live is at least {}", Time(MIN_TTL));
-            return Err(ParseError::new(c.span_since(start), message));
-        }
-        Ok(ttl)
-    })
+    c.optional("ttl", time_to_live)
+}
+
+pub(super) fn time_to_live(c: &mut Cursor<'_>) -> Result<Duration> {
+    let start = c.position();
+    let ttl = value::duration(c, Some("s"))?;
+    if ttl < MIN_TTL {
+        let message = format!("a time to live is at least {}", Time(MIN_TTL));
+        return Err(ParseError::new(c.span_since(start), message));
+    }
+    Ok(ttl)
+}
+
+fn level(c: &mut Cursor<'_>) -> Result<Statement> {
+    let (first, newest) = (FeatureLevel::FIRST.get().into(), FeatureLevel::NEWEST.get().into());
+    let level = value::number(c, "a feature level", first, newest)?;
+    Ok(Statement::Level(FeatureLevel::new(level as u32)))
 }
 
 fn take(c: &mut Cursor<'_>, manner: Manner) -> Result<FileCommand> {
@@ -220,6 +237,8 @@ mod tests {
             ("lock p as ada ttl 25h", "a duration is at most 24h"),
             ("lock p as ada ttl 2s ttl 3s", "expected the end of the line, found `ttl`"),
             ("elect p as ada wait 1s", "expected the end of the line, found `wait`"),
+            ("clients 2 for 5s locking 10ms", "a time to live is at least 1s"),
+            ("level 0", "is not a feature level: a whole number from 1 to "),
             ("stall", "expected the name of a holder"),
             ("& stall ada", "`&` can only precede a file command"),
             ("if-lock p as ada cat f", "`delete` and `rename`, but not `cat`"),

@@ -250,8 +250,9 @@ pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
         let reading = c.eat_one_of(&value::CONSISTENCIES);
         reading.ok_or_else(|| c.expected("linearizable, lease or stale"))
     })?;
+    let locking = c.optional("locking", super::locks::time_to_live)?;
     let (every, reading) = (every.unwrap_or(DEFAULT_THINK_TIME), reading.unwrap_or_default());
-    Ok(Statement::Clients(Clients { count, time, every, at, reading }))
+    Ok(Statement::Clients(Clients { count, time, every, at, reading, locking }))
 }
 
 pub(super) fn log(c: &mut Cursor<'_>) -> Result<Statement> {

@@ -44,6 +44,8 @@ const STATEMENTS: &[&str] = &[
     "drop next KIND LINK",
     "release every entries with NUMBER LINK",
     "clients COUNT for TIME every TIME at NUMBER reading READING",
+    "clients COUNT for TIME locking COUNT",
+    "level 2",
     "stall NAME",
     "wake NAME",
     "submit NAME",

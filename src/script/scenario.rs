@@ -1,8 +1,10 @@
 //! Scenario files: statements with their line numbers, all checked before the first one runs.
 
 use std::fmt::{self, Display, Formatter};
+use std::rc::Rc;
 
 use jangada_actors::SandboxOptions;
+use jangada_files::FileStore;
 use jangada_raft::ServerId;
 use jangada_storage::DiskKind;
 use jangada_text::{Limits, Line, Lines, trim};
@@ -88,6 +90,11 @@ impl Scenario {
         }
         if self.fast_failover {
             (options.announces_exits, options.raft.leases) = (true, false);
+        }
+        // It cannot be a setting, because this type cannot get another field.
+        let first = self.steps.first().map(|step| step.statement(&Variables::new()));
+        if let Some(Ok(Statement::Level(level))) = first {
+            options.machine = Rc::new(move || Box::new(FileStore::default().with_level(level)));
         }
         options
     }

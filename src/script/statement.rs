@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use jangada_actors::{Consistency, Intervention, Order, Servers};
+use jangada_files::FeatureLevel;
 use jangada_invariants::Property;
 use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
@@ -50,6 +51,8 @@ pub enum Statement {
     /// Pauses the holder of locks that has this name.
     Stall(String),
     Wake(String),
+    /// Raises the feature level. A scenario with this as its first step begins at that level.
+    Level(FeatureLevel),
     /// Runs the scenario file at this path on the host.
     Submit(String),
     Status,
@@ -94,6 +97,8 @@ pub struct Clients {
     /// return is compared with the files at the index that they report, and `expect linearizable`
     /// fails on a mismatch.
     pub reading: Consistency,
+    /// They take locks with this time to live, and use only the files that these guard.
+    pub locking: Option<Duration>,
 }
 
 /// Which file changes are shown: each once, in the order of the log.

@@ -322,6 +322,7 @@ fn lines_have_one_canonical_form() {
         ("watch", "watch"),
         ("watch files", "watch files"),
         ("watch from 3 for 5", "watch files from 3 for 5s"),
+        ("clients 2 for 5s locking 2", "clients 2 for 5s every 50ms locking 2s"),
         ("clients 2 for 5s reading stale", "clients 2 for 5s every 50ms reading stale"),
         ("clients 2 for 5s every 9ms reading linearizable", "clients 2 for 5s every 9ms"),
     ] {

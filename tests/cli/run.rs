@@ -206,7 +206,7 @@ fn reports_unchecked_files() {
     let directory = directory(&[("life.jangada", life), ("large", &"x".repeat(1_100_000))]);
     let output = jangada_in(directory.path(), &["run", "life.jangada", "--history", "calls"]);
     assert!(output.status.success(), "{output:?}");
-    let part = "; 1 file not checked: larger than 1 MiB, or changed with others at once";
+    let part = "; 1 file not checked: larger than 1 MiB, a lock, or changed with others at once";
     assert!(text(&output.stdout).contains(part), "{output:?}");
     assert!(text(&output.stderr).contains(part), "{output:?}");
 }

@@ -26,6 +26,7 @@ fn reports_simulated_seeds() {
     assert!(report["virtual_seconds"].as_f64().unwrap() >= 12.0, "{report}");
     assert!(report["wall_seconds"].as_f64().unwrap() > 0.0, "{report}");
     assert!(report["faults"]["crash"].is_u64(), "{report}");
+    assert!(report["locks"]["taken"].is_u64() && said.contains("\nlocks: "), "{report}");
     let digest = report["digest"].as_str().unwrap();
     assert!(said.contains(&format!("digest {digest}")), "{said}");
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use tokio::time::{Instant, sleep_until};
 
 /// The longest time between two renewals. A refused renewal is how a holder learns that somebody
@@ -87,7 +88,10 @@ impl Tenure {
     ) -> Loss {
         let mut next = self.renew_at();
         loop {
-            let deadline = self.deadline();
+            let mut deadline = self.deadline();
+            if enabled(Bug::HolderWaitsForRefusal) {
+                deadline += Duration::from_secs(3600);
+            }
             let attempt = async {
                 sleep_until(next).await;
                 (Instant::now(), renew().await)

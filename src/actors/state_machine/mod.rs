@@ -4,6 +4,7 @@
 mod actor;
 mod chunk_reader;
 mod file_store;
+mod lock_events;
 mod locks;
 
 use std::collections::BTreeSet;

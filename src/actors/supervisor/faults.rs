@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use jangada_invariants::Fact;
+use jangada_invariants::{Fact, LockFact};
 use jangada_raft::Time;
 use jangada_storage::{DiskFault, ServerDiskError};
 
 use super::Supervisor;
 use super::hosts::Host;
 use crate::TraceKind;
+use crate::clock::LocalClock;
 use crate::messages::{SetApplyDelay, Wake};
 use crate::order::{OrderError, Servers};
 
@@ -45,6 +46,30 @@ impl Supervisor {
             if let Some(server) = self.network.running(id) {
                 server.address.do_send(Wake);
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_clock_rate(&self, servers: &Servers, rate: f64) -> Result<(), OrderError> {
+        let (slowest, fastest) = LocalClock::RATES;
+        if !(slowest..=fastest).contains(&rate) {
+            return Err(OrderError::ClockRate);
+        }
+        for server in self.network.resolve(servers)? {
+            self.recorder.report_lock(&LockFact::ClockRate { server, rate });
+        }
+        self.change_hosts(servers, |host, now| host.clock.set_rate(now, rate))
+    }
+
+    pub(super) fn jump_clocks(
+        &self,
+        servers: &Servers,
+        by: Duration,
+        back: bool,
+    ) -> Result<(), OrderError> {
+        self.change_hosts(servers, |host, now| host.clock.jump(now, by, back))?;
+        if !back {
+            self.recorder.report_lock(&LockFact::ClockJump { by });
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use hosts::Host;
 pub(crate) use interventions::{Intervene, Staging};
 pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
-use super::clock::{Clock, LocalClock};
+use super::clock::Clock;
 use super::event::EventKind;
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::Network;
@@ -192,14 +192,10 @@ impl Supervisor {
             }
             Order::ApplyStall(servers) => self.set_apply_delay(servers, None)?,
             Order::ClockRate { servers, rate } => {
-                let (slowest, fastest) = LocalClock::RATES;
-                if !(slowest..=fastest).contains(rate) {
-                    return Err(OrderError::ClockRate);
-                }
-                self.change_hosts(servers, |host, now| host.clock.set_rate(now, *rate))?;
+                self.set_clock_rate(servers, *rate)?;
             }
             Order::ClockJump { servers, by, back } => {
-                self.change_hosts(servers, |host, now| host.clock.jump(now, *by, *back))?;
+                self.jump_clocks(servers, *by, *back)?;
             }
             Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
                 self.set_timing(order.change_timing(self.options.raft.timing)?);

@@ -10,6 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -74,6 +75,10 @@ impl Files {
     }
 
     pub(super) fn renew(&mut self, index: u64, token: LockToken, cluster: Uuid) -> Reply {
+        if enabled(Bug::RenewsLostLock) && self.held(token, cluster).is_err() {
+            let (uuid, ttl) = (Uuid::nil(), MIN_TTL);
+            return Ok(Answer::Renewed(LockInfo { uuid, token, ttl, renewed: index }));
+        }
         let info = LockInfo { renewed: index, ..self.held(token, cluster)? };
         self.locks.put(Lock { info, is_revoked: false });
         Ok(Answer::Renewed(info))
@@ -83,7 +88,12 @@ impl Files {
     pub(super) fn expire(&mut self, index: u64, due: &[(Uuid, u64)]) -> Answer {
         let mut files = 0;
         for &(uuid, renewed) in due {
-            if self.locks.of_file(uuid).is_some_and(|lock| lock.info.renewed == renewed) {
+            let lock = self.locks.of_file(uuid);
+            let mut is_due = lock.is_some_and(|lock| lock.info.renewed == renewed);
+            if enabled(Bug::ExpiryIgnoresRenewal) {
+                is_due = lock.is_some();
+            }
+            if is_due {
                 files += u64::from(self.remove(index, uuid).is_ok());
             }
         }

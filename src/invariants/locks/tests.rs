@@ -42,7 +42,7 @@ impl Run {
     }
 
     fn expire_after(self, milliseconds: u64) -> Self {
-        self.wait(milliseconds).apply(Expired { file: FILE })
+        self.wait(milliseconds).apply(Expired { token: TOKEN })
     }
 
     fn rate(self, server: u64, rate: f64) -> Self {

@@ -29,6 +29,7 @@ pub(super) fn write(
         servers: Some(timeline.servers()),
         seed: Some(timeline.seed()),
         disks: timeline.settings.disks.filter(|disks| *disks != DiskKind::default()),
+        steps: Vec::new(),
         ..timeline.settings.clone()
     };
     let text = format!("# A session, as it ran in virtual time.\n{settings}");

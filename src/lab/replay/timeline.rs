@@ -22,7 +22,7 @@ use crate::run::{NoScreen, expects_violation};
 /// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
 #[derive(Clone)]
 pub struct Timeline {
-    /// The settings of the sandbox. The steps of this scenario are unused.
+    /// The settings of the sandbox. It has only the first step, which may set the feature level.
     pub(super) settings: Scenario,
     pub(super) steps: Vec<Step>,
     /// What is known about its trace, as far as it has run.
@@ -89,7 +89,8 @@ impl Timeline {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
         let bytes = steps.iter().map(|step| step.text.len()).sum();
-        let settings = Scenario { steps: Vec::new(), ..scenario.clone() };
+        let first = scenario.steps.iter().take(1).cloned().collect();
+        let settings = Scenario { steps: first, ..scenario.clone() };
         let expects_violation = steps.iter().any(|step| expects_violation(&step.text));
         Self {
             settings,

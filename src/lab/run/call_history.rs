@@ -6,8 +6,8 @@ use bytes::Bytes;
 use jangada_actors::ClientError;
 use jangada_files::Refusal;
 use jangada_invariants::{
-    Answer, Call, Content, History, LinearizabilityError, Operation, Outcome, Summary,
-    check_linearizable,
+    Answer, Call, Content, History, LinearizabilityError, LockAnswer, LockCall, LockOperation,
+    LockOutcome, Operation, Outcome, Summary, check_linearizable,
 };
 use jangada_raft::Time;
 use jangada_script::pluralize;
@@ -29,6 +29,9 @@ const MAX_CALLS: usize = 1_000_000;
 pub(super) struct CallHistory {
     /// Each names the file as the client did.
     calls: Vec<Call>,
+    lock_calls: Vec<LockCall>,
+    /// How often clients did something with a lock that no call shows.
+    lock_events: BTreeMap<&'static str, u64>,
     bytes: usize,
     /// The latest timestamp. No two calls or answers have the same one.
     latest: u64,
@@ -49,6 +52,9 @@ pub(super) struct CallHistory {
 
 /// A call that waits for its answer. `None` if it is not recorded.
 pub(super) struct PendingCall(Option<usize>);
+
+/// The same for a call on a lock.
+pub(super) struct PendingLockCall(Option<usize>);
 
 impl PendingCall {
     /// Returns the handle of a call that is not part of the history.
@@ -82,6 +88,8 @@ pub(crate) struct CallTally {
     pub(crate) unknown: u64,
     /// Whether some cannot be checked: too many calls, or contents too long to keep.
     pub(crate) unchecked: bool,
+    /// How often each thing has happened to locks.
+    pub(crate) locks: BTreeMap<&'static str, u64>,
 }
 
 impl CallHistory {
@@ -98,8 +106,7 @@ impl CallHistory {
         content: Option<&[u8]>,
         operation: impl FnOnce(Content) -> Operation,
     ) -> PendingCall {
-        self.full |= !self.whole && (self.calls.len() == MAX_CALLS || self.bytes >= MAX_BYTES);
-        if self.full {
+        if !self.has_room() {
             return PendingCall(None);
         }
         let kept = Content(Bytes::copy_from_slice(content.unwrap_or_default()));
@@ -142,6 +149,43 @@ impl CallHistory {
             return;
         }
         recorded.answer = Some(Answer { at, outcome });
+    }
+
+    /// As [`begin`](Self::begin), for a call on a lock. Its contents must be short.
+    pub(super) fn begin_on_lock(
+        &mut self,
+        client: u64,
+        now: Time,
+        operation: LockOperation,
+    ) -> PendingLockCall {
+        if !self.has_room() {
+            return PendingLockCall(None);
+        }
+        let invoked = self.next_timestamp(now);
+        self.lock_calls.push(LockCall { client, operation, invoked, answer: None });
+        PendingLockCall(Some(self.lock_calls.len() - 1))
+    }
+
+    pub(super) fn end_on_lock(
+        &mut self,
+        pending: &PendingLockCall,
+        now: Time,
+        outcome: LockOutcome,
+    ) {
+        if let Some(place) = pending.0.filter(|_| !self.full) {
+            let at = self.next_timestamp(now);
+            self.lock_calls[place].answer = Some(LockAnswer { at, outcome });
+        }
+    }
+
+    pub(super) fn count_lock_event(&mut self, what: &'static str) {
+        *self.lock_events.entry(what).or_default() += 1;
+    }
+
+    fn has_room(&mut self) -> bool {
+        let calls = self.calls.len() + self.lock_calls.len();
+        self.full |= !self.whole && (calls == MAX_CALLS || self.bytes >= MAX_BYTES);
+        !self.full
     }
 
     pub(super) fn exclude_file(&mut self, name: &str) {
@@ -219,8 +263,21 @@ impl CallHistory {
             self.calls.iter().flat_map(|call| self.possible_calls(call)).collect();
         let unchecked = self.unchecked_files(&calls);
         calls.retain(|call| affected_names(&call.operation).all(|name| !unchecked.contains(name)));
-        let history = History::from_calls(calls)
-            .expect("invariant: every moment is later than the one before");
+        let files: BTreeSet<&str> =
+            calls.iter().flat_map(|it| affected_names(&it.operation)).collect();
+        let is_checked = |call: &&LockCall| match (&call.operation, call.outcome()) {
+            // A statement may have taken the name.
+            (LockOperation::Take { lock }, LockOutcome::Other(Outcome::NameExists)) => {
+                !unchecked.contains(lock) && !files.contains(lock.as_str())
+            }
+            (operation, _) => operation.change().is_none_or(|it| !unchecked.contains(it.name())),
+        };
+        let lock_calls: Vec<_> = self.lock_calls.iter().filter(is_checked).cloned().collect();
+        let history = History::from_calls(calls).and_then(|mut history| {
+            lock_calls.into_iter().try_for_each(|call| history.add_lock_call(call))?;
+            Ok(history)
+        });
+        let history = history.expect("invariant: every moment is later than the one before");
         (history, Gaps { files: unchecked.len(), later: self.full })
     }
 
@@ -268,12 +325,17 @@ impl CallHistory {
         let count = |wanted: fn(&Outcome) -> bool| {
             self.calls.iter().filter(|call| wanted(call.outcome())).count() as u64
         };
+        let mut locks = self.lock_events.clone();
+        for event in self.lock_calls.iter().filter_map(lock_event) {
+            *locks.entry(event).or_default() += 1;
+        }
         CallTally {
+            locks,
             writes: count(|outcome| *outcome == Outcome::Done),
             reads: count(|outcome| matches!(outcome, Outcome::Observed(_))),
             unknown: count(|outcome| *outcome == Outcome::Unknown),
             unchecked: self.full
-                || !self.unchecked.is_empty()
+                || self.calls.iter().any(|call| self.unchecked.contains(call.operation.name()))
                 || self.unmodelled.iter().any(|files| !files.is_empty()),
         }
     }
@@ -282,6 +344,23 @@ impl CallHistory {
         self.latest = now.as_nanos().max(self.latest + 1);
         self.latest
     }
+}
+
+/// Returns the name under which a call is counted.
+fn lock_event(call: &LockCall) -> Option<&'static str> {
+    use LockOperation::{Fenced, Release, Renew, Take};
+    use LockOutcome::{LockLost, Other, Token};
+    Some(match (&call.operation, call.outcome()) {
+        (_, Other(Outcome::Unknown)) => "outcome unknown",
+        (_, Token(_)) => "taken",
+        (Take { .. }, Other(Outcome::NameExists)) => "busy",
+        (Renew { .. }, Other(Outcome::Done)) => "renewed",
+        (Renew { .. }, LockLost) => "renewed too late",
+        (Release { .. }, Other(Outcome::Done)) => "released",
+        (Fenced { .. }, Other(Outcome::Done)) => "fenced write",
+        (Fenced { .. }, LockLost) => "fenced off",
+        _ => return None,
+    })
 }
 
 /// Returns what an error says about the effect of the call.
@@ -349,7 +428,10 @@ impl std::fmt::Display for Gaps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.files > 0 {
             let files = pluralize(self.files, "file");
-            write!(f, "; {files} not checked: larger than 1 MiB, or changed with others at once")?;
+            write!(
+                f,
+                "; {files} not checked: larger than 1 MiB, a lock, or changed with others at once"
+            )?;
         }
         if self.later {
             let most = MAX_BYTES >> 20;

@@ -9,6 +9,7 @@ mod as_typed;
 mod call_history;
 mod caller;
 mod cluster;
+mod contenders;
 mod expectations;
 mod failure;
 mod holders;
@@ -16,6 +17,7 @@ mod host;
 mod interventions;
 mod jobs;
 mod known_names;
+mod level;
 mod record;
 mod references;
 mod saving;
@@ -51,6 +53,7 @@ pub use shown_calls::ShownCall;
 use self::call_history::CallHistory;
 pub(crate) use self::call_history::CallTally;
 use self::caller::Caller;
+pub(crate) use self::contenders::LOCKS;
 use self::expectations::followed_leader;
 use self::holders::Holders;
 use self::jobs::Jobs;
@@ -438,6 +441,7 @@ impl<C: Cluster> Runner<C> {
                 }
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
+            Statement::Level(level) => self.set_level(*level).await?,
             Statement::Stall(holder) => self.set_stalled(holder, true)?,
             Statement::Wake(holder) => self.set_stalled(holder, false)?,
             Statement::Submit(path) => self.submit(path).await?,
@@ -671,6 +675,7 @@ fn statement_to_record(
         | Statement::TryFor { .. }
         | Statement::BothWays { .. }
         | Statement::Clients(_)
+        | Statement::Level(_)
         | Statement::Stall(_)
         | Statement::Wake(_)
         | Statement::File { background: true, .. }

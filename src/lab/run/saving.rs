@@ -43,7 +43,7 @@ impl<C: Cluster> Runner<C> {
         let written = output.write_with(|out| history.write_lines(out));
         written.map_err(|error| HostError::io("write", &path, &error))?;
         output.persist()?;
-        let (calls, path) = (pluralize(history.calls().len(), "call"), path.display());
+        let (calls, path) = (pluralize(history.count(), "call"), path.display());
         self.screen
             .info(&format!("{calls} written to {path}: `jangada check-history` checks them"));
         if let Some(gaps) = gaps {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::Consistency;
+use jangada_actors::{Consistency, Recorder};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::{ServerId, Time};
 use jangada_script::Clients;
@@ -16,6 +16,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::caller::Caller;
+use super::contenders::Contender;
 use super::failure::Failure;
 use super::{Cluster, Runner};
 
@@ -28,15 +29,16 @@ const READS: Range<u64> = 450..750;
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
-struct WorkloadClient {
-    caller: Caller,
+pub(super) struct WorkloadClient {
+    pub(super) caller: Caller,
+    pub(super) recorder: Recorder,
     rng: ChaCha8Rng,
     servers: u64,
     /// Whether it contacts one server only.
     pinned: bool,
     ends_at: Time,
     every: Duration,
-    reading: Consistency,
+    pub(super) reading: Consistency,
 }
 
 impl<C: Cluster> Runner<C> {
@@ -56,6 +58,7 @@ impl<C: Cluster> Runner<C> {
             rng.set_stream(number);
             let client = WorkloadClient {
                 caller: Caller { client, number, ..self.caller(None)? },
+                recorder: self.cluster.events().clone(),
                 rng,
                 servers,
                 pinned: at.is_some(),
@@ -63,7 +66,10 @@ impl<C: Cluster> Runner<C> {
                 every: clients.every,
                 reading: clients.reading,
             };
-            self.jobs.spawn(client.run());
+            match clients.locking {
+                Some(ttl) => self.jobs.spawn(Contender::new(client, ttl).run()),
+                None => self.jobs.spawn(client.run()),
+            }
         }
         Ok(())
     }
@@ -72,20 +78,41 @@ impl<C: Cluster> Runner<C> {
 impl WorkloadClient {
     async fn run(mut self) {
         for turn in 0_u64.. {
-            // Twice the average at most, so that the clients do not run in lockstep.
-            let range = 2 * self.every.as_nanos() as u64 + 1;
-            let pause = Duration::from_nanos(self.rng.next_u64() % range);
-            self.caller.clock.sleep(pause).await;
-            if self.caller.clock.now() >= self.ends_at {
+            if !self.pause().await {
                 return;
             }
-            let timeout = match self.random_below(16) {
-                0 => Duration::from_millis(self.random_below(30)),
-                // Each command ends by itself. `wait jobs` fails if one does not.
-                _ => Duration::MAX,
-            };
+            let timeout = self.random_patience();
             let command = self.run_random_command(turn);
             let _ = tokio::time::timeout(timeout, command).await;
+        }
+    }
+
+    /// Waits before the next command. Returns whether its time is not over yet.
+    pub(super) async fn pause(&mut self) -> bool {
+        // Twice the average at most, so that the clients do not run in lockstep.
+        let range = 2 * self.every.as_nanos() as u64 + 1;
+        let pause = Duration::from_nanos(self.rng.next_u64() % range);
+        self.caller.clock.sleep(pause).await;
+        self.caller.clock.now() < self.ends_at
+    }
+
+    /// Returns how long it waits for the answer to the next command.
+    pub(super) fn random_patience(&mut self) -> Duration {
+        match self.random_below(16) {
+            0 => Duration::from_millis(self.random_below(30)),
+            // Each command ends by itself. `wait jobs` fails if one does not.
+            _ => Duration::MAX,
+        }
+    }
+
+    /// Returns its caller, which sometimes asks only one server, whether that leads or not.
+    pub(super) fn random_caller(&mut self) -> Caller {
+        match self.random_below(4) {
+            0 if !self.pinned => {
+                let server = ServerId(1 + self.random_below(self.servers));
+                Caller { client: self.caller.client.at(server), ..self.caller.clone() }
+            }
+            _ => self.caller.clone(),
         }
     }
 
@@ -99,13 +126,7 @@ impl WorkloadClient {
             kind => kind,
         };
         let line = Bytes::from(format!("{}.{turn}\n", self.caller.number));
-        let caller = match self.random_below(4) {
-            0 if !self.pinned => {
-                let server = ServerId(1 + self.random_below(self.servers));
-                Caller { client: self.caller.client.at(server), ..self.caller.clone() }
-            }
-            _ => self.caller.clone(),
-        };
+        let caller = self.random_caller();
         // The results are in the history.
         match kind {
             0..380 => drop(caller.append_data(file, line.into()).await),
@@ -141,7 +162,7 @@ impl WorkloadClient {
         NAMES[self.random_below(NAMES.len() as u64) as usize]
     }
 
-    fn random_below(&mut self, limit: u64) -> u64 {
+    pub(super) fn random_below(&mut self, limit: u64) -> u64 {
         self.rng.next_u64() % limit
     }
 }

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
-use super::{Fault, Tally, Violation, World, WorldOptions, run};
+use super::run::run_counting_locks;
+use super::{Fault, Tally, Violation, World, WorldOptions, tally};
 
 /// The worlds to run.
 #[derive(Clone, Debug)]
@@ -33,6 +34,8 @@ pub struct Report {
     /// The worlds whose linearizability could not be decided, by seed: the first
     /// [`Batch::MAX_FAILED`] that were found.
     pub undecided: Vec<u64>,
+    /// How often locks were taken, renewed or lost, their holders stalled or died, and so on.
+    pub locks: BTreeMap<&'static str, u64>,
     /// How many worlds of each thousand seeds were run, and the faults in them.
     thousands: BTreeMap<u64, (u64, BTreeMap<&'static str, u64>)>,
 }
@@ -83,6 +86,7 @@ impl Batch {
             failed: Vec::new(),
             violations: 0,
             undecided: Vec::new(),
+            locks: BTreeMap::new(),
             thousands: BTreeMap::new(),
         };
         std::thread::scope(|scope| {
@@ -98,7 +102,7 @@ impl Batch {
                             return;
                         }
                         let world = World::expand(seed, self.options);
-                        let outcome = run(&world);
+                        let outcome = run_counting_locks(&world);
                         if sender.send((world, outcome)).is_err() {
                             return;
                         }
@@ -108,7 +112,8 @@ impl Batch {
             }
             drop(sender);
             for (world, outcome) in results {
-                let outcome = outcome?;
+                let (outcome, locks) = outcome?;
+                tally::add(&mut report.locks, &locks);
                 report.tally.add(&outcome.tally);
                 let (seeds, faults) = report.thousands.entry(world.seed / 1000).or_default();
                 *seeds += 1;

@@ -34,7 +34,10 @@ impl FaultInjector<'_> {
             false => Consistency::Linearizable,
         };
         let at = at.map(OneServer::Number);
-        self.script.add(from, Statement::Clients(Clients { count, time, every, at, reading }));
+        self.script.add(
+            from,
+            Statement::Clients(Clients { count, time, every, at, reading, locking: None }),
+        );
     }
 
     /// Deposes a leader without its knowledge, while clients use it and a possible successor; then

@@ -10,8 +10,8 @@ use jangada_raft::ServerId;
 use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait};
 use jangada_storage::DiskFault;
 
-use super::Fault;
 use super::world::{SimRng, ms};
+use super::{Fault, locks};
 
 /// The usual time limit of an expectation.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -28,6 +28,7 @@ pub(super) struct LivenessCheck<'a> {
     pub(super) faults: &'a [Fault],
     /// Whether the servers run Raft as in the paper, which passes fewer of the trials.
     pub(super) paper: bool,
+    pub(super) has_locks: bool,
     pub(super) rng: &'a mut SimRng,
     /// The checks so far.
     pub(super) statements: Vec<Statement>,
@@ -47,10 +48,18 @@ impl LivenessCheck<'_> {
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
+        if self.has_locks {
+            self.statements.extend(locks::outlive_a_holder());
+            self.expect(Expectation::Progress { within: WITHIN });
+            self.wait(ms(100));
+        }
         if !self.paper {
             self.trial();
         }
         self.statements.push(Statement::Wait(Wait::Jobs));
+        if self.has_locks {
+            self.statements.extend(locks::expect_all_free(self.faults));
+        }
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(ClusterState::FilesEqual.within(WITHIN));
         self.expect(Expectation::Linearizable);
@@ -136,7 +145,8 @@ impl LivenessCheck<'_> {
         let narrow = Intervention::Rate { links: LinkSet::ALL, rate: Rate::new(64_000) };
         self.statements.push(Statement::Intervene(narrow));
         let reading = Consistency::Linearizable;
-        let clients = Clients { count: 32, time: ms(1500), every: ms(1), at: None, reading };
+        let clients =
+            Clients { count: 32, time: ms(1500), every: ms(1), at: None, reading, locking: None };
         self.statements.push(Statement::Clients(clients));
         for _ in 0..3 {
             self.wait(ms(500));
@@ -167,7 +177,8 @@ impl LivenessCheck<'_> {
         let (side, latency, jitter) = (|| Servers::All, ms(5), Duration::ZERO);
         self.order(Order::Delay { from: side(), to: side(), latency, jitter });
         let reading = Consistency::Linearizable;
-        let clients = Clients { count: 4, time: ms(800), every: ms(1), at: None, reading };
+        let clients =
+            Clients { count: 4, time: ms(800), every: ms(1), at: None, reading, locking: None };
         self.statements.push(Statement::Clients(clients));
         for server in [from, to] {
             // By then the leader has heard from everyone who answers.

@@ -13,6 +13,7 @@
 //! | `faults.rs` | the orders of each fault, and how it ends |
 //! | `deposed.rs` | faults around deposed leaders that clients still use |
 //! | `operator.rs` | orders of operators |
+//! | `locks.rs` | clients that contend for locks, and what must expire |
 //! | `liveness.rs` | what a cluster must be able to do once everything is repaired |
 //! | `run.rs` | runs a world |
 //! | `shrink.rs` | searches for a short scenario that fails in the same way |
@@ -23,6 +24,7 @@ mod batch;
 mod deposed;
 mod faults;
 mod liveness;
+mod locks;
 mod operator;
 mod profile;
 mod run;

@@ -13,6 +13,7 @@ use jangada_raft::RoleKind;
 use jangada_script::{Scenario, Step};
 use serde::Serialize;
 
+use super::tally::LockTally;
 use super::{Fault, Tally, World};
 use crate::run::{Failure, Runner, Screen};
 
@@ -41,6 +42,11 @@ pub struct Violation {
 /// # Errors
 /// If a runtime cannot be created.
 pub fn run(world: &World) -> io::Result<Outcome> {
+    run_counting_locks(world).map(|(outcome, _)| outcome)
+}
+
+/// As [`run`], and counts what happens to locks.
+pub(super) fn run_counting_locks(world: &World) -> io::Result<(Outcome, LockTally)> {
     run_counting(&world.scenario, world.faults_by_step.clone())
 }
 
@@ -49,14 +55,14 @@ pub fn run(world: &World) -> io::Result<Outcome> {
 /// # Errors
 /// If a runtime or the sandbox cannot be created.
 pub fn run_scenario(scenario: &Scenario) -> io::Result<Outcome> {
-    run_counting(scenario, BTreeMap::new())
+    run_counting(scenario, BTreeMap::new()).map(|(outcome, _)| outcome)
 }
 
 /// Runs a scenario. `faults_by_step` contains the faults that its steps begin, by their numbers.
 fn run_counting(
     scenario: &Scenario,
     faults_by_step: BTreeMap<usize, Fault>,
-) -> io::Result<Outcome> {
+) -> io::Result<(Outcome, LockTally)> {
     jangada_actors::run(ClockKind::Virtual, async {
         let options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
         let sandbox = Sandbox::start(options).map_err(io::Error::other)?;
@@ -78,7 +84,7 @@ fn run_counting(
         let seen = watch.violation.take();
         let violation = seen.or(done.err().and_then(|failure| Violation::of(&failure, at)));
         runner.end().await;
-        Ok(Outcome { tally, violation })
+        Ok((Outcome { tally, violation }, calls.locks))
     })?
 }
 

@@ -39,6 +39,9 @@ pub struct Tally {
     pub digest: u64,
 }
 
+/// How often each thing has happened to locks.
+pub(super) type LockTally = BTreeMap<&'static str, u64>;
+
 impl Tally {
     /// Creates a tally in which every kind of fault has a count of zero.
     pub fn new() -> Self {
@@ -88,7 +91,7 @@ impl Tally {
     }
 }
 
-fn add<K: Ord + Clone>(into: &mut BTreeMap<K, u64>, from: &BTreeMap<K, u64>) {
+pub(super) fn add<K: Ord + Clone>(into: &mut BTreeMap<K, u64>, from: &BTreeMap<K, u64>) {
     for (key, count) in from {
         *into.entry(key.clone()).or_default() += count;
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_actors::Order;
+use jangada_files::FeatureLevel;
 use jangada_invariants::Undecided;
 use jangada_script::{ClusterState, Scenario, Setting, Statement, Wait};
 
@@ -102,6 +103,31 @@ fn same_seed_gives_same_run() {
         digests.insert(first.tally.digest);
     }
     assert_eq!(digests.len(), 4);
+}
+
+/// Otherwise the properties of locks would hold because nothing puts them to the test.
+#[test]
+fn contenders_do_all_that_can_go_wrong() {
+    let text = "servers 3\nclients 6 for 20s every 100ms locking 1s\nwait 10s\npause all\n\
+                wait 2s\nresume all\nwait jobs\nexpect linearizable";
+    let mut world = world(3, Profile::Calm);
+    world.scenario = Scenario::parse(text.as_bytes()).unwrap();
+    let (outcome, locks) = super::run::run_counting_locks(&world).unwrap();
+    assert_eq!((outcome.violation, outcome.tally.unchecked), (None, 0));
+    let expected = "busy, fenced off, fenced write, guard gave up, holder died, holder stalled, \
+                    outcome unknown, released, renewed, renewed too late, taken, taken after waiting";
+    assert_eq!(Vec::from_iter(locks.into_keys()).join(", "), expected);
+}
+
+#[test]
+fn every_fourth_world_has_locks_and_some_begin_without() {
+    let text = |seed| world(seed, Profile::Calm).scenario.to_string();
+    let with = |part| Vec::from_iter((0..40).filter(|seed| text(*seed).contains(part)));
+    assert_eq!(with(" locking "), Vec::from_iter((3..40).step_by(4)));
+    let old = world(with("\nlevel 1\n")[0], Profile::Calm);
+    let machine = (old.scenario.sandbox().machine)();
+    assert_eq!(machine.file_store().unwrap().level(), FeatureLevel::FIRST);
+    assert_eq!(run(&old).unwrap().violation, None);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::faults::{FaultInjector, ScenarioBuilder, leases_hold};
 use super::liveness::LivenessCheck;
-use super::{Fault, Profile};
+use super::{Fault, Profile, locks};
 
 /// The options of a world that are not drawn from its seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -68,12 +68,14 @@ impl World {
         let snapshots = snapshots(rng);
 
         let mut script = ScenarioBuilder::default();
+        let has_locks = locks::add_contenders(seed, &mut script, fault_duration);
         let begin = rng.millis(0, 2000);
         let reading = readings(&faults, clients, rng);
         // Fast failover turns leases off, which would hide faults that break them.
         let fast_failover = rng.below(if reading[1].0 > 0 { 8 } else { 2 }) == 0;
         for (count, reading) in reading.iter().copied().filter(|(count, _)| *count > 0) {
-            let clients = Clients { count, time: fault_duration, every, at: None, reading };
+            let clients =
+                Clients { count, time: fault_duration, every, at: None, reading, locking: None };
             script.add(Duration::ZERO, Statement::Clients(clients));
         }
         if reading[1].0 > 0 {
@@ -103,8 +105,15 @@ impl World {
         let voters = if injector.changes { injector.voters() } else { founders() };
         let stranger = ServerId(injector.servers + 1);
         let FaultInjector { rng, mut script, .. } = injector;
-        let check =
-            LivenessCheck { voters, stranger, faults: &faults, paper, rng, statements: Vec::new() };
+        let check = LivenessCheck {
+            voters,
+            stranger,
+            faults: &faults,
+            paper,
+            has_locks,
+            rng,
+            statements: Vec::new(),
+        };
         let checks = check.generate();
         let closing = checks.len();
         if rng.below(2) == 0 {
@@ -130,9 +139,10 @@ impl World {
             faults_by_step.into_iter().map(|(place, fault)| (scenario.steps[place].number, fault));
         let faults_by_step = faults_by_step.collect();
         let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
+        let locks = if has_locks { ", locks" } else { "" };
         let summary = format!(
-            "seed {seed}: {servers} servers, {clients} clients every {} ms, profile {}, a fault \
-             every {} ms:{faults}",
+            "seed {seed}: {servers} servers, {clients} clients every {} ms{locks}, profile {}, a \
+             fault every {} ms:{faults}",
             every.as_millis(),
             options.profile,
             fault_interval.as_millis()
@@ -201,9 +211,18 @@ pub(super) fn ms(milliseconds: u64) -> Duration {
 
 impl SimRng {
     pub(super) fn new(seed: u64) -> Self {
+        Self::of_stream(seed, u64::MAX)
+    }
+
+    /// Returns other numbers, so that a world has the same faults with locks as without.
+    pub(super) fn for_locks(seed: u64) -> Self {
+        Self::of_stream(seed, u64::MAX - 1)
+    }
+
+    /// The sandbox uses the lower streams.
+    fn of_stream(seed: u64, stream: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        // The sandbox uses the other streams.
-        rng.set_stream(u64::MAX);
+        rng.set_stream(stream);
         Self(rng)
     }
 

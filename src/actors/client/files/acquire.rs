@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusal};
+use jangada_museum::{Bug, enabled};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Client, ClientError};
@@ -103,6 +104,9 @@ impl Client {
             sleep(MAX_RETRY_DELAY).await;
         };
         let mut tenure = Tenure::new(request.ttl, began);
+        if enabled(Bug::WaiterGetsExpiredLock) {
+            tenure.confirm(Instant::now());
+        }
         // The answer may be older than the lock's time to live.
         while !tenure.is_fresh() {
             let sent = Instant::now();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_files::reports_ages;
-use jangada_invariants::{EntryDigest, Fact};
+use jangada_invariants::{EntryDigest, Fact, LockFact};
 use jangada_museum::{Bug, enabled};
 use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind};
@@ -14,6 +14,7 @@ use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
 use crate::event::EventKind;
 use crate::messages::{Applied, Apply};
+use crate::state_machine::lock_events::lock_events;
 
 /// The monitor is given the digest of the state each time this many entries were applied.
 const DIGEST_EVERY: u64 = 128;
@@ -201,7 +202,13 @@ impl StateMachineActor {
         }
     }
 
-    fn report_applied(&self, index: Index, entry: &Entry, answer: &[u8]) {
+    fn report_applied(&self, index: Index, entry: &Entry, answer: &Bytes) {
+        if let (Payload::Command(command), Some(files)) =
+            (&entry.payload, self.machine.file_store())
+        {
+            let events = &lock_events(files, command, answer);
+            self.recorder.report_lock(&LockFact::Applied { index, events });
+        }
         let server = self.id;
         let request = match entry.payload {
             Payload::NoOp | Payload::Configuration(_) => None,

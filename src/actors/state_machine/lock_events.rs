@@ -1,0 +1,55 @@
+//! What an entry did to locks, for the monitor. Where the command and the answer tell that, the
+//! table of locks is not asked: it is what is being checked.
+
+use bytes::Bytes;
+use jangada_files::{Answer, Command, FileStore, command_of};
+use jangada_invariants::LockEvent;
+
+/// Returns the events of the entry that the store has just applied.
+pub(super) fn lock_events(store: &FileStore, payload: &Bytes, answer: &Bytes) -> Vec<LockEvent> {
+    let mut events = Vec::new();
+    match Answer::decode(answer) {
+        Ok(Answer::Renewed(lock)) => events.push(LockEvent::Renewed { token: lock.token.index() }),
+        // The answer only counts them.
+        Ok(Answer::Expired { .. }) => {
+            let gone = store.touched_locks().filter(|(_, lock)| lock.is_none());
+            events.extend(gone.map(|(token, _)| LockEvent::Expired { token }));
+        }
+        // The answer to a repeated request is that of the first.
+        Ok(answer) if store.last_executed().is_some() => {
+            if let Some(command) = command_of(payload) {
+                add_events(&command, &answer, &mut events);
+            }
+        }
+        _ => {}
+    }
+    events
+}
+
+fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
+    let removed = |file| LockEvent::Removed { file };
+    if let Command::IfLock { token, .. } | Command::Release { token } = command {
+        events.push(LockEvent::Passed { token: token.index() });
+    }
+    match (command, answer) {
+        (
+            Command::If { command, .. }
+            | Command::IfVersion { command, .. }
+            | Command::IfLock { command, .. },
+            _,
+        ) => add_events(command, answer, events),
+        (Command::Batch { parts }, Answer::Batch(answers)) => {
+            for (part, answer) in parts.iter().zip(answers) {
+                add_events(&part.command, answer, events);
+            }
+        }
+        (_, Answer::Acquired { lock, replaced, .. }) => {
+            events.extend(replaced.map(removed));
+            let (file, token, ttl) = (lock.uuid, lock.token.index(), lock.ttl);
+            events.push(LockEvent::Taken { file, token, ttl });
+        }
+        (_, Answer::Created { replaced, .. }) => events.extend(replaced.map(removed)),
+        (_, Answer::Deleted { uuid, .. }) => events.push(removed(*uuid)),
+        _ => {}
+    }
+}

@@ -1,0 +1,74 @@
+//! The part of a world that is about locks: clients that contend for them during the faults, and
+//! what must have expired afterwards.
+
+use std::time::Duration;
+
+use jangada_actors::{Consistency, Order};
+use jangada_files::FeatureLevel;
+use jangada_script::{
+    Claim, Clients, ClusterState, FileCall, FileCommand, Manner, Statement, Take, Wait,
+};
+
+use super::Fault;
+use super::faults::ScenarioBuilder;
+use super::world::{SimRng, ms};
+use crate::run::LOCKS;
+
+/// Every world with this remainder of its seed has locks, so that the others cost no more.
+const EVERY: u64 = 4;
+const REMAINDER: u64 = 3;
+/// The time to live in the trial, and how much later than that its lock may expire.
+const TTL: Duration = Duration::from_secs(1);
+const LATE: Duration = Duration::from_secs(1);
+/// How long each leader leads in the trial: less than the grace of a new one.
+const REIGN: Duration = Duration::from_millis(400);
+const RAISE: Statement = Statement::Level(FeatureLevel::LOCKS);
+
+/// Adds clients that contend for locks to an empty script, if this seed has any. Returns whether it
+/// has.
+pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Duration) -> bool {
+    if seed % EVERY != REMAINDER {
+        return false;
+    }
+    let rng = &mut SimRng::for_locks(seed);
+    if rng.below(4) == 0 {
+        script.add(Duration::ZERO, Statement::Level(FeatureLevel::FIRST));
+        // An attempt may fail, or take effect much later.
+        for _ in 0..3 {
+            let (at, line) = (rng.duration_around(time / 3), Box::new(RAISE));
+            script.add(at, Statement::TryFor { time: rng.millis(1, 50), line });
+        }
+    }
+    let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[50, 100, 200])));
+    let locking = Some(ms(*rng.choose(&[1000, 1000, 1500, 2500])));
+    let reading = Consistency::Linearizable;
+    let clients = Clients { count, time, every, at: None, reading, locking };
+    script.add(Duration::ZERO, Statement::Clients(clients));
+    true
+}
+
+/// The lock of a dead holder must expire in time, however many leaders there are meanwhile.
+pub(super) fn outlive_a_holder() -> Vec<Statement> {
+    let claim = Claim { lock: "locks/tomb".to_owned(), holder: "ghost".to_owned() };
+    let take = Take { claim: claim.clone(), ttl: TTL, manner: Manner::Lock { wait: ms(5000) } };
+    let call = FileCall { at: None, command: FileCommand::Take(take) };
+    let mut statements =
+        vec![RAISE, Statement::File { call, background: false }, Statement::Stall(claim.holder)];
+    for _ in 0..(TTL + LATE).as_millis().div_ceil(REIGN.as_millis()) {
+        statements.push(Statement::Wait(Wait::Time(REIGN)));
+        statements.push(Statement::Try(Order::Transfer(None)));
+    }
+    statements.push(expect_free(&claim.lock, REIGN));
+    statements
+}
+
+/// Once the clients have ended, all their locks must expire.
+pub(super) fn expect_all_free(faults: &[Fault]) -> impl Iterator<Item = Statement> + use<> {
+    // A clock that was set back has to make up for that.
+    let within = Duration::from_secs(if faults.contains(&Fault::ClockJump) { 120 } else { 5 });
+    LOCKS.into_iter().map(move |lock| expect_free(lock, within))
+}
+
+fn expect_free(lock: &str, within: Duration) -> Statement {
+    Statement::Expect(ClusterState::Holder { lock: lock.to_owned(), holder: None }.within(within))
+}
