@@ -115,8 +115,8 @@ pub use versions::VersionInfo;
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};
 pub use operation::{
-    command_of, expire_locks, expired_locks, keeps_time, open_session_at, raise_level,
-    raised_level, renews, report_ages, reports_ages, stamp,
+    command_of, expire_locks, keeps_time, open_session_at, raise_level, raised_level, renews,
+    report_ages, reports_ages, stamp,
 };
 pub use query::awaited_turn;
 pub use reply::encode as encode_reply;

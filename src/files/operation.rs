@@ -79,15 +79,6 @@ pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
     Operation::<()>::Expire(due).encode(&[])
 }
 
-/// Returns what a payload of [`expire_locks`] names; nothing for any other bytes.
-#[doc(hidden)]
-pub fn expired_locks(payload: &Bytes) -> Vec<(Uuid, u64)> {
-    match Operation::decode(payload) {
-        Ok((Operation::Expire(due), _)) => due,
-        _ => Vec::new(),
-    }
-}
-
 /// Returns the command of a payload, if it is a request.
 #[doc(hidden)]
 pub fn command_of(payload: &Bytes) -> Option<Command> {

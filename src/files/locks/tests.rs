@@ -8,7 +8,7 @@ use super::super::testing::{
 };
 use super::super::{
     ChangeKind, Command, FeatureLevel, FileStore, MAX_EXPIRED, Query, awaited_turn, expire_locks,
-    expired_locks, makes_room, renew, report_ages, reports_ages, stamp,
+    makes_room, renew, report_ages, reports_ages, stamp,
 };
 use super::*;
 
@@ -85,7 +85,6 @@ fn only_an_expiry_that_names_the_last_renewal_deletes() {
     harness.create(2, "plain", b"").unwrap();
     harness.apply(renew(lock.token)).unwrap();
     let late = expire_locks(vec![(uuid(1), 2), (uuid(2), 3), (uuid(3), 4)]);
-    assert_eq!(expired_locks(&late).len(), 3);
     assert_eq!(harness.apply(late), Ok(Answer::Expired { files: 0 }));
     let timely = expire(LockInfo { renewed: 4, ..lock });
     assert_eq!(harness.apply(timely), Ok(Answer::Expired { files: 1 }));
