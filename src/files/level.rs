@@ -1,7 +1,7 @@
 //! Feature levels, with which servers of two versions share one log.
 //!
 //! To add a level: give it a constant here and make it [`FeatureLevel::NEWEST`], name its commands
-//! in [`Command::level`] and [`Operation::level`], and its snapshots in
+//! in [`Command::raise`] and [`Operation::level`], and its snapshots in
 //! [`FeatureLevel::snapshot_format`]. Below it, the state, its hash and its snapshots must stay
 //! what they are, byte for byte.
 
@@ -65,6 +65,14 @@ impl fmt::Display for FeatureLevel {
 impl Command {
     /// Returns the level that it needs, with all commands in it.
     pub(super) fn level(&self) -> FeatureLevel {
+        let mut level = FeatureLevel::FIRST;
+        self.raise(&mut level);
+        level
+    }
+
+    /// Raises `level` to what it needs. This returns nothing because rustc 1.95 optimizes a
+    /// recursion that ends in `max` wrongly: every batch then needed the level of locks.
+    fn raise(&self, level: &mut FeatureLevel) {
         match self {
             Self::Stage { .. }
             | Self::Create { .. }
@@ -73,13 +81,14 @@ impl Command {
             | Self::Delete { .. }
             | Self::Rename { .. }
             | Self::Discard { .. }
-            | Self::RenameFolder { .. } => FeatureLevel::FIRST,
-            Self::If { command, .. } | Self::IfVersion { command, .. } => command.level(),
-            Self::Batch { parts } => {
-                parts.iter().map(|part| part.command.level()).max().unwrap_or_default()
+            | Self::RenameFolder { .. } => {}
+            Self::If { command, .. } | Self::IfVersion { command, .. } => command.raise(level),
+            Self::Batch { parts } => parts.iter().for_each(|part| part.command.raise(level)),
+            Self::Acquire { .. } | Self::Release { .. } => *level = FeatureLevel::LOCKS.max(*level),
+            Self::IfLock { command, .. } => {
+                *level = FeatureLevel::LOCKS.max(*level);
+                command.raise(level);
             }
-            Self::Acquire { .. } | Self::Release { .. } => FeatureLevel::LOCKS,
-            Self::IfLock { command, .. } => command.level().max(FeatureLevel::LOCKS),
         }
     }
 }
