@@ -217,3 +217,10 @@ fn trap_55_slow_disks_still_elect_a_leader() {
     let output = crate::jangada(&["run", "tests/cli/slow_disks.jangada"]);
     assert!(output.status.success(), "{}", text(&output.stderr));
 }
+
+/// The loop takes no virtual time, so with it the run never ends.
+#[test]
+fn a_snapshot_without_space_is_not_begun_again_and_again() {
+    let output = crate::jangada(&["run", "tests/cli/snapshot_without_space.jangada"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+}

@@ -26,6 +26,10 @@ impl Server {
         if *unsupported || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
             return;
         }
+        // It would be given up as too large at once, and begun again, without end.
+        if applied < clears && self.storage.is_full() && self.snapshots.unsynced.is_stalled(now) {
+            return;
+        }
         let (entries, bytes) = self.node.log_since_snapshot(applied);
         let reaches = |growth: &SnapshotPolicy, times: u64| {
             entries >= growth.entries.saturating_mul(times)
