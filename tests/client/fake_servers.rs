@@ -40,10 +40,20 @@ pub(crate) fn lossy(behind: &str, lost: usize) -> String {
 
 /// Forwards a request and returns the server's answer.
 pub(crate) fn answer_of(server: &str, request: &[u8]) -> Vec<u8> {
+    message(&mut forward(server, request)).unwrap_or_default()
+}
+
+/// Forwards a request, and passes on its endless answer in the background.
+pub(crate) fn stream(server: &str, request: &[u8], client: &TcpStream) {
+    let (mut upstream, mut client) = (forward(server, request), client.try_clone().unwrap());
+    thread::spawn(move || std::io::copy(&mut upstream, &mut client));
+}
+
+fn forward(server: &str, request: &[u8]) -> TcpStream {
     let mut upstream = TcpStream::connect(server.strip_prefix("http://").unwrap()).unwrap();
     upstream.set_read_timeout(Some(PATIENCE)).unwrap();
     upstream.write_all(request).unwrap();
-    message(&mut upstream).unwrap_or_default()
+    upstream
 }
 
 /// Reads a request or an answer, with a body of known length.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jangada::actors::Loss;
 use jangada::client::{Backup, Client, Options, run};
 
-use crate::fake_servers::{answer_of, lossy, refuse, server};
+use crate::fake_servers::{answer_of, lossy, refuse, server, stream};
 use crate::holders::{Holder, answered, jangada, until_waiting};
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{all_endpoints, http};
@@ -154,8 +154,7 @@ fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
         };
         if request.contains("/v1/watch") {
             meanwhile("DELETE /v1/files/b");
-            // It cannot pass on a stream, so the backup goes on at the real server.
-            return refuse(client, 503, "unavailable");
+            return stream(&behind, request.as_bytes(), client);
         }
         if request.contains("after=m") {
             let changes = ["PUT /v1/locks/a?ttl=1h", "PUT /v1/locks/b?ttl=1h", "PUT /v1/files/c"];
@@ -163,7 +162,8 @@ fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
         }
         client.write_all(&answer_of(&behind, request.as_bytes())).unwrap();
     });
-    jangada(&format!("{proxy},{real}"), &format!("backup {}", saved.display())).good();
+    // With a second endpoint, the backup would go there while the proxy waits for a slow disk.
+    jangada(&proxy, &format!("backup {}", saved.display())).good();
     let manifest = std::fs::read(saved.join("manifest.json")).unwrap();
     let manifest: Backup = serde_json::from_slice(&manifest).unwrap();
     assert_eq!(manifest.files.iter().map(|it| &it.name).collect::<Vec<_>>(), ["c", "m", "n"]);
