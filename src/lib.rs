@@ -95,8 +95,8 @@ pub mod actors {
         InFlight, Lock, LogLine, Loss, Meant, Membership, MetricsSink, NotDone, Observation, Order,
         OrderError, ParseTraceError, PeerTransport, Proposer, Recorder, Replica, ReplicaHandle,
         ReplicaOptions, RequestError, Response, Sandbox, SandboxOptions, ServerStatus, Servers,
-        SnapshotPolicy, Source, StartError, StateMachine, StateMachineClient, StateMachineFactory,
-        StateRestorer, StateSnapshot, TraceEvent, TraceKind, Traffic, run,
+        SnapshotPolicy, Source, Staged, StartError, StateMachine, StateMachineClient,
+        StateMachineFactory, StateRestorer, StateSnapshot, TraceEvent, TraceKind, Traffic, run,
     };
 }
 
@@ -166,12 +166,17 @@ pub mod files {
     #[doc(hidden)]
     pub use jangada_files::snapshot;
     pub use jangada_files::{
-        Answer, BatchPart, ByteSize, CHUNK_BYTES, Change, ChangeKind, ChunkStore, Command,
-        ContentHash, FeatureLevel, FileInfo, FileName, FileStore, FrozenStore, HistoryLimits,
-        IdempotencyKey, KEY_WINDOW, Limits, LockInfo, LockToken, MAX_BATCH, MAX_DATA, MAX_FOLDER,
-        MAX_LOCKS, MAX_PAGE, MAX_READ, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, NameError,
-        PendingUploads, Query, Refusal, Reply, Request, Restore, RestoreError, TokenError,
-        VersionInfo, close_session, escape_control, makes_room, open_session, renew,
+        Access, AccessKey, Answer, Attributes, BatchPart, ByteSize, CHUNK_BYTES, Capacity, Change,
+        ChangeKind, ChunkStore, Command, Completion, Condition, ContentHash, Deletion, Excerpt,
+        FeatureLevel, FileDetails, FileInfo, FileName, FileStore, Folder, FrozenStore,
+        HistoryLimits, IdempotencyKey, JoinedPart, KEY_WINDOW, Limits, Listing, LockInfo,
+        LockToken, MAX_ACCESS_KEYS, MAX_BATCH, MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER,
+        MAX_HEADERS, MAX_LISTING, MAX_LOCKS, MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ,
+        MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL, MULTIPART_LIFETIME, Multipart,
+        MultipartInfo, MultipartListing, NameError, PartInfo, PartLabel, PartListing,
+        PendingUploads, Query, Refusal, Removal, Reply, Request, Restore, RestoreError, Selection,
+        Span, Test, Timestamp, TokenError, Usage, VersionInfo, Written, close_session,
+        escape_control, makes_room, open_session, renew,
     };
 }
 

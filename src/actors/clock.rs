@@ -5,6 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
+use jangada_files::Timestamp;
 use jangada_raft::Time;
 
 /// The time since the sandbox was started. This is tokio's clock, which runs by itself or, if it is
@@ -29,6 +30,8 @@ struct ClockSetting {
     /// Microseconds that it counts in a second. An integer, so that a time converted there and back
     /// is never too early: a timer would fire for nothing, again and again.
     rate: u64,
+    /// Whether the date is that of the operating system.
+    has_system_date: bool,
 }
 
 /// How wrong a server's clock is.
@@ -83,19 +86,39 @@ impl LocalClock {
             since,
             shown: since + INITIAL_TIME,
             rate: NOMINAL_RATE,
+            has_system_date: false,
         })))
+    }
+
+    /// Creates an accurate clock that tells the date of the operating system.
+    #[cfg(feature = "tcp")]
+    pub(crate) fn of_system() -> Self {
+        let clock = Self::new();
+        clock.0.set(ClockSetting { has_system_date: true, ..clock.0.get() });
+        clock
+    }
+
+    /// Returns the date and the time at `now` of the sandbox's clock. In a sandbox, that is what
+    /// the clock shows, counted from the Unix epoch.
+    #[expect(clippy::disallowed_types, reason = "only for a server in a process of its own")]
+    pub(crate) fn date(&self, now: Time) -> Timestamp {
+        let since_epoch = match self.0.get().has_system_date {
+            true => std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            false => self.at(now).since(Time::default()),
+        };
+        Timestamp::from_nanos(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
     }
 
     /// Returns what the clock shows at `moment` of the sandbox's clock.
     pub(crate) fn at(&self, moment: Time) -> Time {
-        let ClockSetting { since, shown, rate } = self.0.get();
+        let ClockSetting { since, shown, rate, .. } = self.0.get();
         shown + scaled(moment.since(since), rate, NOMINAL_RATE, 0)
     }
 
     /// Returns when the clock will have reached `moment`, by the sandbox's clock, if it is not set
     /// before.
     pub(crate) fn when(&self, moment: Time) -> Time {
-        let ClockSetting { since, shown, rate } = self.0.get();
+        let ClockSetting { since, shown, rate, .. } = self.0.get();
         since + scaled(moment.since(shown), NOMINAL_RATE, rate, rate - 1)
     }
 
@@ -103,7 +126,7 @@ impl LocalClock {
     pub(crate) fn set_rate(&self, now: Time, rate: f64) {
         let (slowest, fastest) = Self::RATES;
         let rate = (rate.clamp(slowest, fastest) * NOMINAL_RATE as f64).round() as u64;
-        self.0.set(ClockSetting { since: now, shown: self.at(now), rate });
+        self.0.set(ClockSetting { since: now, shown: self.at(now), rate, ..self.0.get() });
     }
 
     /// Sets the clock forward or back at `now`, to at most thirty years from where it started.

@@ -47,7 +47,7 @@ pub use call::Proposer;
 #[cfg(feature = "tcp")]
 pub use client::Connection;
 pub use client::{
-    Client, ClientError, ClientResponse, Holder, Lock, Loss, NotDone, RequestError, Source,
+    Client, ClientError, ClientResponse, Holder, Lock, Loss, NotDone, RequestError, Source, Staged,
     StateMachineClient,
 };
 pub use clock::{Clock, ClockSkew};

@@ -171,7 +171,7 @@ impl Replica {
             network: Box::new(network.clone()),
             recorder: recorder.clone(),
             clock,
-            local: LocalClock::new(),
+            local: LocalClock::of_system(),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
             machine: (options.machine)(),
             apply_delay: Some(Duration::ZERO),

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use jangada_files::FeatureLevel;
 use jangada_raft::{Index, RoleKind, Term};
 
 use super::level::RecordedLevel;
@@ -24,6 +25,7 @@ struct StatusCells {
     states: RefCell<StateHashes>,
     removals: Cell<Removals>,
     recorded_level: OnceCell<RecordedLevel>,
+    applied_level: Cell<FeatureLevel>,
 }
 
 /// How much was removed from the state.
@@ -71,6 +73,16 @@ impl SharedStatus {
 
     pub(super) fn set_recorded_level(&self, level: RecordedLevel) {
         self.0.recorded_level.set(level).expect("invariant: a server has one disk");
+    }
+
+    /// The feature level that all servers understand, as far as this one knows.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.recorded_level().map_or(self.0.applied_level.get(), |recorded| recorded.0())
+    }
+
+    /// Records the feature level of the state, if it is a file store.
+    pub(crate) fn set_applied_level(&self, level: FeatureLevel) {
+        self.0.applied_level.set(level);
     }
 
     pub(crate) fn is_paused(&self) -> bool {

@@ -7,8 +7,7 @@ use std::rc::Rc;
 
 use uuid::Uuid;
 
-use super::chunk_cache::{ChunkCache, DurableBlock};
-use super::content::Content;
+use super::chunk_cache::DurableBlock;
 use super::file::File;
 use super::name::{FileName, truncated_name};
 use super::refusal::Refusal;
@@ -65,7 +64,20 @@ impl Catalogue {
 
     /// Returns the files whose names follow `after`, by name.
     pub(super) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (Uuid, &File)> {
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// Returns whether any name begins with this.
+    pub(super) fn has_prefix(&self, prefix: &str) -> bool {
+        let mut names = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        names.next().is_some_and(|(name, _)| name.as_str().starts_with(prefix))
+    }
+
+    /// Returns the files from `start` on, by name.
+    pub(super) fn from<'a>(
+        &'a self,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (Uuid, &'a File)> + use<'a> {
         let names = self.names.range::<str, _>((start, Bound::Unbounded));
         names.filter_map(|(_, &uuid)| Some((uuid, self.get(uuid)?)))
     }
@@ -82,11 +94,11 @@ impl Catalogue {
     }
 
     /// Adds a file whose uuid is not in use. Returns the one that had its name, which it replaces.
-    pub(super) fn insert(&mut self, uuid: Uuid, mut file: File) -> Option<Rc<File>> {
+    pub(super) fn insert(&mut self, uuid: Uuid, mut file: File) -> Option<(Uuid, Rc<File>)> {
         file.update_identity(uuid);
         let replaced = self.names.insert(file.name.clone(), uuid);
         self.put(uuid, Rc::new(file));
-        replaced.and_then(|old| self.take(old))
+        replaced.and_then(|old| Some((old, self.take(old)?)))
     }
 
     pub(super) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
@@ -95,18 +107,16 @@ impl Catalogue {
         Some(file)
     }
 
-    /// Lets `grow` append to the file's content, as one change at log index `index`.
-    pub(super) fn grow(
+    /// Changes a file, but not its name.
+    pub(super) fn change(
         &mut self,
         uuid: Uuid,
-        index: u64,
-        cache: &ChunkCache,
-        grow: impl FnOnce(&mut Content),
+        change: impl FnOnce(&mut File),
     ) -> Result<&File, Refusal> {
         self.record(uuid);
         let file = self.files.get_mut(uuid).ok_or(Refusal::Gone { uuid })?;
         let (bytes, checksum) = (file.size(), file.checksum());
-        file.grow(index, cache, grow);
+        change(file);
         // It is shorter if its tail was lost.
         self.bytes = self.bytes - bytes + file.size();
         self.checksum = self.checksum.wrapping_sub(checksum).wrapping_add(file.checksum());
@@ -234,6 +244,8 @@ fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::chunk_cache::ChunkCache;
+    use super::super::content::Content;
     use super::*;
 
     fn catalogue(files: &[(u128, &str)]) -> Catalogue {
@@ -332,7 +344,7 @@ mod tests {
         files.rename(Uuid::from_u128(B), name("a"), 2).unwrap();
         files.insert(Uuid::from_u128(A), File::new(name("b"), Content::default(), 2));
         let (b, cache) = (Uuid::from_u128(B), ChunkCache::default());
-        files.grow(b, 2, &cache, |content| content.append(&"x".into())).unwrap();
+        files.change(b, |file| file.grow(2, None, &cache, |it| it.append(&"x".into()))).unwrap();
         files.insert(Uuid::from_u128(C), File::new(name("c"), Content::default(), 2));
         files.rollback();
         assert_eq!((files.checksum(), files.bytes(), files.len(), files.names.clone()), before);

@@ -1,15 +1,20 @@
 //! Commands, and the requests of which they are part.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::access_keys::AccessKey;
+use super::attributes::Attributes;
+use super::condition::{Condition, Deletion};
 use super::limits::ByteSize;
 #[cfg(doc)]
 use super::limits::{KEY_WINDOW, MAX_BATCH, MAX_FOLDER, MAX_TTL, MAX_VERSIONS, MIN_TTL};
 use super::lock_token::LockToken;
+use super::multipart::{Completion, Multipart, PartLabel};
 use super::name::printable;
 use super::nested;
 #[cfg(doc)]
@@ -98,8 +103,8 @@ pub enum Command {
     },
     /// Executes commands in order, all or none, as a single change: nobody sees only some of them
     /// applied. Answered with [`Answer::Batch`](super::Answer::Batch), or refused with
-    /// [`Refusal::InBatch`]. Has at most [`MAX_BATCH`] commands, none of which is a batch, the
-    /// rename of a folder or a chunk of an upload. Created by [`Command::batch`].
+    /// [`Refusal::InBatch`]. Has at most [`MAX_BATCH`] commands, each of which changes one
+    /// file or discards an upload. Created by [`Command::batch`].
     Batch {
         /// The commands. Their data is that of the batch, one after the other.
         #[serde(deserialize_with = "nested::deserialize")]
@@ -156,6 +161,148 @@ pub enum Command {
         /// The command to execute.
         #[serde(deserialize_with = "nested::deserialize_fenced")]
         command: Box<Command>,
+    },
+    /// Does what [`Create`](Self::Create) does, with attributes. Answered with `Written`.
+    Put {
+        /// Its uuid, which no file may have.
+        uuid: Uuid,
+        /// Its name, which may be [extended](super::FileName::extended).
+        name: String,
+        /// The size of its content, in bytes.
+        size: u64,
+        /// The upload that becomes its content; `None` if the data does.
+        upload: Option<Uuid>,
+        /// Whether a file that has the name is deleted, instead of the command being refused.
+        replace: bool,
+        /// Its attributes.
+        attributes: Box<Attributes>,
+    },
+    /// Creates a file with the content of another, which they share. Answered with `Written`.
+    Copy {
+        /// Which file to copy.
+        file: String,
+        /// The uuid of the copy, which no file may have.
+        uuid: Uuid,
+        /// Its name, which may be [extended](super::FileName::extended).
+        name: String,
+        /// Whether a file that has the name is deleted, instead of the command being refused.
+        replace: bool,
+        /// Its attributes, as for [`SetAttributes`](Self::SetAttributes); `None` for those of the
+        /// original, with a new time.
+        attributes: Option<Box<Attributes>>,
+    },
+    /// Does what [`Rename`](Self::Rename) does, but may replace a file. Answered with `Renamed`.
+    Move {
+        /// Which file.
+        file: String,
+        /// The new name, which may be [extended](super::FileName::extended).
+        name: String,
+        /// Whether a file that has the name is deleted, instead of the command being refused.
+        replace: bool,
+    },
+    /// Replaces the attributes of a file, as a new revision. Answered with `Written`.
+    SetAttributes {
+        /// Which file.
+        file: String,
+        /// All of them. Its ETag and its checksum stay unless others are given.
+        attributes: Box<Attributes>,
+    },
+    /// Executes a command, with the data of this one, only if all conditions hold. The answer is
+    /// that of the command, or the refusal of the first that fails.
+    When {
+        /// At most [`MAX_CONDITIONS`](super::MAX_CONDITIONS).
+        conditions: Vec<Condition>,
+        /// The command to execute.
+        #[serde(deserialize_with = "nested::deserialize")]
+        command: Box<Command>,
+    },
+    /// Deletes files, each regardless of the others. Answered with `Removals`.
+    DeleteEach {
+        /// At most [`MAX_DELETIONS`](super::MAX_DELETIONS).
+        files: Vec<Deletion>,
+    },
+    /// Deletes the record of a [bucket](Condition::Bucket) that has no other file, and its uploads
+    /// in parts. Answered with `Done`.
+    DeleteBucket {
+        /// Its name, without a `/`.
+        name: String,
+    },
+    /// Does what [`Stage`](Self::Stage) does, for an upload that is to become a part.
+    StagePart {
+        /// The upload.
+        upload: Uuid,
+        /// The offset of the chunk in the upload, in bytes.
+        offset: u64,
+        /// What [`PutPart`](Self::PutPart) will say, so that chunks are hashed as they arrive.
+        at: u64,
+    },
+    /// Begins an upload in parts, which belongs to no session. It expires when it has had no part
+    /// for [a week](super::MULTIPART_LIFETIME). Answered with `Begun`.
+    BeginMultipart {
+        /// The upload.
+        upload: Multipart,
+        /// The attributes that the file will have.
+        attributes: Box<Attributes>,
+    },
+    /// Adds a part, in place of the one with its number. Answered with `Part`.
+    PutPart {
+        /// The upload in parts.
+        upload: Multipart,
+        /// Which part.
+        label: PartLabel,
+        /// The offset that it is expected to have in the file. If that is right, and a multiple of
+        /// 1 KiB, it need not be [hashed again](super::MAX_REHASH).
+        at: u64,
+        /// Its size, in bytes.
+        size: u64,
+        /// The upload of this session that becomes its content; `None` if the data does.
+        staged: Option<Uuid>,
+    },
+    /// Adds a part that shares up to 5 GiB with a file. Answered with `Part`.
+    CopyPart {
+        /// The upload in parts.
+        upload: Multipart,
+        /// Which part.
+        label: PartLabel,
+        /// Which file to copy from.
+        file: String,
+        /// Which of its bytes; `None` for all.
+        range: Option<Range<u64>>,
+    },
+    /// Joins parts to a file, and ends their upload. Answered with `Written`, and so again while
+    /// that file has its name, whatever [`When`](Self::When) says of files by then.
+    CompleteMultipart {
+        /// The upload.
+        upload: Multipart,
+        /// Which parts, and how.
+        completion: Completion,
+    },
+    /// Drops an upload in parts. Answered with `Done`.
+    AbortMultipart {
+        /// The upload.
+        upload: Multipart,
+    },
+    /// Changes those limits of the [`Capacity`](super::Capacity) that are given. What is above them
+    /// stays, but cannot grow. Answered with `Usage`.
+    SetCapacity {
+        /// Bytes of one file.
+        file_bytes: Option<u64>,
+        /// Bytes of all files, uploads and parts.
+        store_bytes: Option<u64>,
+        /// Files.
+        files: Option<u64>,
+    },
+    /// Adds or changes an access key. Answered with `Done`.
+    PutAccessKey {
+        /// The key.
+        key: AccessKey,
+        /// Whether it must exist, or must not.
+        replace: bool,
+    },
+    /// Removes an access key. Answered with `Done`.
+    RevokeAccessKey {
+        /// Which one.
+        id: String,
     },
 }
 
@@ -220,12 +367,18 @@ impl Command {
         Self::IfLock { token, command: Box::new(self) }
     }
 
+    /// Makes this command depend on conditions.
+    pub fn when(self, conditions: Vec<Condition>) -> Self {
+        Self::When { conditions, command: Box::new(self) }
+    }
+
     /// Returns the command without its conditions.
     pub(super) fn innermost(&self) -> &Self {
         match self {
             Self::If { command, .. }
             | Self::IfVersion { command, .. }
-            | Self::IfLock { command, .. } => command.innermost(),
+            | Self::IfLock { command, .. }
+            | Self::When { command, .. } => command.innermost(),
             _ => self,
         }
     }
@@ -234,7 +387,10 @@ impl Command {
     pub(super) fn uploads(&self) -> Vec<Uuid> {
         match self.innermost() {
             Self::Batch { parts } => parts.iter().flat_map(|part| part.command.uploads()).collect(),
-            Self::Create { upload: Some(upload), .. } | Self::AppendStaged { upload, .. } => {
+            Self::Create { upload: Some(upload), .. }
+            | Self::Put { upload: Some(upload), .. }
+            | Self::PutPart { staged: Some(upload), .. }
+            | Self::AppendStaged { upload, .. } => {
                 vec![*upload]
             }
             _ => Vec::new(),
@@ -254,15 +410,43 @@ impl Command {
     }
 
     /// Returns whether it must not be part of a batch: it may change many files, or complete an
-    /// upload, which the batch could then use before it is hashed.
+    /// upload, which the batch could then use before it is hashed, or change what a batch does not
+    /// roll back.
     pub(super) fn is_alone(&self) -> bool {
         let command = self.innermost();
-        matches!(command, Self::Batch { .. } | Self::RenameFolder { .. } | Self::Stage { .. })
+        matches!(
+            command,
+            Self::Batch { .. }
+                | Self::RenameFolder { .. }
+                | Self::Stage { .. }
+                | Self::DeleteEach { .. }
+                | Self::DeleteBucket { .. }
+                | Self::StagePart { .. }
+                | Self::BeginMultipart { .. }
+                | Self::PutPart { .. }
+                | Self::CopyPart { .. }
+                | Self::CompleteMultipart { .. }
+                | Self::AbortMultipart { .. }
+                | Self::SetCapacity { .. }
+                | Self::PutAccessKey { .. }
+                | Self::RevokeAccessKey { .. }
+        )
+    }
+
+    /// Returns whether it may take long unless it is prepared.
+    pub(super) fn needs_preparing(&self) -> bool {
+        matches!(self.innermost(), Self::CompleteMultipart { .. }) || !self.uploads().is_empty()
     }
 
     pub(super) fn makes_room(&self) -> bool {
         match self.innermost() {
-            Self::Delete { .. } | Self::Discard { .. } | Self::Release { .. } => true,
+            Self::Delete { .. }
+            | Self::Discard { .. }
+            | Self::Release { .. }
+            | Self::DeleteEach { .. }
+            | Self::DeleteBucket { .. }
+            | Self::AbortMultipart { .. }
+            | Self::RevokeAccessKey { .. } => true,
             Self::Batch { parts } => parts.iter().all(|part| part.command.makes_room()),
             _ => false,
         }
@@ -273,7 +457,10 @@ impl Command {
             Self::Stage { .. }
             | Self::Create { upload: None, .. }
             | Self::Append { .. }
-            | Self::Acquire { .. } => true,
+            | Self::Acquire { .. }
+            | Self::Put { upload: None, .. }
+            | Self::StagePart { .. }
+            | Self::PutPart { staged: None, .. } => true,
             Self::Batch { parts } => {
                 parts.iter().all(|part| part.bytes == 0 || part.command.takes_data())
             }
@@ -284,10 +471,11 @@ impl Command {
     pub(super) fn describe(&self, data: usize) -> String {
         let added = ByteSize(data as u64);
         match self {
-            Self::Stage { upload, offset, .. } => {
+            Self::Stage { upload, offset, .. } | Self::StagePart { upload, offset, .. } => {
                 format!("stage {} @{offset} +{added}", short_uuid(*upload))
             }
-            Self::Create { name, size, upload, replace, .. } => {
+            Self::Create { name, size, upload, replace, .. }
+            | Self::Put { name, size, upload, replace, .. } => {
                 let word = if *replace { "replace" } else { "create" };
                 let from = upload.map(|upload| format!(" from {}", short_uuid(upload)));
                 let from = from.unwrap_or_default();
@@ -299,7 +487,7 @@ impl Command {
                 format!("append {file} +{size} from {}", short_uuid(*upload))
             }
             Self::Delete { file } => format!("delete {}", printable(file)),
-            Self::Rename { file, name } => {
+            Self::Rename { file, name } | Self::Move { file, name, .. } => {
                 format!("rename {} {}", printable(file), printable(name))
             }
             Self::Discard { upload } => format!("discard {}", short_uuid(*upload)),
@@ -333,6 +521,41 @@ impl Command {
             Self::IfLock { token, command } => {
                 format!("if lock {} is held: {}", token.index(), command.describe(data))
             }
+            Self::Copy { file, name, .. } => {
+                format!("copy {} {}", printable(file), printable(name))
+            }
+            Self::SetAttributes { file, .. } => {
+                format!("set the attributes of {}", printable(file))
+            }
+            Self::When { command, .. } => format!("on conditions: {}", command.describe(data)),
+            Self::DeleteEach { files } => match &files[..] {
+                [only] => format!("delete {}", printable(&only.name)),
+                _ => format!("delete {} files", files.len()),
+            },
+            Self::DeleteBucket { name } => format!("delete the bucket {}", printable(name)),
+            Self::BeginMultipart { upload, .. } => {
+                format!("begin {} in parts", printable(&upload.name))
+            }
+            Self::PutPart { upload, label, size, .. } => {
+                format!("part {} of {} {}", label.number, printable(&upload.name), ByteSize(*size))
+            }
+            Self::CopyPart { upload, label, file, .. } => {
+                format!(
+                    "part {} of {} from {}",
+                    label.number,
+                    printable(&upload.name),
+                    printable(file)
+                )
+            }
+            Self::CompleteMultipart { upload, .. } => {
+                format!("join the parts of {}", printable(&upload.name))
+            }
+            Self::AbortMultipart { upload } => {
+                format!("drop the parts of {}", printable(&upload.name))
+            }
+            Self::SetCapacity { .. } => "set the limits".to_owned(),
+            Self::PutAccessKey { key, .. } => format!("put the access key {}", printable(&key.id)),
+            Self::RevokeAccessKey { id } => format!("revoke the access key {}", printable(id)),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::mem;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -147,6 +148,67 @@ impl Content {
         content
     }
 
+    /// Creates empty content for a part that is expected at this offset of a file.
+    pub(super) fn at(offset: u64) -> Self {
+        Self::hashed_by(TreeHash::at(offset))
+    }
+
+    /// Creates empty content that is never hashed.
+    pub(super) fn without_hash() -> Self {
+        Self::hashed_by(TreeHash::unknown())
+    }
+
+    fn hashed_by(hash: TreeHash) -> Self {
+        let mut content = Self::default();
+        content.set_hash_of_pieces(hash);
+        content
+    }
+
+    /// Returns the hash of the pieces, which must all be hashed.
+    pub(super) fn hash_of_pieces(&self) -> TreeHash {
+        self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn set_hash_of_pieces(&mut self, hash: TreeHash) {
+        let frozen = self.frozen_mut();
+        (frozen.hash, frozen.hashed) = (hash, frozen.pieces.len());
+    }
+
+    /// Adds a piece of other content, without reading or hashing it. There must be no tail.
+    pub(super) fn share_piece(&mut self, piece: Rc<Piece>) {
+        self.frozen_mut().push(piece);
+    }
+
+    /// Returns how many pieces end in this range.
+    pub(super) fn count_pieces(&self, range: &Range<u64>) -> usize {
+        self.piece_at(range.end) - self.piece_at(range.start)
+    }
+
+    /// Returns the content in a range that this one has, without a hash. It shares all pieces but
+    /// those at its ends.
+    ///
+    /// # Errors
+    /// If the chunk store does not have one of those.
+    pub(super) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Result<Self, LostChunk> {
+        let (mut slice, mut offset) = (Self::default(), range.start);
+        let mut pieces = self.pieces()[self.piece_at(offset)..].iter();
+        while offset < range.end {
+            let next = pieces.next();
+            let end = next.map_or(range.end, |it| range.end.min(it.start + it.piece.len() as u64));
+            let length = (end - offset) as usize;
+            slice.share_piece(match next {
+                Some(whole) if whole.piece.len() == length => Rc::clone(&whole.piece),
+                // A copy, or a few bytes would keep the whole piece in memory.
+                _ => {
+                    Rc::new(Piece::new(Bytes::copy_from_slice(&self.read(offset, length, cache)?)))
+                }
+            });
+            offset = end;
+        }
+        slice.set_hash_of_pieces(TreeHash::unknown());
+        Ok(slice)
+    }
+
     /// Changes what this content will follow to `base` in its current state. Its pieces have to be
     /// [hashed](Self::hash_some) again.
     pub(super) fn rebase(&mut self, base: &Self, cache: &ChunkCache) {
@@ -187,9 +249,8 @@ impl Content {
     /// Sets the hash of all pieces that a snapshot contains. Returns false if all pieces were read
     /// and have another hash.
     pub(super) fn restore_tree_hash(&mut self, hash: TreeHash) -> bool {
-        let frozen = self.frozen_mut();
-        let matches = frozen.hashed < frozen.pieces.len() || frozen.hash == hash;
-        (frozen.hash, frozen.hashed) = (hash, frozen.pieces.len());
+        let matches = !self.is_hashed() || !hash.is_known() || self.frozen_mut().hash == hash;
+        self.set_hash_of_pieces(hash);
         matches
     }
 
@@ -405,7 +466,7 @@ impl Content {
 
     /// Returns the hash of all of it, in a form that can be continued.
     fn tree_hash(&self, cache: &ChunkCache) -> TreeHash {
-        let mut hash = self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default();
+        let mut hash = self.hash_of_pieces();
         for PlacedPiece { piece, .. } in self.unhashed() {
             hash.update(&cache.bytes_to_hash(piece));
         }
@@ -436,7 +497,8 @@ impl Content {
         self.tail_buffer().add(data);
     }
 
-    fn freeze(&mut self) {
+    /// Makes the tail a piece.
+    pub(super) fn freeze(&mut self) {
         let TailBuffer { mut bytes, .. } = mem::take(self.tail_buffer());
         if !bytes.is_empty() {
             bytes.shrink_to_fit();

@@ -1,23 +1,29 @@
 //! Executes commands. Every check comes before the first change, so that a refused command has no
 //! effect; a batch is rolled back if one of its commands is refused.
 
+use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
+use super::access_keys::AccessKeys;
+use super::attributes::PackedAttributes;
 use super::catalogue::Catalogue;
 use super::chunk_cache::ChunkCache;
 use super::command::Command;
 use super::content::Content;
 use super::file::{File, FileInfo};
-use super::history::{Before, ChangeKind, ChangeRecord};
+use super::history::{Before, Change, ChangeKind, ChangeRecord};
 use super::limits::{Limits, MAX_FOLDER};
 use super::locks::Locks;
+use super::multipart::{Joining, Multiparts};
 use super::name::{FileName, truncated_name};
+use super::put::Target;
 use super::refusal::Refusal;
 use super::reply::{Answer, Reply};
+use super::timestamp::Timestamp;
 use super::upload::{UploadKey, Uploads};
 
 /// The files and the staged uploads: the store without its sessions.
@@ -27,11 +33,15 @@ pub(super) struct Files {
     pub(super) catalogue: Catalogue,
     pub(super) uploads: Uploads,
     pub(super) locks: Locks,
+    pub(super) multiparts: Multiparts,
+    pub(super) access_keys: AccessKeys,
     pub(super) cache: ChunkCache,
     /// What the entry that is being applied has changed so far.
     pub(super) changes: Vec<ChangeRecord>,
     /// The upload that is being hashed for the next entry.
     pub(super) hashing: Option<UploadKey>,
+    /// The parts that are being joined for the next entry.
+    pub(super) joining: Option<Joining>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,13 +50,23 @@ pub(super) struct Entry<'a> {
     pub(super) session: u64,
     /// The cluster that has logged it, if it concerns locks.
     pub(super) cluster: Uuid,
+    /// The time of the leader that has logged it, from the level on that has times.
+    pub(super) time: Option<Timestamp>,
     pub(super) data: &'a Bytes,
 }
 
 impl Files {
     pub(super) fn execute(&mut self, entry: Entry<'_>, command: Command) -> Reply {
+        if let Some(answer) = self.completed_before(&command) {
+            return Ok(answer);
+        }
         match command {
-            Command::Stage { upload, offset, onto } => self.stage(entry, upload, offset, onto),
+            Command::Stage { upload, offset, onto } => {
+                self.stage(entry, upload, offset, |catalogue, cache| {
+                    let (uuid, file) = (onto?, catalogue.get(onto?)?);
+                    Some((uuid, Content::based_on(file.content(), cache)))
+                })
+            }
             Command::Create { uuid, name, size, upload, replace } => {
                 let (file, replaced) = self.create(entry, uuid, &name, size, upload, replace)?;
                 Ok(Answer::Created { file, replaced })
@@ -84,17 +104,61 @@ impl Files {
                 self.held(token, entry.cluster)?;
                 self.execute(entry, *command)
             }
+            Command::Put { uuid, name, size, upload, replace, attributes } => {
+                self.put(entry, Target { uuid, name: &name, replace }, size, upload, *attributes)
+            }
+            Command::Copy { file, uuid, name, replace, attributes } => {
+                let target = Target { uuid, name: &name, replace };
+                self.copy(entry, &file, target, attributes.map(|it| *it))
+            }
+            Command::Move { file, name, replace } => self.move_file(entry, &file, &name, replace),
+            Command::SetAttributes { file, attributes } => {
+                self.set_attributes(entry, &file, *attributes)
+            }
+            Command::When { conditions, command } => {
+                let is_done = self.completed_before(command.innermost()).is_some();
+                self.check_conditions(&conditions, is_done)?;
+                self.execute(entry, *command)
+            }
+            Command::DeleteEach { files } => self.delete_each(entry, &files),
+            Command::DeleteBucket { name } => self.delete_bucket(entry, &name),
+            Command::StagePart { upload, offset, at } => {
+                self.stage(entry, upload, offset, |_, _| Some((Uuid::nil(), Content::at(at))))
+            }
+            Command::BeginMultipart { upload, attributes } => {
+                self.begin_multipart(entry, upload, *attributes)
+            }
+            Command::PutPart { upload, label, at, size, staged } => {
+                self.put_part(entry, (&upload, label), at, size, staged)
+            }
+            Command::CopyPart { upload, label, file, range } => {
+                self.copy_part(entry, (&upload, label), &file, range)
+            }
+            Command::CompleteMultipart { upload, completion } => {
+                self.complete_multipart(entry, &upload, completion)
+            }
+            Command::AbortMultipart { upload } => self.abort_multipart(&upload),
+            Command::SetCapacity { file_bytes, store_bytes, files } => {
+                self.set_capacity(file_bytes, store_bytes, files)
+            }
+            Command::PutAccessKey { key, replace } => {
+                self.access_keys.put(key, replace, entry.time).map(|()| Answer::Done)
+            }
+            Command::RevokeAccessKey { id } => self.access_keys.revoke(&id).map(|_| Answer::Done),
         }
     }
 
     /// Finds the first upload that has to be [hashed](Self::hash_some) again before the command is
-    /// executed. Returns whether there is one; never if the command would be refused.
+    /// executed, or the parts that it joins. Returns whether there are any; never if the command
+    /// would be refused.
     pub(super) fn prepare(&mut self, entry: Entry<'_>, command: Command) -> bool {
         let tried = self.dry_run(|this| {
             this.execute(entry, command)?;
             Ok(this.uploads.unhashed.take())
         });
-        let Ok(Some((key, base))) = tried else { return false };
+        let Ok(Some((key, base))) = tried else {
+            return self.joining.as_ref().is_some_and(|joining| joining.index == entry.index);
+        };
         self.uploads.rebase(key, &base, &self.cache);
         self.hashing = Some(key);
         true
@@ -106,12 +170,16 @@ impl Files {
         self.hashing.is_some()
     }
 
-    fn stage(&mut self, entry: Entry<'_>, upload: Uuid, offset: u64, onto: Option<Uuid>) -> Reply {
+    /// Stages a chunk. For the first one, `base` returns what the upload is to follow.
+    fn stage(
+        &mut self,
+        entry: Entry<'_>,
+        upload: Uuid,
+        offset: u64,
+        base: impl FnOnce(&Catalogue, &ChunkCache) -> Option<(Uuid, Content)>,
+    ) -> Reply {
         let free_bytes = self.free_bytes();
-        let base = || {
-            let (uuid, file) = (onto?, self.catalogue.get(onto?)?);
-            Some((uuid, Content::based_on(file.content(), &self.cache)))
-        };
+        let base = || base(&self.catalogue, &self.cache);
         let key = (entry.session, upload);
         let chunk = (offset, entry.data);
         let received = self.uploads.stage(key, chunk, base, free_bytes, &self.limits)?;
@@ -131,19 +199,44 @@ impl Files {
         replace: bool,
     ) -> Result<(FileInfo, Option<Uuid>), Refusal> {
         let name = file_name(name)?;
-        self.check_file_size(&name, size)?;
+        let freed = self.check_new_file(uuid, &name, size, replace)?;
+        let content = self.take_content(entry, Content::default(), size, upload, freed)?;
+        let attributes = PackedAttributes::default().at(entry.time);
+        Ok(self.add_file(uuid, File::new(name, content, entry.index).with(attributes)))
+    }
+
+    /// Checks that a file can be created. Returns the size of the one that it replaces.
+    pub(super) fn check_new_file(
+        &self,
+        uuid: Uuid,
+        name: &FileName,
+        size: u64,
+        replace: bool,
+    ) -> Result<u64, Refusal> {
+        self.check_file_size(name, size)?;
         if let Some(file) = self.catalogue.get(uuid) {
             return Err(Refusal::UuidExists { uuid, name: file.name.clone() });
         }
-        let replaced = self.catalogue.named(name.as_str()).map(|(uuid, file)| (uuid, file.size()));
-        match replaced {
-            Some((uuid, _)) if !replace => return Err(Refusal::NameExists { name, uuid }),
+        match self.catalogue.named(name.as_str()) {
+            Some((uuid, _)) if !replace => Err(Refusal::NameExists { name: name.clone(), uuid }),
+            Some((_, replaced)) => Ok(replaced.size()),
             None if self.catalogue.len() >= self.limits.files => {
-                return Err(Refusal::TooManyFiles { limit: self.limits.files as u64 });
+                Err(Refusal::TooManyFiles { limit: self.limits.files as u64 })
             }
-            _ => {}
+            None => Ok(0),
         }
-        let mut content = Content::default();
+    }
+
+    /// Fills empty content with an upload, which is used up, or else with the data of the entry.
+    /// The command frees `freed` bytes.
+    pub(super) fn take_content(
+        &mut self,
+        entry: Entry<'_>,
+        mut content: Content,
+        size: u64,
+        upload: Option<Uuid>,
+        freed: u64,
+    ) -> Result<Content, Refusal> {
         match upload {
             Some(upload) => {
                 let key = (entry.session, upload);
@@ -155,54 +248,58 @@ impl Files {
                 if received != size {
                     return Err(Refusal::SizeMismatch { size, received });
                 }
-                let freed = replaced.map_or(0, |(_, bytes)| bytes);
                 self.check_free_bytes(size.saturating_sub(freed))?;
                 content.append(entry.data);
             }
         }
-        let replaced = replaced.map(|(uuid, _)| uuid);
-        let file = File::new(name, content, entry.index);
+        Ok(content)
+    }
+
+    /// Adds a file that was [checked](Self::check_new_file). Returns it, and the one that it has
+    /// replaced.
+    pub(super) fn add_file(&mut self, uuid: Uuid, file: File) -> (FileInfo, Option<Uuid>) {
         let info = file.info(uuid);
+        let (replaced, removed) = self.catalogue.insert(uuid, file).unzip();
+        let FileInfo { size, revision, index, .. } = info;
         let kind = ChangeKind::Created { size, replaced };
-        let mut record = ChangeRecord::new(entry.index, uuid, &file, kind, Before::Nothing);
-        if let Some(removed) = self.catalogue.insert(uuid, file) {
-            record.before = Before::Removed(removed);
-        }
-        record.ended_lock = replaced.and_then(|uuid| self.locks.remove(uuid)).map(Box::new);
-        self.changes.push(record);
-        Ok((info, replaced))
+        let change = Change { index, uuid, name: info.name.clone(), revision, kind };
+        let before = removed.map_or(Before::Nothing, Before::Removed);
+        let ended_lock = replaced.and_then(|uuid| self.locks.remove(uuid)).map(Box::new);
+        self.changes.push(ChangeRecord { change, before, ended_lock });
+        (info, replaced)
     }
 
     fn append(&mut self, entry: Entry<'_>, file: &str) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
-        let (added, before) = (entry.data.len() as u64, file.index());
+        let (added, before) = (entry.data.len() as u64, Before::changed(file));
         self.check_file_size(&file.name, file.size().saturating_add(added))?;
         self.check_free_bytes(added)?;
-        self.grow(entry.index, uuid, added, before, |content| content.append(entry.data))
+        self.grow(entry, uuid, added, before, |content| content.append(entry.data))
     }
 
     fn append_staged(&mut self, entry: Entry<'_>, file: &str, upload: Uuid, added: u64) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
-        let before = file.index();
+        let before = Before::changed(file);
         self.check_file_size(&file.name, file.size().saturating_add(added))?;
         let key = (entry.session, upload);
         let staged = self.uploads.take(key, added, file.content(), &self.cache)?;
-        self.grow(entry.index, uuid, added, before, |content| content.append_content(staged))
+        self.grow(entry, uuid, added, before, |content| content.append_content(staged))
     }
 
-    /// Lets `append` add bytes to a file that was last changed at index `before`.
+    /// Lets `append` add bytes to a file.
     fn grow(
         &mut self,
-        index: u64,
+        Entry { index, time, .. }: Entry<'_>,
         uuid: Uuid,
         added: u64,
-        before: u64,
+        before: Before,
         append: impl FnOnce(&mut Content),
     ) -> Reply {
-        let file = self.catalogue.grow(uuid, index, &self.cache, append)?;
+        let file =
+            self.catalogue.change(uuid, |file| file.grow(index, time, &self.cache, append))?;
         let (size, revision) = (file.size(), file.revision());
         let kind = ChangeKind::Appended { added, size };
-        self.changes.push(ChangeRecord::new(index, uuid, file, kind, Before::Changed(before)));
+        self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
         Ok(Answer::Appended { uuid, name: file.name.clone(), size, revision, added })
     }
 
@@ -219,20 +316,22 @@ impl Files {
 
     fn rename(&mut self, entry: Entry<'_>, file: &str, name: &str) -> Reply {
         let (uuid, _) = self.catalogue.resolve(file)?;
-        let name = self.free_name(name)?;
+        let name = self.free_name(file_name(name)?)?;
         self.rename_to(entry.index, uuid, name)
     }
 
     fn rename_folder(&mut self, entry: Entry<'_>, folder: &str, name: &str) -> Reply {
         let prefix = format!("{folder}/");
         let mut renamed = Vec::new();
-        for (uuid, file) in self.catalogue.after(Some(&prefix)) {
+        for (uuid, file) in self.catalogue.from(Bound::Included(&prefix)) {
             let Some(rest) = file.name.as_str().strip_prefix(&prefix) else { break };
             if renamed.len() == MAX_FOLDER {
                 let (folder, limit) = (truncated_name(folder), MAX_FOLDER as u64);
                 return Err(Refusal::FolderTooLarge { folder, limit });
             }
-            renamed.push((uuid, self.free_name(&format!("{name}/{rest}"))?));
+            let is_extended = FileName::new(file.name.as_str()).is_err();
+            let check = if is_extended { extended_name } else { file_name };
+            renamed.push((uuid, self.free_name(check(&format!("{name}/{rest}"))?)?));
         }
         if renamed.is_empty() {
             return Err(Refusal::NoSuchFile { file: truncated_name(&prefix) });
@@ -244,9 +343,9 @@ impl Files {
     }
 
     /// Renames a file. The name must not be in use.
-    fn rename_to(&mut self, index: u64, uuid: Uuid, name: FileName) -> Reply {
+    pub(super) fn rename_to(&mut self, index: u64, uuid: Uuid, name: FileName) -> Reply {
         let file = self.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-        let (from, before) = (file.name.clone(), Before::Changed(file.index()));
+        let (from, before) = (file.name.clone(), Before::changed(file));
         let file = self.catalogue.rename(uuid, name.clone(), index)?;
         let (revision, kind) = (file.revision(), ChangeKind::Renamed { from: from.clone() });
         self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
@@ -255,8 +354,7 @@ impl Files {
     }
 
     /// Returns a name that no file has.
-    fn free_name(&self, name: &str) -> Result<FileName, Refusal> {
-        let name = file_name(name)?;
+    fn free_name(&self, name: FileName) -> Result<FileName, Refusal> {
         match self.catalogue.named(name.as_str()) {
             Some((uuid, _)) => Err(Refusal::NameExists { name, uuid }),
             None => Ok(name),
@@ -264,17 +362,17 @@ impl Files {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.limits.store_bytes.saturating_sub(self.catalogue.bytes() + self.uploads.bytes())
+        self.limits.store_bytes.saturating_sub(self.usage().bytes)
     }
 
-    fn check_free_bytes(&self, bytes: u64) -> Result<(), Refusal> {
+    pub(super) fn check_free_bytes(&self, bytes: u64) -> Result<(), Refusal> {
         if bytes > self.free_bytes() {
             return Err(Refusal::StoreFull { bytes, limit: self.limits.store_bytes });
         }
         Ok(())
     }
 
-    fn check_file_size(&self, name: &FileName, size: u64) -> Result<(), Refusal> {
+    pub(super) fn check_file_size(&self, name: &FileName, size: u64) -> Result<(), Refusal> {
         let limit = self.limits.file_bytes;
         if size > limit {
             return Err(Refusal::FileTooLarge { file: name.to_string(), size, limit });
@@ -285,6 +383,11 @@ impl Files {
 
 pub(super) fn file_name(name: &str) -> Result<FileName, Refusal> {
     FileName::new(name).map_err(|reason| Refusal::BadName { name: truncated_name(name), reason })
+}
+
+pub(super) fn extended_name(name: &str) -> Result<FileName, Refusal> {
+    let bad = |reason| Refusal::BadName { name: truncated_name(name), reason };
+    FileName::extended(name).map_err(bad)
 }
 
 #[cfg(test)]

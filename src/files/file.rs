@@ -5,14 +5,28 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::attributes::{PackedAttributes, etag};
 use super::checksum;
 use super::chunk_cache::ChunkCache;
 use super::content::Content;
 use super::name::FileName;
+use super::timestamp::Timestamp;
 
 /// The blake3 hash of a file's content: what `b3sum` prints.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ContentHash(pub [u8; 32]);
+
+impl ContentHash {
+    /// Stands for the hash of a file that was [joined](super::Command::CompleteMultipart) from
+    /// parts whose hashes could not be. Its chunks have hashes like all others, by which servers
+    /// verify them, but a client cannot verify the whole.
+    pub const UNKNOWN: Self = Self([0; 32]);
+
+    /// Returns whether this is a hash, and not [`UNKNOWN`](Self::UNKNOWN).
+    pub fn is_known(&self) -> bool {
+        *self != Self::UNKNOWN
+    }
+}
 
 impl fmt::Display for ContentHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,9 +55,9 @@ pub struct FileInfo {
     pub name: FileName,
     /// Its size in bytes.
     pub size: u64,
-    /// The hash of its content.
+    /// The hash of its content, if that is [known](ContentHash::is_known).
     pub hash: ContentHash,
-    /// How often it was created, appended to or renamed: 1 when new.
+    /// How often it was created, appended to, renamed or given attributes: 1 when new.
     pub revision: u64,
     /// The log index of its last change.
     pub index: u64,
@@ -57,6 +71,7 @@ pub(super) struct File {
     /// The checksum of its uuid and its name.
     identity_checksum: u64,
     content: Content,
+    pub(super) attributes: PackedAttributes,
     revision: u64,
     index: u64,
 }
@@ -67,7 +82,16 @@ impl File {
     }
 
     pub(super) fn restored(name: FileName, content: Content, revision: u64, index: u64) -> Self {
-        Self { name, identity_checksum: 0, content, revision, index }
+        let attributes = PackedAttributes::default();
+        Self { name, identity_checksum: 0, content, attributes, revision, index }
+    }
+
+    pub(super) fn with(self, attributes: PackedAttributes) -> Self {
+        Self { attributes, ..self }
+    }
+
+    pub(super) fn etag(&self, uuid: Uuid) -> String {
+        etag(self.attributes.unpack().etag, uuid, self.revision)
     }
 
     pub(super) fn content(&self) -> &Content {
@@ -102,7 +126,7 @@ impl File {
     /// Returns what the file adds to the checksum of the state.
     pub(super) fn checksum(&self) -> u64 {
         let words = [self.revision, self.index, self.content.checksum()];
-        checksum::with_words(self.identity_checksum, &words)
+        self.attributes.add_to(checksum::with_words(self.identity_checksum, &words))
     }
 
     pub(super) fn info(&self, uuid: Uuid) -> FileInfo {
@@ -117,9 +141,20 @@ impl File {
     }
 
     /// Lets `grow` append to the content, as one change at log index `index`.
-    pub(super) fn grow(&mut self, index: u64, cache: &ChunkCache, grow: impl FnOnce(&mut Content)) {
+    pub(super) fn grow(
+        &mut self,
+        index: u64,
+        time: Option<Timestamp>,
+        cache: &ChunkCache,
+        grow: impl FnOnce(&mut Content),
+    ) {
         self.content.load_tail(cache);
         grow(&mut self.content);
+        self.set_attributes(self.attributes.appended(time), index);
+    }
+
+    pub(super) fn set_attributes(&mut self, attributes: PackedAttributes, index: u64) {
+        self.attributes = attributes;
         self.record_change(index);
     }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::attributes::PackedAttributes;
 use super::file::File;
 use super::limits::HistoryLimits;
 use super::locks::LockInfo;
@@ -55,6 +56,8 @@ pub enum ChangeKind {
         /// The size it had, in bytes.
         size: u64,
     },
+    /// It was given other attributes.
+    AttributesSet,
 }
 
 /// A change, and what is needed to undo it.
@@ -68,10 +71,10 @@ pub(super) struct ChangeRecord {
 
 #[derive(Debug)]
 pub(super) enum Before {
-    /// Nothing, or a file that has been forgotten.
+    /// Nothing, or a file or attributes that have been forgotten.
     Nothing,
-    /// The same file, last changed at this index.
-    Changed(u64),
+    /// The same file, last changed at this index, and the attributes that it had.
+    Changed(u64, PackedAttributes),
     /// The file that was deleted or replaced.
     Removed(Rc<File>),
 }
@@ -86,8 +89,8 @@ pub(super) struct History {
     records: VecDeque<ChangeRecord>,
     /// How many records were forgotten, which is the number of the first one here.
     forgotten: u64,
-    /// The numbers of the records that contain a removed file, so that a search for one skips all
-    /// others.
+    /// The numbers of the records that contain a removed file or replaced attributes, so that a
+    /// search for one skips all others.
     removals: VecDeque<u64>,
     removed: RetainedBytes,
 }
@@ -97,6 +100,13 @@ pub(super) struct History {
 struct RetainedBytes {
     bytes: u64,
     tails: u64,
+}
+
+impl Before {
+    /// Returns what to keep of a file that is about to change.
+    pub(super) fn changed(file: &File) -> Self {
+        Self::Changed(file.index(), file.attributes.clone())
+    }
 }
 
 impl ChangeRecord {
@@ -124,8 +134,21 @@ impl ChangeRecord {
     }
 
     fn retained(&self) -> RetainedBytes {
-        let Before::Removed(file) = &self.before else { return RetainedBytes::default() };
-        RetainedBytes { bytes: file.size(), tails: file.content().tail_in_memory() }
+        match &self.before {
+            Before::Removed(file) => {
+                let tails = file.content().tail_in_memory() + file.attributes.bytes() as u64;
+                RetainedBytes { bytes: file.size(), tails }
+            }
+            Before::Changed(_, attributes) if self.is_removal() => {
+                RetainedBytes { bytes: 0, tails: attributes.bytes() as u64 }
+            }
+            _ => RetainedBytes::default(),
+        }
+    }
+
+    /// Returns whether it keeps something that the store no longer has.
+    fn is_removal(&self) -> bool {
+        matches!(self.before, Before::Removed(_)) || self.change.kind == ChangeKind::AttributesSet
     }
 }
 
@@ -183,7 +206,7 @@ impl History {
             if self.records.len() >= self.limits.changes && oldest < Some(record.change.index) {
                 self.forget_entry();
             }
-            if matches!(record.before, Before::Removed(_)) {
+            if record.is_removal() {
                 self.removals.push_back(self.forgotten + self.records.len() as u64);
                 self.removed.add(record.retained());
             }

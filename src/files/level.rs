@@ -26,8 +26,11 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Adds files with a time to live: locks, elections and presence.
     pub const LOCKS: Self = Self(2);
+    /// Adds times and other attributes, copies, uploads in parts, buckets, access keys, and limits
+    /// that an operator can change.
+    pub const ATTRIBUTES: Self = Self(3);
     /// The highest level that this version understands.
-    pub const NEWEST: Self = Self::LOCKS;
+    pub const NEWEST: Self = Self::ATTRIBUTES;
 
     /// Returns the level with this number, which may be one of a later version.
     pub const fn new(number: u32) -> Self {
@@ -41,7 +44,11 @@ impl FeatureLevel {
 
     /// Returns the version of the format in which a store at this level writes its snapshots.
     pub(super) fn snapshot_format(self) -> u32 {
-        if self < Self::LOCKS { 3 } else { 4 }
+        match self {
+            Self::ATTRIBUTES => 5,
+            Self::LOCKS => 4,
+            _ => 3,
+        }
     }
 
     /// Checks that this level has what `needed` brings.
@@ -89,6 +96,25 @@ impl Command {
                 *level = FeatureLevel::LOCKS.max(*level);
                 command.raise(level);
             }
+            Self::When { command, .. } => {
+                *level = FeatureLevel::ATTRIBUTES.max(*level);
+                command.raise(level);
+            }
+            Self::Put { .. }
+            | Self::Copy { .. }
+            | Self::Move { .. }
+            | Self::SetAttributes { .. }
+            | Self::DeleteEach { .. }
+            | Self::DeleteBucket { .. }
+            | Self::StagePart { .. }
+            | Self::BeginMultipart { .. }
+            | Self::PutPart { .. }
+            | Self::CopyPart { .. }
+            | Self::CompleteMultipart { .. }
+            | Self::AbortMultipart { .. }
+            | Self::SetCapacity { .. }
+            | Self::PutAccessKey { .. }
+            | Self::RevokeAccessKey { .. } => *level = FeatureLevel::ATTRIBUTES.max(*level),
         }
     }
 }
@@ -104,6 +130,7 @@ impl Operation {
             | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
             Self::Stamped { request, .. } => request.command.level().max(FeatureLevel::LOCKS),
             Self::Renew { .. } | Self::Expire(_) | Self::Ages(_) => FeatureLevel::LOCKS,
+            Self::ExpireMultiparts { .. } => FeatureLevel::ATTRIBUTES,
         }
     }
 }

@@ -20,6 +20,10 @@
 //!   the revision that the client saw, and [several](Command::Batch) may be executed atomically.
 //! - **Folders** are only the beginnings of names. One [command](Command::RenameFolder) renames all
 //!   files in a folder.
+//! - **[Attributes]** are a file's time, type, mode and metadata. The time is the leader's, which
+//!   it writes into the entry, unless the client gives one.
+//! - **Buckets** are top folders that a [command](Condition::Bucket) can depend on.
+//! - **Uploads in parts** [belong to no session](Command::BeginMultipart), and last for days.
 //! - **Locks** are files with a time to live. They are [acquired](Command::Acquire),
 //!   [renewed](renew) and expired by entries of the log, and any command can [depend on
 //!   one](Command::IfLock).
@@ -49,12 +53,16 @@
 
 #![forbid(unsafe_code)]
 
+mod access_keys;
 mod active_reads;
+mod attributes;
 mod batch;
+mod capacity;
 mod catalogue;
 mod checksum;
 mod chunk_cache;
 mod command;
+mod condition;
 mod content;
 mod escape;
 mod execute;
@@ -63,11 +71,14 @@ mod history;
 mod idempotency;
 mod level;
 mod limits;
+mod listing;
 mod lock_token;
 mod locks;
+mod multipart;
 mod name;
 mod nested;
 mod operation;
+mod put;
 mod query;
 mod refusal;
 mod reply;
@@ -75,6 +86,7 @@ mod session;
 mod shards;
 mod snapshot;
 mod store;
+mod timestamp;
 mod tree_hash;
 mod undo_log;
 mod upload;
@@ -87,18 +99,29 @@ mod testing;
 #[cfg(test)]
 mod traps;
 
+pub use access_keys::{Access, AccessKey};
+pub use attributes::{Attributes, FileDetails, Written};
+pub use capacity::{Capacity, Usage};
 pub use chunk_cache::ChunkStore;
 pub use command::{BatchPart, Command, IdempotencyKey, Request};
+pub use condition::{Condition, Deletion, Removal, Test};
 pub use escape::escape_control;
 pub use file::{ContentHash, FileInfo};
 pub use history::{Change, ChangeKind};
 pub use level::FeatureLevel;
 pub use limits::{
-    ByteSize, CHUNK_BYTES, HistoryLimits, KEY_WINDOW, Limits, MAX_BATCH, MAX_DATA, MAX_FOLDER,
-    MAX_LOCKS, MAX_PAGE, MAX_READ, MAX_TTL, MAX_VERSIONS, MAX_WAITERS, MIN_TTL,
+    ByteSize, CHUNK_BYTES, HistoryLimits, KEY_WINDOW, Limits, MAX_ACCESS_KEYS, MAX_BATCH,
+    MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER, MAX_HEADERS, MAX_LISTING, MAX_LOCKS,
+    MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ, MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS,
+    MIN_TTL, MULTIPART_LIFETIME,
 };
+pub use listing::{Excerpt, Folder, Listing, Selection, Span};
 pub use lock_token::{LockToken, TokenError};
 pub use locks::LockInfo;
+pub use multipart::{
+    Completion, JoinedPart, Multipart, MultipartInfo, MultipartListing, PartInfo, PartLabel,
+    PartListing,
+};
 pub use name::{FileName, NameError};
 pub use operation::{close_session, makes_room, open_session, renew};
 pub use query::Query;
@@ -109,14 +132,15 @@ pub use reply::{Answer, PendingUploads, Reply};
 pub use snapshot::snapshot;
 pub use snapshot::{FrozenStore, Restore, RestoreError};
 pub use store::FileStore;
+pub use timestamp::Timestamp;
 pub use versions::VersionInfo;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};
 pub use operation::{
-    command_of, expire_locks, keeps_time, open_session_at, raise_level, raised_level, renews,
-    report_ages, reports_ages, stamp,
+    command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
+    raised_level, renews, report_ages, reports_ages, stamp, timed,
 };
 pub use query::awaited_turn;
 pub use reply::encode as encode_reply;

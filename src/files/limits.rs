@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::refusal::Refusal;
+
 /// The recommended size of a chunk of a staged upload, in bytes.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -43,6 +45,35 @@ pub const MAX_LOCKS: usize = 65_536;
 /// The most clients that wait for [their turn](super::Query::Turn) at one server.
 pub const MAX_WAITERS: usize = 16_384;
 
+/// The most bytes in the names and values of a file's [metadata](super::Attributes::metadata).
+pub const MAX_METADATA: usize = 2048;
+
+/// The most bytes in a file's type, other headers, ETag and checksum together.
+pub const MAX_HEADERS: usize = 4096;
+
+/// The most conditions of one [`Command::When`](super::Command::When).
+pub const MAX_CONDITIONS: usize = 16;
+
+/// The most files of one [`Command::DeleteEach`](super::Command::DeleteEach): one answer holds all
+/// of these changes.
+pub const MAX_DELETIONS: usize = MAX_FOLDER;
+
+/// The most files and folders in one [`Listing`](super::Listing).
+pub const MAX_LISTING: usize = 1000;
+
+/// The most parts of one [upload](super::Command::BeginMultipart).
+pub const MAX_PARTS: usize = 10_000;
+
+/// The most bytes that are hashed again when parts are joined, because they were hashed for another
+/// offset than they get. With more, the hash of the file is [unknown](super::ContentHash::UNKNOWN).
+pub const MAX_REHASH: u64 = 64 << 20;
+
+/// How long an [upload in parts](super::Command::BeginMultipart) is kept after its last part.
+pub const MULTIPART_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// The most access keys.
+pub const MAX_ACCESS_KEYS: usize = 1000;
+
 /// The most locks that one entry expires: one answer holds all of these changes.
 #[doc(hidden)]
 pub const MAX_EXPIRED: usize = MAX_FOLDER;
@@ -52,7 +83,8 @@ pub const MAX_EXPIRED: usize = MAX_FOLDER;
 pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the
-/// replicated history.
+/// replicated history. The first three only hold until the store has a
+/// [`Capacity`](super::Capacity).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of one file or one staged upload. Default 1 GiB.
@@ -133,6 +165,19 @@ impl Default for HistoryLimits {
     }
 }
 
+/// Checks that there are no more than `limit` of something.
+pub(super) fn check_count(what: &str, count: usize, limit: usize) -> Result<(), Refusal> {
+    if count > limit {
+        return Err(Refusal::TooMany { what: what.to_owned(), limit: limit as u64 });
+    }
+    Ok(())
+}
+
+/// Returns how many of something a query gets.
+pub(super) fn bounded(wanted: u64, limit: usize) -> usize {
+    usize::try_from(wanted).map_or(limit, |wanted| wanted.min(limit))
+}
+
 /// A number of bytes, shown in the largest binary unit it reaches: `5 B`, `256 KiB`, `1.5 GiB`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ByteSize(pub u64);
@@ -143,7 +188,8 @@ impl fmt::Display for ByteSize {
             0..1024 => return write!(f, "{} B", self.0),
             bytes if bytes < 1 << 20 => ("KiB", 1 << 10),
             bytes if bytes < 1 << 30 => ("MiB", 1 << 20),
-            _ => ("GiB", 1_u64 << 30),
+            bytes if bytes < 1 << 40 => ("GiB", 1 << 30),
+            _ => ("TiB", 1_u64 << 40),
         };
         if self.0.is_multiple_of(bytes) {
             write!(f, "{} {unit}", self.0 / bytes)

@@ -3,16 +3,16 @@
 use std::borrow::Borrow;
 use std::fmt;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smol_str::SmolStr;
 use thiserror::Error;
 
 /// A file's name: a canonical relative path such as `notes/today.txt`.
 ///
 /// UTF-8, at most 1024 bytes, segments separated by single `/`, none of them empty, `.` or `..`,
-/// no control characters. Names are compared byte by byte; cloning one is cheap.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
-#[serde(try_from = "String")]
+/// no control characters. Names are compared byte by byte; cloning one is cheap. Some commands also
+/// take [extended](Self::extended) names.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FileName(SmolStr);
 
 /// Why a text is not a [`FileName`].
@@ -46,16 +46,37 @@ impl FileName {
     /// The most bytes a name may have.
     pub const MAX_BYTES: usize = 1024;
 
+    /// The most bytes of a bucket's name.
+    pub const MAX_BUCKET_BYTES: usize = 63;
+
+    /// The most bytes an [extended](Self::extended) name may have.
+    pub const MAX_EXTENDED_BYTES: usize = Self::MAX_BUCKET_BYTES + 1 + Self::MAX_BYTES;
+
     /// Validates `text` as a name.
     ///
     /// # Errors
     /// The first rule it breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
+        Self::check(text, text.len(), text)
+    }
+
+    /// Validates `text` as a name that may be that of an object in a bucket: it may end with one
+    /// `/`, and a first segment of up to 63 bytes does not count towards its length.
+    ///
+    /// # Errors
+    /// The first rule it breaks.
+    pub fn extended(text: &str) -> Result<Self, NameError> {
+        let key = text.split_once('/').filter(|(top, _)| top.len() <= Self::MAX_BUCKET_BYTES);
+        let length = key.map_or(text.len(), |(_, key)| key.len());
+        Self::check(text, length, text.strip_suffix('/').unwrap_or(text))
+    }
+
+    fn check(text: &str, length: usize, segments: &str) -> Result<Self, NameError> {
         if text.is_empty() {
             return Err(NameError::Empty);
         }
-        if text.len() > Self::MAX_BYTES {
-            return Err(NameError::TooLong { bytes: text.len() as u64 });
+        if length > Self::MAX_BYTES {
+            return Err(NameError::TooLong { bytes: length as u64 });
         }
         if text.starts_with('/') {
             return Err(NameError::Absolute);
@@ -63,7 +84,7 @@ impl FileName {
         if let Some(control) = text.chars().find(|character| character.is_control()) {
             return Err(NameError::Control(control));
         }
-        for segment in text.split('/') {
+        for segment in segments.split('/') {
             match segment {
                 "" => return Err(NameError::EmptySegment),
                 "." | ".." => return Err(NameError::DotSegment),
@@ -96,6 +117,12 @@ impl TryFrom<String> for FileName {
 
     fn try_from(text: String) -> Result<Self, NameError> {
         Self::new(&text)
+    }
+}
+
+impl<'de> Deserialize<'de> for FileName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::extended(&String::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 

@@ -9,9 +9,13 @@ use super::level::FeatureLevel;
 use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_EXPIRED};
 use super::lock_token::LockToken;
 use super::refusal::Refusal;
+use super::timestamp::Timestamp;
 
 /// The maximum size of a payload's header, which is everything before the data, for each command.
 const MAX_HEADER: usize = 8 * 1024;
+
+/// The maximum size of a header at the level that has attributes, and lists of parts and deletions.
+const MAX_LONG_HEADER: usize = 2 << 20;
 
 /// The uuid of the cluster that has logged an entry. The leader [fills it in](stamp).
 type Stamp = [u8; 16];
@@ -23,6 +27,11 @@ const RENEW: u8 = 5;
 const EXPIRE: u8 = 6;
 const AGES: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
+/// The first bytes of requests.
+const REQUESTS: [u8; 3] = [2, 3, 4];
+/// The first byte of an envelope, which no operation has. A time follows, and then a request.
+const TIMED: u8 = 127;
+const ENVELOPE_BYTES: usize = 1 + size_of::<i64>();
 
 /// Everything that a log entry can be: the header of its payload. New variants are only ever added
 /// at the end.
@@ -51,6 +60,9 @@ pub(super) enum Operation<R = Request> {
         level: FeatureLevel,
         opens_session: bool,
     },
+    ExpireMultiparts {
+        now: Timestamp,
+    },
 }
 
 /// Returns the payload that opens a session; answered with `SessionOpened`. If it is logged twice,
@@ -77,6 +89,42 @@ pub fn renew(token: LockToken) -> Bytes {
 #[doc(hidden)]
 pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
     Operation::<()>::Expire(due).encode(&[])
+}
+
+/// Returns the payload that drops some of the uploads in parts that are abandoned at this time;
+/// answered with `Expired`.
+#[doc(hidden)]
+pub fn expire_multiparts(now: Timestamp) -> Bytes {
+    Operation::<()>::ExpireMultiparts { now }.encode(&[])
+}
+
+/// Puts a request into an envelope with the time of its changes, before it is logged. Returns any
+/// other payload as it is, and so a chunk of an upload, which needs no time and is not copied.
+///
+/// The envelope [raises the level](raise_level) to the one that has times. Otherwise a leader that
+/// has not applied all entries yet could not know whether to use it.
+#[doc(hidden)]
+pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
+    if !payload.first().is_some_and(|first| REQUESTS.contains(first)) || is_chunk(&payload) {
+        return payload;
+    }
+    [&[TIMED][..], &now.nanos().to_le_bytes(), &payload].concat().into()
+}
+
+/// Returns whether a payload stages a chunk. Small ones are not worth decoding.
+fn is_chunk(payload: &Bytes) -> bool {
+    let command = (payload.len() > 2 * MAX_HEADER).then(|| command_of(payload)).flatten();
+    matches!(command, Some(Command::Stage { .. } | Command::StagePart { .. }))
+}
+
+/// Returns the time in the envelope of a payload, if it has one, and the offset of what follows.
+pub(super) fn open_envelope(payload: &[u8]) -> (Option<Timestamp>, usize) {
+    match payload.split_first_chunk::<ENVELOPE_BYTES>() {
+        Some(([TIMED, nanos @ ..], [first, ..])) if REQUESTS.contains(first) => {
+            (Some(Timestamp::from_nanos(i64::from_le_bytes(*nanos))), ENVELOPE_BYTES)
+        }
+        _ => (None, 0),
+    }
 }
 
 /// Returns the command of a payload, if it is a request.
@@ -124,9 +172,12 @@ pub fn open_session_at(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
 }
 
-/// Returns the level of a payload of [`raise_level`] or [`open_session_at`], if it is one.
+/// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is one.
 #[doc(hidden)]
 pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
+    if let (Some(_), _) = open_envelope(payload) {
+        return Some(FeatureLevel::ATTRIBUTES);
+    }
     // The first byte of a number that is not encoded in the shortest way has the highest bit set.
     payload.first().filter(|first| *first & 0x7f == RAISE_LEVEL)?;
     match Operation::decode(payload) {
@@ -140,11 +191,12 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// and must apply the entries of the old one as that did.
 #[doc(hidden)]
 pub fn stamp(payload: Bytes, cluster: Uuid) -> Bytes {
-    if payload.len() <= size_of::<Stamp>() || !STAMPED.contains(&payload[0]) {
+    let (_, start) = open_envelope(&payload);
+    if payload.len() <= start + size_of::<Stamp>() || !STAMPED.contains(&payload[start]) {
         return payload;
     }
     let mut stamped = Vec::from(payload);
-    stamped[1..=size_of::<Stamp>()].copy_from_slice(cluster.as_bytes());
+    stamped[start..][1..=size_of::<Stamp>()].copy_from_slice(cluster.as_bytes());
     stamped.into()
 }
 
@@ -170,6 +222,7 @@ pub(super) fn describe(payload: &Bytes) -> String {
         Ok((Operation::RaiseLevel { level, .. }, _)) => {
             format!("raise the feature level to {level}")
         }
+        Ok((Operation::ExpireMultiparts { .. }, _)) => "expire abandoned uploads".to_owned(),
         Err(_) => format!("not a file command ({})", ByteSize(payload.len() as u64)),
     }
 }
@@ -223,15 +276,19 @@ impl<R: Serialize> Operation<R> {
 impl Operation {
     /// Decodes a payload; the data is a slice of it.
     pub(super) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
-        let malformed = || Refusal::Malformed { bytes: payload.len() as u64 };
-        let front = &payload[..payload.len().min(MAX_HEADER * MAX_BATCH)];
+        let (_, start) = open_envelope(payload);
+        let bytes = payload.len() - start;
+        let malformed = || Refusal::Malformed { bytes: bytes as u64 };
+        let front = &payload[start..][..bytes.min(MAX_LONG_HEADER)];
         let (operation, rest) =
             postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
         let header = front.len() - rest.len();
-        if header > MAX_HEADER * operation.commands() || !operation.is_well_formed() {
+        let is_short = header <= MAX_HEADER * operation.commands().min(MAX_BATCH);
+        if !is_short && operation.level() < FeatureLevel::ATTRIBUTES || !operation.is_well_formed()
+        {
             return Err(malformed());
         }
-        let data = payload.slice(header..);
+        let data = payload.slice(start + header..);
         if data.len() > MAX_DATA {
             let (bytes, limit) = (data.len() as u64, MAX_DATA as u64);
             return Err(Refusal::DataTooLarge { bytes, limit });

@@ -6,6 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::access_keys::Access;
+use super::listing::{Selection, Span};
+use super::multipart::Multipart;
 use super::nested;
 use super::refusal::Refusal;
 
@@ -114,6 +117,74 @@ pub enum Query {
         place: Option<u64>,
         /// How long the answer may be held back. A server does so for a second at most.
         wait: Duration,
+    },
+    /// All that is known about a file, and the first bytes of a span of it; answered with
+    /// `Excerpt`. `Read` returns the others.
+    Get {
+        /// Which one.
+        file: String,
+        /// Which of its bytes.
+        span: Span,
+        /// At most this many, and at most [`MAX_READ`](super::MAX_READ).
+        limit: u64,
+    },
+    /// What `StatAt` returns, and the attributes; answered with `VersionAttributes`.
+    AttributesAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+    },
+    /// Files with their attributes, and folders, page by page; answered with `Listing`.
+    Browse(Selection),
+    /// Another query, if a [bucket](super::Condition::Bucket) exists; answered as that query is.
+    InBucket {
+        /// Its name, without a `/`.
+        bucket: String,
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
+    },
+    /// The open uploads in parts, page by page; answered with `Multiparts`.
+    Multiparts {
+        /// Which of their names.
+        selection: Selection,
+        /// Also those with a higher ID that have the name after which the selection begins.
+        after_id: Option<Uuid>,
+    },
+    /// The parts of an upload; answered with `Parts`.
+    Parts {
+        /// The upload.
+        upload: Multipart,
+        /// Only those with higher numbers.
+        after: u32,
+        /// At most this many.
+        limit: u64,
+    },
+    /// The parts that a file was joined from; answered with `Layout`.
+    Layout {
+        /// Which file.
+        uuid: Uuid,
+    },
+    /// The limits of the store, and how full it is; answered with `Usage`.
+    Usage,
+    /// Access keys; answered with `AccessKeys`.
+    AccessKeys {
+        /// Only the one with this ID.
+        id: Option<String>,
+    },
+    /// Another query, if an access key [has a right](super::Condition::Granted); answered as that
+    /// query is.
+    Granted {
+        /// The ID of the key.
+        key: String,
+        /// The bucket, which need not exist.
+        bucket: String,
+        /// What the key must be allowed there.
+        access: Access,
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
     },
 }
 

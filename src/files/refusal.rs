@@ -215,7 +215,8 @@ pub enum Refusal {
         #[serde(deserialize_with = "nested::deserialize")]
         reason: Box<Refusal>,
     },
-    /// A batch, the rename of a folder, or a chunk of an upload, in a batch.
+    /// A command that cannot be in a batch: a batch, the rename of a folder, a chunk of an upload,
+    /// or another that does not change one file.
     #[error(
         "a batch can hold no batch, no rename of a folder and no chunk of an upload: send that on \
          its own"
@@ -350,6 +351,105 @@ pub enum Refusal {
     TooManyWaiters {
         /// The maximum number of waiting clients.
         limit: u64,
+    },
+    /// The file has failed a [test](super::Test).
+    #[error("`{}` is not as the condition requires: see what changed", printable(file))]
+    ConditionFailed {
+        /// Its name.
+        file: String,
+    },
+    /// The file does not have the size that the client expects.
+    #[error("`{}` has {found} bytes, not {expected}: see what changed", printable(file))]
+    WrongSize {
+        /// Its name.
+        file: String,
+        /// The expected size, in bytes.
+        expected: u64,
+        /// The size it has.
+        found: u64,
+    },
+    /// No name begins with that of the bucket and a `/`.
+    #[error("there is no bucket `{}`: create it first", printable(bucket))]
+    NoSuchBucket {
+        /// Its name.
+        bucket: String,
+    },
+    /// The bucket has files besides its record.
+    #[error("the bucket `{}` is not empty: delete its files first", printable(bucket))]
+    BucketNotEmpty {
+        /// Its name.
+        bucket: String,
+    },
+    /// No upload in parts has this ID and this name.
+    #[error("no upload {id} for this name: it was completed or aborted, or has expired")]
+    NoSuchMultipart {
+        /// Its ID.
+        id: Uuid,
+    },
+    /// There is no part with this number, or it has another ETag.
+    #[error("part {number} is missing, or is another one than expected")]
+    NoSuchPart {
+        /// Its number.
+        number: u32,
+    },
+    /// No parts are to be joined, or not by ascending numbers.
+    #[error("name at least one part, and each once, in ascending order")]
+    PartsOutOfOrder,
+    /// A part other than the last is smaller than the completion allows.
+    #[error("part {number} has {size} bytes; all but the last need {}", ByteSize(*least))]
+    PartTooSmall {
+        /// Its number.
+        number: u32,
+        /// Its size, in bytes.
+        size: u64,
+        /// The minimum.
+        least: u64,
+    },
+    /// The range is not within the file.
+    #[error("the range is not within the {size} bytes of the file")]
+    BadRange {
+        /// The size of the file, in bytes.
+        size: u64,
+    },
+    /// The user's metadata is too large.
+    #[error("the names and values of the metadata have {bytes} bytes; the limit is {limit}")]
+    MetadataTooLarge {
+        /// How many bytes it has.
+        bytes: u64,
+        /// The maximum.
+        limit: u64,
+    },
+    /// An attribute, the label of a part, a field of an access key or a limit is not possible.
+    #[error("{reason}")]
+    BadValue {
+        /// Which, and why. Servers store and compare this text, so it never changes.
+        reason: String,
+    },
+    /// There would be too many of something.
+    #[error("too many {what}: the limit is {limit}")]
+    TooMany {
+        /// Of what. Servers store and compare this text, so it never changes.
+        what: String,
+        /// The maximum number.
+        limit: u64,
+    },
+    /// The ID of a new access key is taken.
+    #[error("the access key {id} exists: choose another ID")]
+    AccessKeyExists {
+        /// The ID.
+        id: String,
+    },
+    /// No access key has this ID.
+    #[error("there is no access key `{}`", printable(id))]
+    NoSuchAccessKey {
+        /// The ID.
+        id: String,
+    },
+    /// The access key lacks the right.
+    #[error("the access key may not do this in the bucket `{}`", printable(bucket))]
+    NotGranted {
+        /// The bucket.
+        bucket: String,
     },
 }
 

@@ -5,10 +5,16 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use uuid::Uuid;
 
+use super::access_keys::AccessKey;
+use super::attributes::{Attributes, Written};
+use super::capacity::Usage;
+use super::condition::Removal;
 use super::file::FileInfo;
 use super::history::Change;
 use super::level::FeatureLevel;
+use super::listing::{Excerpt, Listing};
 use super::locks::LockInfo;
+use super::multipart::{JoinedPart, Multipart, MultipartListing, PartInfo, PartListing};
 use super::name::FileName;
 use super::nested;
 use super::refusal::Refusal;
@@ -150,7 +156,7 @@ pub enum Answer {
     },
     /// The lock is still held, and its time to live has begun anew.
     Renewed(LockInfo),
-    /// An entry of the leader about the ages of locks was applied.
+    /// An entry of the leader about the ages of locks, or of uploads in parts, was applied.
     Expired {
         /// How many of them it has deleted.
         files: u64,
@@ -171,6 +177,37 @@ pub enum Answer {
         /// when it first asked.
         place: u64,
     },
+    /// The command was executed.
+    Done,
+    /// The file was written.
+    Written(Written),
+    /// What has become of each of the files that were to be deleted, in order.
+    Removals(Vec<Removal>),
+    /// The upload in parts has begun.
+    Begun(Multipart),
+    /// The part was added.
+    Part(PartInfo),
+    /// The limits of the store, and how full it is.
+    Usage(Usage),
+    /// A file, and some of its bytes.
+    Excerpt(Box<Excerpt>),
+    /// An earlier version of a file.
+    VersionAttributes {
+        /// Its metadata.
+        version: VersionInfo,
+        /// The attributes it had.
+        attributes: Box<Attributes>,
+    },
+    /// A page of files and folders.
+    Listing(Listing),
+    /// A page of uploads in parts.
+    Multiparts(MultipartListing),
+    /// A page of the parts of an upload.
+    Parts(Box<PartListing>),
+    /// The parts that a file was joined from, in order; none if it was not.
+    Layout(Vec<JoinedPart>),
+    /// Access keys, by ID.
+    AccessKeys(Vec<AccessKey>),
 }
 
 /// The uploads of a session that were not used yet.
@@ -225,6 +262,7 @@ pub(super) fn encode_inline(reply: &Reply) -> EncodedReply {
 pub fn encode(reply: &Reply) -> Bytes {
     let content = match reply {
         Ok(Answer::Content { bytes, .. } | Answer::Fetched { bytes, .. }) => bytes.len(),
+        Ok(Answer::Excerpt(excerpt)) => 2 * INLINE_BYTES + excerpt.bytes.len(),
         _ => 0,
     };
     postcard::to_extend(reply, Vec::with_capacity(INLINE_BYTES + content))

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::active_reads::ActiveReads;
+use super::capacity::{Capacity, Usage};
 use super::checksum;
 use super::chunk_cache::{ChunkCache, ChunkStore, LostChunk};
 use super::command::{Command, IdempotencyKey, Request};
@@ -19,15 +20,17 @@ use super::file::{ContentHash, File};
 use super::history::{Change, History};
 use super::idempotency::IdempotencyKeys;
 use super::level::FeatureLevel;
-use super::limits::{HistoryLimits, Limits, MAX_PAGE, MAX_READ};
+use super::limits::{HistoryLimits, Limits, MAX_PAGE, MAX_READ, bounded};
+use super::listing::{Excerpt, Span};
 use super::locks::LockInfo;
 use super::name::FileName;
-use super::operation::{Operation, describe};
+use super::operation::{Operation, describe, open_envelope};
 use super::query::Query;
 use super::refusal::Refusal;
 use super::reply::{Answer, EncodedReply, PendingUploads, Reply, encode, encode_inline};
 use super::session::Sessions;
 use super::snapshot::{DurableBlocks, FrozenStore, Record, Restore, records};
+use super::timestamp::Timestamp;
 use super::upload::Uploads;
 use super::versions::{Version, Versions};
 
@@ -35,6 +38,8 @@ use super::versions::{Version, Versions};
 #[derive(Debug, Default)]
 pub struct FileStore {
     pub(super) level: FeatureLevel,
+    /// The limits that it began with. Those in force are the files'.
+    first_limits: Limits,
     pub(super) files: Files,
     pub(super) sessions: Sessions,
     pub(super) keys: IdempotencyKeys,
@@ -50,7 +55,8 @@ pub struct FileStore {
 impl FileStore {
     /// Creates an empty store. `limits` must be equal on all servers.
     pub fn new(limits: Limits) -> Self {
-        Self { files: Files { limits, ..Files::default() }, ..Self::default() }
+        let files = Files { limits: limits.clone(), ..Files::default() };
+        Self { first_limits: limits, files, ..Self::default() }
     }
 
     /// Lets an empty store begin at this feature level instead of the first, with no entry that
@@ -58,9 +64,10 @@ impl FileStore {
     ///
     /// # Panics
     /// If this version does not know the level.
-    pub fn with_level(self, level: FeatureLevel) -> Self {
+    pub fn with_level(mut self, level: FeatureLevel) -> Self {
         assert!((FeatureLevel::FIRST..=FeatureLevel::NEWEST).contains(&level), "no level {level}");
-        Self { level, ..self }
+        self.set_level(level);
+        self
     }
 
     /// Returns the feature level.
@@ -82,22 +89,28 @@ impl FileStore {
 
     /// Does part of what would take long when the payload of the next log entry, at `index`, is
     /// applied: a large upload is hashed again if it is appended to something other than what it
-    /// was staged for, such as a file that has changed since. Returns whether there is more to do.
-    /// Whatever is left is done by [`apply`](Self::apply).
+    /// was staged for, such as a file that has changed since, and parts are joined. Returns whether
+    /// there is more to do. Whatever is left is done by [`apply`](Self::apply).
     pub fn prepare(&mut self, index: u64, command: &Bytes) -> bool {
-        if self.files.uploads.bytes() <= HASH_STEP_BYTES as u64 {
+        let Files { uploads, multiparts, joining, cache, .. } = &mut self.files;
+        if uploads.bytes() + multiparts.bytes() <= HASH_STEP_BYTES as u64 {
             return false;
+        }
+        if let Some(joining) = joining.as_mut().filter(|joining| joining.index == index) {
+            return joining.step(cache);
         }
         if self.files.hash_some() {
             return true;
         }
+        let (time, _) = open_envelope(command);
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
-        let is_tried = !request.command.uploads().is_empty()
+        let is_tried = request.command.needs_preparing()
             && self.sessions.is_new(&request, &self.files.limits)
             && key.is_none_or(|key| self.keys.lookup(key).is_none());
         let Request { session, command, .. } = request;
-        is_tried && self.files.prepare(Entry { index, session, cluster, data: &data }, command)
+        is_tried
+            && self.files.prepare(Entry { index, session, cluster, time, data: &data }, command)
     }
 
     /// Applies the payload of the log entry at `index`, and returns the answer for
@@ -118,19 +131,30 @@ impl FileStore {
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
+        let (time, _) = open_envelope(command);
+        if time.is_some() && self.level < FeatureLevel::ATTRIBUTES {
+            self.set_level(FeatureLevel::ATTRIBUTES);
+        }
         let (operation, data) = match self.decode(command) {
             Ok(decoded) => decoded,
             Err(refusal) => return encode_inline(&Err(refusal)),
         };
         let reply = match operation {
             Operation::Request(request) => {
-                return self.apply_request(index, None, request, Uuid::nil(), &data);
+                return self.apply_request(index, None, request, Uuid::nil(), time, &data);
             }
             Operation::Keyed(key, request) => {
-                return self.apply_request(index, Some(key), request, Uuid::nil(), &data);
+                return self.apply_request(index, Some(key), request, Uuid::nil(), time, &data);
             }
             Operation::Stamped { cluster, key, request } => {
-                return self.apply_request(index, key, request, Uuid::from_bytes(cluster), &data);
+                return self.apply_request(
+                    index,
+                    key,
+                    request,
+                    Uuid::from_bytes(cluster),
+                    time,
+                    &data,
+                );
             }
             Operation::OpenSession => Ok(self.open_session(index)),
             Operation::CloseSession { session } => self.close_session(session),
@@ -150,6 +174,9 @@ impl FileStore {
                 Ok(_) if opens_session => Ok(self.open_session(index)),
                 reply => reply,
             },
+            Operation::ExpireMultiparts { now } => {
+                Ok(Answer::Expired { files: self.files.multiparts.expire(now) })
+            }
         };
         encode_inline(&reply)
     }
@@ -193,7 +220,7 @@ impl FileStore {
     /// change.
     pub fn restore(&self) -> Restore {
         let limits = self.history.limits().clone();
-        let mut empty = Self::new(self.files.limits.clone()).with_history(limits);
+        let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
         empty.files.cache = self.files.cache.clone();
         Restore::new(empty)
     }
@@ -260,11 +287,27 @@ impl FileStore {
         self.last_executed
     }
 
-    /// Returns the number of files, and the size of all files and staged uploads, which are bounded
-    /// by [`Limits::files`] and [`Limits::store_bytes`].
+    /// Returns the number of files, and the size of all files, staged uploads and parts.
     pub fn size(&self) -> (u64, u64) {
-        let Files { catalogue, uploads, .. } = &self.files;
-        (catalogue.len() as u64, catalogue.bytes() + uploads.bytes())
+        let Usage { files, bytes, .. } = self.usage();
+        (files, bytes)
+    }
+
+    /// Returns the limits that are in force, and how full the store is.
+    pub fn usage(&self) -> Usage {
+        self.files.usage()
+    }
+
+    /// Returns whether any upload in parts is open.
+    #[doc(hidden)]
+    pub fn has_multiparts(&self) -> bool {
+        self.files.multiparts.counts().0 > 0
+    }
+
+    /// Returns whether [expiring](crate::expire_multiparts) uploads in parts would do something.
+    #[doc(hidden)]
+    pub fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
+        self.files.multiparts.has_due(now)
     }
 
     /// Returns the names of the files whose content includes one of these chunks.
@@ -317,7 +360,14 @@ impl FileStore {
         if self.level == FeatureLevel::FIRST {
             return hash;
         }
-        checksum::with_words(hash, &[self.level.get().into(), self.files.locks.checksum()])
+        let Files { locks, multiparts, access_keys, limits, .. } = &self.files;
+        let hash = checksum::with_words(hash, &[self.level.get().into(), locks.checksum()]);
+        if self.level == FeatureLevel::LOCKS {
+            return hash;
+        }
+        let Capacity { file_bytes, store_bytes, files } = limits.capacity();
+        let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
+        checksum::with_words(hash, &words)
     }
 
     fn apply_request(
@@ -326,6 +376,7 @@ impl FileStore {
         key: Option<IdempotencyKey>,
         request: Request,
         cluster: Uuid,
+        time: Option<Timestamp>,
         data: &Bytes,
     ) -> EncodedReply {
         match self.sessions.admit(index, &request, &self.files.limits) {
@@ -343,7 +394,7 @@ impl FileStore {
             answer
         } else {
             self.last_executed = Some((session, serial));
-            self.execute(Entry { index, session, cluster, data }, key, command)
+            self.execute(Entry { index, session, cluster, time, data }, key, command)
         };
         self.sessions.record(session, serial, EncodedReply::from_slice(&answer));
         for expired in self.sessions.expire_largest(session, &self.files.limits) {
@@ -383,8 +434,15 @@ impl FileStore {
         if level > FeatureLevel::NEWEST {
             return Err(Refusal::UnknownLevel { level, newest: FeatureLevel::NEWEST });
         }
-        self.level = self.level.max(level);
+        self.set_level(self.level.max(level));
         Ok(Answer::Level(self.level))
+    }
+
+    fn set_level(&mut self, level: FeatureLevel) {
+        if self.level < FeatureLevel::ATTRIBUTES && level >= FeatureLevel::ATTRIBUTES {
+            self.files.limits.raise_defaults();
+        }
+        self.level = level;
     }
 
     fn open_session(&mut self, index: u64) -> Answer {
@@ -458,7 +516,47 @@ impl FileStore {
                 let free = self.is_free(file_name(&name)?.as_str());
                 Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
             }
+            Query::Get { file, span, limit } => self.get(&file, span, limit),
+            Query::AttributesAt { file, index } => {
+                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
+                let attributes = Box::new(version.attributes.unpack());
+                Ok(Answer::VersionAttributes { version: version.info(uuid), attributes })
+            }
+            Query::Browse(selection) => Ok(Answer::Listing(self.files.browse(&selection))),
+            Query::InBucket { bucket, query } => {
+                self.files.check_bucket(&bucket)?;
+                self.answer(*query)
+            }
+            Query::Multiparts { selection, after_id } => {
+                Ok(Answer::Multiparts(self.files.multiparts.list(&selection, after_id)))
+            }
+            Query::Parts { upload, after, limit } => Ok(Answer::Parts(Box::new(
+                self.files.multiparts.list_parts(&upload, after, limit)?,
+            ))),
+            Query::Layout { uuid } => {
+                let file = catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
+                Ok(Answer::Layout(file.attributes.layout()))
+            }
+            Query::Granted { key, bucket, access, query } => {
+                self.files.access_keys.check(&key, &bucket, access)?;
+                self.answer(*query)
+            }
+            Query::Usage => Ok(Answer::Usage(self.usage())),
+            Query::AccessKeys { id } => {
+                Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
+            }
         }
+    }
+
+    fn get(&self, file: &str, span: Span, limit: u64) -> Reply {
+        let (uuid, file) = self.files.catalogue.resolve(file)?;
+        let span = span.of(file)?;
+        let length = span.end - span.start;
+        let bytes = self.read(file.content(), span.start, limit.min(length))?;
+        if (1..length).contains(&(bytes.len() as u64)) {
+            self.active_reads.borrow_mut().touch(uuid, None);
+        }
+        Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
     }
 
     fn pending_uploads(&self) -> Vec<PendingUploads> {
@@ -509,10 +607,6 @@ impl From<LostChunk> for Refusal {
     fn from(LostChunk(chunk): LostChunk) -> Self {
         Self::ContentLost { chunk }
     }
-}
-
-fn bounded(wanted: u64, limit: usize) -> usize {
-    usize::try_from(wanted).map_or(limit, |wanted| wanted.min(limit))
 }
 
 #[cfg(test)]

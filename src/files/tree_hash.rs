@@ -4,6 +4,11 @@
 //! its paper). To continue a hash, only the hashes of complete subtrees are needed, one for each
 //! bit that is set in the number of chunks, and the chunk that is not full. That is a few hundred
 //! bytes, whereas the crate's own hasher reserves 2 KiB for the largest possible input.
+//!
+//! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file can
+//! be hashed apart, and their hashes joined, if their offsets are known and are those of chunks.
+
+use std::ops::RangeInclusive;
 
 use blake3::hazmat::{
     ChainingValue, HasherExt, Mode, left_subtree_len, max_subtree_len, merge_subtrees_non_root,
@@ -13,19 +18,64 @@ use blake3::{CHUNK_LEN, Hasher};
 
 use super::file::ContentHash;
 
+const UNKNOWN: u64 = u64::MAX;
+/// The offsets for which a part can be hashed. The first chunk is hashed only with what follows it.
+const OFFSETS: RangeInclusive<u64> = 2 * CHUNK_LEN as u64..=1 << 62;
+
 /// The hash of bytes that can be continued. Equal bytes have equal ones, however they were split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TreeHash {
     /// The hashes of subtrees, the first and largest first. If there are only two left, they are
     /// joined only when more follows, because the join at the root is computed differently.
     subtrees: Vec<ChainingValue>,
+    /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] if nothing is hashed.
+    start: u64,
+    /// The number of the chunk after them.
     chunks: u64,
     /// What follows them: less than a chunk, or the only one.
     rest: Vec<u8>,
 }
 
 impl TreeHash {
+    /// Begins the hash of a part at this offset; at 0 if no hash can be joined there.
+    pub(super) fn at(offset: u64) -> Self {
+        let can_join = OFFSETS.contains(&offset) && offset.is_multiple_of(CHUNK_LEN as u64);
+        let start = if can_join { offset / CHUNK_LEN as u64 } else { 0 };
+        Self { start, chunks: start, ..Self::default() }
+    }
+
+    /// Returns a hash that stays unknown whatever is added.
+    pub(super) fn unknown() -> Self {
+        Self { start: UNKNOWN, ..Self::default() }
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.start != UNKNOWN
+    }
+
+    /// Returns the offset at which it begins, if it is known.
+    pub(super) fn offset(&self) -> Option<u64> {
+        self.is_known().then(|| self.start * CHUNK_LEN as u64)
+    }
+
+    /// Adds the hash of a part that begins where this one ends.
+    pub(super) fn append(&mut self, part: &Self) {
+        if !self.is_known() {
+            return;
+        }
+        if part.start == 0 {
+            return self.clone_from(part);
+        }
+        for (subtree, chunks) in part.subtrees.iter().zip(subtree_sizes(part.start, part.chunks)) {
+            self.push_subtree(*subtree, chunks);
+        }
+        self.update(&part.rest);
+    }
+
     pub(super) fn update(&mut self, mut data: &[u8]) {
+        if !self.is_known() {
+            return;
+        }
         if !self.rest.is_empty() {
             let (front, behind) = data.split_at(data.len().min(CHUNK_LEN - self.rest.len()));
             self.rest.extend_from_slice(front);
@@ -49,7 +99,7 @@ impl TreeHash {
             data = behind;
         }
         self.rest.extend_from_slice(data);
-        while self.subtrees.len() > subtree_count(self.chunks, self.rest.len()) {
+        while self.subtrees.len() > subtree_count(self.start, self.chunks, self.rest.len()) {
             self.join();
         }
     }
@@ -61,15 +111,37 @@ impl TreeHash {
 
     /// Decodes the hash of so many bytes; `None` if the size is wrong.
     pub(super) fn from_bytes(size: u64, bytes: &[u8]) -> Option<Self> {
-        let chunks = if size <= CHUNK_LEN as u64 { 0 } else { size / CHUNK_LEN as u64 };
-        let rest = (size - chunks * CHUNK_LEN as u64) as usize;
-        let (subtrees, behind) = bytes.split_at_checked(bytes.len().checked_sub(rest)?)?;
-        let (subtrees, odd) = subtrees.as_chunks();
-        let is_complete = odd.is_empty() && subtrees.len() == subtree_count(chunks, rest);
-        is_complete.then(|| Self { subtrees: subtrees.to_vec(), chunks, rest: behind.to_vec() })
+        Self::part_from_bytes(0, size, bytes)
     }
 
+    /// Does the same for a part at this offset.
+    pub(super) fn part_from_bytes(offset: u64, size: u64, bytes: &[u8]) -> Option<Self> {
+        let start = Self::at(offset).start;
+        let end = size.checked_add(start * CHUNK_LEN as u64)?;
+        let chunks = if end <= CHUNK_LEN as u64 { 0 } else { end / CHUNK_LEN as u64 };
+        let rest = (end - chunks * CHUNK_LEN as u64) as usize;
+        let (subtrees, behind) = bytes.split_at_checked(bytes.len().checked_sub(rest)?)?;
+        let (subtrees, odd) = subtrees.as_chunks();
+        let is_complete = odd.is_empty() && subtrees.len() == subtree_count(start, chunks, rest);
+        is_complete.then(|| Self {
+            subtrees: subtrees.to_vec(),
+            start,
+            chunks,
+            rest: behind.to_vec(),
+        })
+    }
+
+    /// Returns the hash of the bytes. That of a part only tells it from others.
     pub(super) fn finish(mut self) -> ContentHash {
+        match self.start {
+            0 => {}
+            UNKNOWN => return ContentHash::UNKNOWN,
+            start => {
+                let mut hasher = Hasher::new_derive_key("jangada part");
+                hasher.update(&start.to_le_bytes()).update(&self.to_bytes());
+                return hasher.finalize().into();
+            }
+        }
         let rest = std::mem::take(&mut self.rest);
         if self.subtrees.is_empty() {
             return blake3::hash(&rest).into();
@@ -88,13 +160,17 @@ impl TreeHash {
 
     /// Adds a subtree, or the last chunk, which may be short.
     fn push(&mut self, bytes: &[u8]) {
-        while self.subtrees.len() > self.chunks.count_ones() as usize {
-            self.join();
-        }
         let mut hasher = Hasher::new();
         hasher.set_input_offset(self.chunks * CHUNK_LEN as u64).update(bytes);
-        self.subtrees.push(hasher.finalize_non_root());
-        self.chunks += (bytes.len() / CHUNK_LEN) as u64;
+        self.push_subtree(hasher.finalize_non_root(), (bytes.len() / CHUNK_LEN) as u64);
+    }
+
+    fn push_subtree(&mut self, subtree: ChainingValue, chunks: u64) {
+        while self.subtrees.len() > subtree_sizes(self.start, self.chunks).count() {
+            self.join();
+        }
+        self.subtrees.push(subtree);
+        self.chunks += chunks;
     }
 
     fn join(&mut self) {
@@ -104,11 +180,21 @@ impl TreeHash {
     }
 }
 
-/// Returns the number of subtrees for so many chunks, followed by `rest` bytes: one for each bit
-/// that is set in the number of chunks, but two instead of the root.
-fn subtree_count(chunks: u64, rest: usize) -> usize {
-    let least = if chunks == 0 || rest > 0 { 0 } else { 2 };
-    least.max(chunks.count_ones() as usize)
+/// Returns the sizes of the largest subtrees of which the chunks from `start` to `end` consist. From
+/// 0 on, there is one for each bit that is set in `end`.
+fn subtree_sizes(mut start: u64, end: u64) -> impl Iterator<Item = u64> {
+    std::iter::from_fn(move || {
+        let size = 1 << (end - start).checked_ilog2()?.min(start.trailing_zeros());
+        start += size;
+        Some(size)
+    })
+}
+
+/// Returns the number of subtrees for these chunks, followed by `rest` bytes: two instead of the
+/// root.
+fn subtree_count(start: u64, end: u64, rest: usize) -> usize {
+    let least = if start > 0 || end == 0 || rest > 0 { 0 } else { 2 };
+    least.max(subtree_sizes(start, end).count())
 }
 
 #[cfg(test)]

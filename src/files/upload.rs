@@ -37,7 +37,7 @@ pub(super) struct Upload {
 /// What an upload is to follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Base {
-    /// The file; `None` for a new one.
+    /// The file; `None` for a new one, and the nil uuid for the offset of a part.
     pub(super) file: Option<Uuid>,
     /// The hash of its content when the upload began, which shows whether it has changed.
     pub(super) hash: ContentHash,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::attributes::PackedAttributes;
 use super::catalogue::{Catalogue, MAX_CANDIDATES, resolve};
 use super::content::Content;
 use super::file::File;
@@ -35,6 +36,7 @@ pub(super) struct Version<'a> {
     name: &'a FileName,
     /// The content of a uuid only grows, so later content begins with that of this version.
     pub(super) content: &'a Content,
+    pub(super) attributes: &'a PackedAttributes,
     pub(super) size: u64,
     revision: u64,
     index: u64,
@@ -47,7 +49,7 @@ enum State<'a> {
     Absent,
     /// This file had it.
     Known(Version<'a>),
-    /// A file had it that this change deleted, and that has been forgotten.
+    /// A file had it that this change deleted or gave attributes, and that has been forgotten.
     Forgotten { deleted: u64 },
 }
 
@@ -61,7 +63,14 @@ pub(super) struct Versions<'a> {
 impl<'a> Version<'a> {
     fn of(file: &'a File) -> Self {
         let (size, revision, index) = (file.size(), file.revision(), file.index());
-        Self { name: &file.name, content: file.content(), size, revision, index }
+        Self {
+            name: &file.name,
+            content: file.content(),
+            attributes: &file.attributes,
+            size,
+            revision,
+            index,
+        }
     }
 
     pub(super) fn info(&self, uuid: Uuid) -> VersionInfo {
@@ -69,8 +78,8 @@ impl<'a> Version<'a> {
         VersionInfo { uuid, name: name.clone(), size, revision, index }
     }
 
-    fn before(self, index: u64) -> Self {
-        Self { revision: self.revision - 1, index, ..self }
+    fn before(self, index: u64, attributes: &'a PackedAttributes) -> Self {
+        Self { revision: self.revision - 1, index, attributes, ..self }
     }
 }
 
@@ -89,15 +98,20 @@ impl<'a> State<'a> {
             (ChangeKind::Created { .. }, ..) if change.uuid == uuid => Self::Absent,
             (ChangeKind::Created { replaced, .. }, ..) if *replaced == Some(uuid) => removed(),
             (ChangeKind::Deleted { .. }, ..) if change.uuid == uuid => removed(),
-            (ChangeKind::Appended { added, .. }, &Before::Changed(index), Self::Known(version))
-                if change.uuid == uuid =>
-            {
-                Self::Known(Version { size: version.size - added, ..version.before(index) })
+            (ChangeKind::AttributesSet, Before::Nothing, Self::Known(_)) if change.uuid == uuid => {
+                removed()
             }
-            (ChangeKind::Renamed { from }, &Before::Changed(index), Self::Known(version))
+            (kind, Before::Changed(index, attributes), Self::Known(version))
                 if change.uuid == uuid =>
             {
-                Self::Known(Version { name: from, ..version.before(index) })
+                let version = version.before(*index, attributes);
+                Self::Known(match kind {
+                    ChangeKind::Appended { added, .. } => {
+                        Version { size: version.size - added, ..version }
+                    }
+                    ChangeKind::Renamed { from } => Version { name: from, ..version },
+                    _ => version,
+                })
             }
             _ => self,
         }

@@ -4,8 +4,12 @@ mod acquire;
 mod guard;
 mod holders;
 mod locks;
+mod multipart;
+mod objects;
 mod read;
 mod session;
+mod settings;
+mod staged;
 mod upload;
 mod write;
 
@@ -15,7 +19,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_files::{Answer, Command, IdempotencyKey, LockToken, Query};
+use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
 use jangada_raft::{Index, ServerId, Time};
 use rand::Rng;
@@ -25,9 +29,21 @@ pub use acquire::LockRequest;
 pub use guard::Lock;
 pub use holders::Holder;
 use session::Serials;
+pub use staged::Staged;
 pub use write::Source;
 
 use super::{Attempts, NotDone, Outcome, Permit, RequestError, Requester};
+
+/// Returns what a response holds, which must be the answer that its command or query has.
+macro_rules! answer {
+    ($response:expr, $expected:pat => $value:expr) => {
+        match $response.answer {
+            $expected => Ok($value),
+            _ => Err(jangada_files::Refusal::UnknownAnswer { bytes: 0 }.into()),
+        }
+    };
+}
+use answer;
 
 /// A client with its own session. Clones share the session, and stay on its thread.
 ///
@@ -51,6 +67,12 @@ pub struct Client {
     consistency: Consistency,
     /// The revision that a file must have for a change to be made.
     condition: Option<(String, u64)>,
+    /// What else must hold for a change to be made.
+    conditions: Vec<Condition>,
+    /// The bucket that must exist for a change to be made, or a query to be answered.
+    bucket: Option<Rc<str>>,
+    /// The keys, buckets and rights that both need.
+    grants: Vec<(Rc<str>, Rc<str>, Access)>,
     /// The lock that must be held for a change to be made.
     fence: Option<LockToken>,
     /// What identifies its change, whoever repeats it.
@@ -137,6 +159,9 @@ impl Client {
             attempts,
             consistency,
             condition: None,
+            conditions: Vec::new(),
+            bucket: None,
+            grants: Vec::new(),
             fence: None,
             key: None,
             chunk_lost: None,
@@ -228,6 +253,15 @@ impl Client {
             Some((file, revision)) => command.if_revision(file.clone(), *revision),
             None => command,
         };
+        let bucket = self.bucket.iter().map(|name| Condition::Bucket { name: name.to_string() });
+        let grants = self.grants.iter().map(|&(ref key, ref bucket, access)| Condition::Granted {
+            key: key.to_string(),
+            bucket: bucket.to_string(),
+            access,
+        });
+        let conditions: Vec<_> =
+            grants.chain(bucket).chain(self.conditions.iter().cloned()).collect();
+        let command = if conditions.is_empty() { command } else { command.when(conditions) };
         let command = match self.fence {
             Some(token) => command.if_lock(token),
             None => command,
@@ -241,6 +275,19 @@ impl Client {
     /// # Errors
     /// As [`ClientError`] says.
     pub async fn query(&self, query: Query) -> Result<ClientResponse, ClientError> {
+        let query = match &self.bucket {
+            Some(bucket) => Query::InBucket { bucket: bucket.to_string(), query: Box::new(query) },
+            None => query,
+        };
+        let query = self.grants.iter().rfold(query, |query, (key, bucket, access)| {
+            let (key, bucket) = (key.to_string(), bucket.to_string());
+            Query::Granted { key, bucket, access: *access, query: Box::new(query) }
+        });
+        self.query_anywhere(&query).await
+    }
+
+    /// Asks about the files whatever has become of its bucket and its keys.
+    async fn query_anywhere(&self, query: &Query) -> Result<ClientResponse, ClientError> {
         self.call(Request::Read(query.encode(), self.consistency), None).await.into_response()
     }
 

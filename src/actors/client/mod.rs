@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 #[cfg(feature = "tcp")]
 pub use connection::Connection;
-pub use files::{Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Source};
+pub use files::{Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Source, Staged};
 pub use state_machine::StateMachineClient;
 pub use tenure::{Loss, Renewal, Tenure};
 pub(crate) use transport::ClientTransport;

@@ -6,6 +6,7 @@
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
+use jangada_files::{FeatureLevel, stamp, timed};
 use jangada_invariants::Fact;
 use jangada_net::{CallError, Consistency, Request};
 use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, Ticket};
@@ -50,6 +51,8 @@ impl Server {
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
+        let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
+        let mut date = None;
         for Call { request, reply } in calls.drain(..) {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
@@ -67,8 +70,12 @@ impl Server {
                     if let Some(level) = self.shared.recorded_level() {
                         command = level.screen(command);
                     }
+                    if has_times {
+                        let now = date.get_or_insert_with(|| self.local.date(self.clock.now()));
+                        command = timed(command, *now);
+                    }
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
-                    commands.push(self.stamp.into_iter().fold(command, jangada_files::stamp));
+                    commands.push(self.stamp.into_iter().fold(command, stamp));
                     replies.push(reply);
                 }
                 Request::Read(query, consistency) => self.read(query, consistency, reply, ctx),

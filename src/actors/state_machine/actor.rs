@@ -3,6 +3,7 @@
 
 mod apply;
 mod locks;
+mod multiparts;
 mod queries;
 mod snapshots;
 
@@ -13,12 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{Actor, ActorContext, Context, Handler, MessageResult, Recipient};
+use bytes::Bytes;
+use jangada_net::Request;
 use jangada_raft::{ChunkId, Index, ServerId, Time};
 use jangada_storage::ChunkReader;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::chunk_reader::TrackingChunkReader;
 use super::{StateMachine, StateRestorer, StateSnapshot};
+use crate::call::Call;
 use crate::clock::{Clock, LocalClock};
 use crate::messages::{
     Applied, Apply, End, Inspect, Inspection, Query, SetApplyDelay, SnapshotReply, Wake,
@@ -77,6 +82,8 @@ pub struct StateMachineActor {
     /// How often a slow state machine has measured its work.
     measured: u32,
     locks: locks::Locks,
+    /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
+    next_sweep: Time,
     _panic_guard: PanicGuard,
 }
 
@@ -94,6 +101,12 @@ impl Owner {
     /// Returns the time on the server's own clock.
     fn local_time(&self) -> Time {
         self.local.at(self.clock.now())
+    }
+
+    /// Has the server propose a command, whose answer nobody waits for.
+    fn propose(&self, command: Bytes) {
+        let reply = oneshot::channel().0.into();
+        self.calls.push([Call { request: Request::Write(command), reply }]);
     }
 }
 
@@ -119,6 +132,9 @@ impl StateMachineActor {
         if let Some(chunks) = chunks {
             let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
             machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
+        }
+        if let Some(files) = machine.file_store() {
+            shared.set_applied_level(files.level());
         }
         Self {
             id,
@@ -147,6 +163,7 @@ impl StateMachineActor {
             has_read,
             measured: 0,
             locks: locks::Locks::default(),
+            next_sweep: Time::default(),
         }
     }
 

@@ -2,11 +2,17 @@
 //! table of locks is not asked: it is what is being checked.
 
 use bytes::Bytes;
-use jangada_files::{Answer, Command, FileStore, command_of};
+use jangada_files::{Answer, ChangeKind, Command, FileStore, command_of};
 use jangada_invariants::LockEvent;
+use jangada_raft::Index;
 
 /// Returns the events of the entry that the store has just applied.
-pub(super) fn lock_events(store: &FileStore, payload: &Bytes, answer: &Bytes) -> Vec<LockEvent> {
+pub(super) fn lock_events(
+    store: &FileStore,
+    index: Index,
+    payload: &Bytes,
+    answer: &Bytes,
+) -> Vec<LockEvent> {
     let mut events = Vec::new();
     match Answer::decode(answer) {
         Ok(Answer::Renewed(lock)) => events.push(LockEvent::Renewed { token: lock.token.index() }),
@@ -18,7 +24,19 @@ pub(super) fn lock_events(store: &FileStore, payload: &Bytes, answer: &Bytes) ->
         // The answer to a repeated request is that of the first.
         Ok(answer) if store.last_executed().is_some() => {
             if let Some(command) = command_of(payload) {
+                let deleted = store
+                    .changes_since(index.0 - 1)
+                    .filter(|it| matches!(it.kind, ChangeKind::Deleted { .. }));
+                let deleted: Vec<_> = deleted.map(|change| change.uuid).collect();
                 add_events(&command, &answer, &mut events);
+                // Not every answer names the files that its command has deleted.
+                for file in deleted {
+                    if !events.iter().any(
+                        |it| matches!(it, LockEvent::Removed { file: known } if *known == file),
+                    ) {
+                        events.push(LockEvent::Removed { file });
+                    }
+                }
             }
         }
         _ => {}
@@ -35,7 +53,8 @@ fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
         (
             Command::If { command, .. }
             | Command::IfVersion { command, .. }
-            | Command::IfLock { command, .. },
+            | Command::IfLock { command, .. }
+            | Command::When { command, .. },
             _,
         ) => add_events(command, answer, events),
         (Command::Batch { parts }, Answer::Batch(answers)) => {
@@ -49,6 +68,7 @@ fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
             events.push(LockEvent::Taken { file, token, ttl });
         }
         (_, Answer::Created { replaced, .. }) => events.extend(replaced.map(removed)),
+        (_, Answer::Written(written)) => events.extend(written.replaced.map(removed)),
         (_, Answer::Deleted { uuid, .. }) => events.push(removed(*uuid)),
         _ => {}
     }

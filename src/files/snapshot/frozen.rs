@@ -10,6 +10,7 @@ use bytes::Bytes;
 use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
+use super::super::access_keys::AccessKey;
 use super::super::chunk_cache::{ChunkCache, DurableBlock};
 use super::super::content::{Content, Piece};
 use super::super::execute::Files;
@@ -17,13 +18,14 @@ use super::super::file::{ContentHash, File};
 use super::super::idempotency::IdempotencyKeys;
 use super::super::level::FeatureLevel;
 use super::super::locks::Lock;
+use super::super::multipart::{OpenMultipart, Part};
 use super::super::session::Sessions;
 use super::super::store::FileStore;
 use super::super::upload::{Base, Upload, Uploads};
 use super::order::FilesInOrder;
 use super::record::{
     ContentSummary, LIST_PIECES, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, add_piece_hash,
-    durable_block, is_block_boundary,
+    counts_of, durable_block, is_block_boundary,
 };
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
@@ -38,12 +40,17 @@ pub struct FrozenStore {
     uploads: Uploads,
     keys: IdempotencyKeys,
     locks: VecDeque<Lock>,
+    multiparts: VecDeque<(Uuid, Rc<OpenMultipart>)>,
+    /// The access keys, each with its place among them.
+    access_keys: VecDeque<(u64, Rc<AccessKey>)>,
     /// The version of the format.
     version: u32,
     /// The record of the feature level, unless that is the first.
     level: Option<Record<'static>>,
-    /// How many records of the first session, or else of the first client, were written: one for
-    /// itself, then one for each of its answers.
+    /// The record of the limits, at the levels at which they can change.
+    capacity: Option<Record<'static>>,
+    /// How many records of the first session, client or upload in parts were written: one for
+    /// itself, then one for each of its answers or parts.
     records_written: usize,
     /// What the last block describes that has pieces to be handed out.
     pending: VecDeque<PieceSource>,
@@ -67,6 +74,7 @@ pub struct FrozenStore {
 enum PieceSource {
     File(Rc<File>),
     Upload(Rc<Upload>),
+    Part(Rc<Part>),
 }
 
 #[derive(Default)]
@@ -86,6 +94,7 @@ impl PieceSource {
         match self {
             Self::File(file) => file.content(),
             Self::Upload(upload) => &upload.content,
+            Self::Part(part) => &part.content,
         }
     }
 
@@ -113,7 +122,7 @@ impl PieceSource {
 impl BlockBuilder {
     /// Adds the records if there is space for all of them. Records that belong together fit into an
     /// empty block.
-    fn push(&mut self, records: &[Record<'_>]) -> bool {
+    fn push<'a>(&mut self, records: impl IntoIterator<Item = &'a Record<'a>>) -> bool {
         let before = self.bytes.len();
         for record in records {
             self.bytes = postcard::to_extend(record, mem::take(&mut self.bytes))
@@ -150,6 +159,12 @@ impl FrozenStore {
             uploads,
             keys: keys.clone(),
             locks: locks.iter().copied().collect(),
+            multiparts: files.multiparts.iter().map(|(id, it)| (id, Rc::clone(it))).collect(),
+            access_keys: (0..).zip(files.access_keys.iter().cloned()).collect(),
+            capacity: (store.level >= FeatureLevel::ATTRIBUTES).then(|| Record::Capacity {
+                capacity: files.limits.capacity(),
+                counts: counts_of(store),
+            }),
             version: store.level.snapshot_format(),
             level: (store.level > FeatureLevel::FIRST).then(|| Record::Level {
                 level: store.level,
@@ -194,6 +209,8 @@ impl FrozenStore {
             Self::write_uploads,
             Self::write_clients,
             Self::write_locks,
+            Self::write_multiparts,
+            Self::write_access_keys,
         ];
         for write in sections {
             if block.bytes.is_empty() {
@@ -203,6 +220,7 @@ impl FrozenStore {
         if block.bytes.is_empty() {
             let (checksum, totals) = (self.piece_hashes, self.totals.take()?);
             block.push(self.level.as_slice());
+            block.push(self.capacity.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
         let BlockBuilder { bytes, files, last_file } = block;
@@ -276,14 +294,22 @@ impl FrozenStore {
             let content = ContentSummary::of(file.content(), &tail);
             let (name, revision, index) = (file.name.clone(), file.revision(), file.index());
             let (list, hash) = (last_list(file.content()), file.content().tree_hash_bytes());
-            let records = [
-                Record::File { uuid, name, revision, index, content },
-                Record::Pieces { list: &list, hash: &hash },
-            ];
+            let (modified, (others, layout)) =
+                (file.attributes.modified, file.attributes.encoded());
             let has_pieces = file.content().piece(0).is_some();
-            if !block.push(&records[..1 + usize::from(has_pieces)]) {
+            let records = [
+                Some(Record::File { uuid, name, revision, index, content }),
+                has_pieces.then_some(Record::Pieces { list: &list, hash: &hash }),
+                (!file.attributes.is_empty()).then_some(Record::Attributes {
+                    modified,
+                    others,
+                    layout,
+                }),
+            ];
+            if !block.push(records.iter().flatten()) {
                 return;
             }
+            drop(records);
             self.files.skip(1);
             block.last_file = Some(uuid);
             block.files = (block.files.0 + 1, block.files.1.max(index));
@@ -371,6 +397,50 @@ impl FrozenStore {
             if block.ends_at(lock.info.uuid.as_u64_pair()) {
                 return;
             }
+        }
+    }
+
+    fn write_multiparts(&mut self, block: &mut BlockBuilder) {
+        while let Some((id, upload)) = self.multiparts.front().cloned() {
+            if self.records_written == 0 {
+                let (name, attributes) =
+                    (upload.name.clone(), Box::new((*upload.attributes).clone()));
+                let OpenMultipart { began, touched, .. } = *upload;
+                if !block.push(&[Record::Multipart { id, name, attributes, began, touched }]) {
+                    return;
+                }
+                self.records_written = 1;
+            }
+            for (&number, part) in upload.parts.iter().skip(self.records_written - 1) {
+                let (info, content) = (part.info.clone(), ContentSummary::of(&part.content, &[]));
+                let (hash, list) = (part.content.hash_of_pieces(), last_list(&part.content));
+                let (at, hash) = (hash.offset(), hash.to_bytes());
+                let records = [
+                    Record::Part { upload: id, info, at, hash: &hash, content },
+                    Record::Pieces { list: &list, hash: &[] },
+                ];
+                if !block.push(&records[..1 + usize::from(part.info.size > 0)]) {
+                    return;
+                }
+                self.records_written += 1;
+                self.pending.push_back(PieceSource::Part(Rc::clone(part)));
+                if block.ends_at((id.as_u64_pair().0, number.into())) {
+                    return;
+                }
+            }
+            self.records_written = 0;
+            self.multiparts.pop_front();
+            if block.ends_at(id.as_u64_pair()) && !block.bytes.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn write_access_keys(&mut self, block: &mut BlockBuilder) {
+        while let Some((place, key)) = self.access_keys.front()
+            && block.push(&[Record::AccessKey { place: *place, key: Box::new((**key).clone()) }])
+        {
+            self.access_keys.pop_front();
         }
     }
 }

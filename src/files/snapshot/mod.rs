@@ -11,7 +11,9 @@
 //! 4. blocks of uploads, each followed by their pieces, and by the chunks after a gap;
 //! 5. blocks of clients that use idempotency keys, with the answers that are stored for them;
 //! 6. blocks of locks;
-//! 7. a block with the feature level, the totals, the checksum of the state, and that of the hashes
+//! 7. blocks of uploads in parts and their parts, each followed by the pieces of these;
+//! 8. blocks of access keys;
+//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and that of the hashes
 //!    of all pieces.
 //!
 //! Where a block ends is decided by the uuids in it, not by counting. A file that changes therefore
@@ -28,7 +30,8 @@
 //! be wrong if the server that took the snapshot already had the wrong one.
 //!
 //! A store at the first feature level writes version 3 of the format, which has neither locks nor
-//! a level.
+//! a level. At the second, it writes version 4, which has no attributes, uploads in parts, access
+//! keys or limits.
 //! In versions 1 and 2 of the format, files are ordered by uuid. In version 1, blocks do not
 //! describe the pieces, and all pieces are read.
 

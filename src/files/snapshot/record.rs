@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
+use super::super::access_keys::AccessKey;
+use super::super::attributes::Attributes;
+use super::super::capacity::Capacity;
 use super::super::checksum;
 use super::super::chunk_cache::DurableBlock;
 use super::super::content::{Content, Piece};
@@ -10,15 +13,17 @@ use super::super::file::ContentHash;
 use super::super::level::FeatureLevel;
 use super::super::limits::MAX_DATA;
 use super::super::locks::Lock;
+use super::super::multipart::PartInfo;
 use super::super::name::FileName;
 use super::super::session::Sessions;
 use super::super::store::FileStore;
+use super::super::timestamp::Timestamp;
 use super::super::upload::Uploads;
 
 pub(super) const MAGIC: &str = "jangada files";
 
 /// The latest version of the format. Which one is written depends on the feature level.
-pub(super) const VERSION: u32 = 4;
+pub(super) const VERSION: u32 = 5;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
@@ -89,8 +94,8 @@ pub(in super::super) enum Record<'a> {
         /// A list of [`PieceSummary`].
         #[serde(serialize_with = "raw")]
         list: &'a [u8],
-        /// The `TreeHash` of all pieces of a file. Empty for an upload, and for a file that
-        /// consists of one piece.
+        /// The `TreeHash` of all pieces of a file. Empty for an upload, for a part, and for a file
+        /// that consists of one piece or whose hash is unknown.
         #[serde(serialize_with = "raw")]
         hash: &'a [u8],
     },
@@ -106,6 +111,48 @@ pub(in super::super) enum Record<'a> {
         locks: u64,
         ages: Vec<(u64, u64)>,
     },
+    /// The attributes of the file before it, if that has any.
+    Attributes {
+        modified: Option<Timestamp>,
+        #[serde(serialize_with = "raw")]
+        others: &'a [u8],
+        #[serde(serialize_with = "raw")]
+        layout: &'a [u8],
+    },
+    Multipart {
+        id: Uuid,
+        name: FileName,
+        attributes: Box<Attributes>,
+        began: Option<Timestamp>,
+        touched: Option<Timestamp>,
+    },
+    /// A part of the upload before it.
+    Part {
+        upload: Uuid,
+        info: PartInfo,
+        /// The offset that it was hashed for, if it was, and its `TreeHash`.
+        at: Option<u64>,
+        #[serde(serialize_with = "raw")]
+        hash: &'a [u8],
+        content: ContentSummary<'a>,
+    },
+    AccessKey {
+        /// How many come before it.
+        place: u64,
+        key: Box<AccessKey>,
+    },
+    /// What a store above the second level has besides. Comes after the level.
+    Capacity {
+        capacity: Capacity,
+        /// How many uploads in parts, parts and access keys there are.
+        counts: [u64; 3],
+    },
+}
+
+/// Returns the counts of [`Record::Capacity`].
+pub(super) fn counts_of(store: &FileStore) -> [u64; 3] {
+    let (uploads, parts) = store.files.multiparts.counts();
+    [uploads, parts, store.files.access_keys.len()].map(|count| count as u64)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

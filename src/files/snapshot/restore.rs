@@ -8,6 +8,7 @@ use jangada_museum::{Bug, enabled};
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::super::attributes::PackedAttributes;
 use super::super::chunk_cache::{ChunkCache, DurableBlock};
 use super::super::command::IdempotencyKey;
 use super::super::content::{Content, Piece, TAIL_BYTES};
@@ -15,6 +16,7 @@ use super::super::execute::Files;
 use super::super::file::{ContentHash, File};
 use super::super::level::FeatureLevel;
 use super::super::locks::Lock;
+use super::super::multipart::{OpenMultipart, Part};
 use super::super::reply::EncodedReply;
 use super::super::session::Session;
 use super::super::store::FileStore;
@@ -22,7 +24,7 @@ use super::super::tree_hash::TreeHash;
 use super::super::upload::{Base, Upload, UploadKey};
 use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, add_piece_hash,
-    durable_block, records,
+    counts_of, durable_block, records,
 };
 
 /// A store that is being rebuilt from a snapshot; see [`FileStore::restore`]. Feed it the chunks in
@@ -48,6 +50,8 @@ pub struct Restore {
     locks: u64,
     /// Whether some were lost. Their files would never expire.
     lacks_locks: bool,
+    /// Whether uploads in parts, parts or access keys were lost.
+    lacks_others: bool,
     /// What the snapshot contains, according to its end.
     end: Option<Totals>,
 }
@@ -66,7 +70,11 @@ enum Position {
     Client(u64, Option<u64>),
     /// A lock, by the index of its token.
     Lock(u64),
+    /// An upload in parts, or one of its parts.
+    Multipart(Uuid, Option<u32>),
+    AccessKey(u64),
     Level,
+    Capacity,
     PieceHashes,
     End,
 }
@@ -131,11 +139,14 @@ enum ContentOwner {
     /// A file, and the offset of its tail in the block.
     File(Uuid, File, usize),
     Upload(UploadKey, Upload),
+    /// A part of the upload with this ID, and its hash.
+    Part(Uuid, Part, TreeHash),
 }
 
 type Fault = &'static str;
 
 const BAD_LENGTH: Fault = "its length is invalid";
+const NO_FILE: Fault = "it has attributes of no file";
 const NO_LIST: Fault = "it is not a list of pieces";
 
 impl Position {
@@ -165,6 +176,24 @@ impl Position {
             (Record::Lock(_) | Record::Level { .. }, _) if version < 4 => {
                 return Err("it has a record of a later format");
             }
+            (
+                Record::Attributes { .. }
+                | Record::Multipart { .. }
+                | Record::AccessKey { .. }
+                | Record::Capacity { .. },
+                _,
+            ) if version < 5 => {
+                return Err("it has a record of a later format");
+            }
+            (Record::Attributes { .. }, Self::File(..)) => return Ok(()),
+            (Record::Attributes { .. }, _) => return Err(NO_FILE),
+            (Record::Multipart { id, .. }, _) => Self::Multipart(*id, None),
+            (Record::Part { upload, info, .. }, Self::Multipart(id, _)) if *upload == id => {
+                Self::Multipart(id, Some(info.label.number))
+            }
+            (Record::Part { .. }, _) => return Err("it has a part of no upload"),
+            (Record::AccessKey { place, .. }, _) => Self::AccessKey(*place),
+            (Record::Capacity { .. }, _) => Self::Capacity,
             (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
             (Record::Level { .. }, _) => Self::Level,
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
@@ -187,6 +216,7 @@ impl PendingContent {
         match &self.owner {
             ContentOwner::File(_, file, _) => file.content(),
             ContentOwner::Upload(_, upload) => &upload.content,
+            ContentOwner::Part(_, part, _) => &part.content,
         }
     }
 
@@ -194,6 +224,7 @@ impl PendingContent {
         match &mut self.owner {
             ContentOwner::File(_, file, _) => file.content_mut(),
             ContentOwner::Upload(_, upload) => &mut upload.content,
+            ContentOwner::Part(_, part, _) => &mut part.content,
         }
     }
 
@@ -211,7 +242,7 @@ impl PendingContent {
     }
 
     /// Sets the list of the last pieces, and the hash of all pieces.
-    fn announce(&mut self, list: &[u8], hash: &[u8]) -> Result<(), Fault> {
+    fn announce(&mut self, list: &[u8], hash: &[u8], version: u32) -> Result<(), Fault> {
         let (pieces, bytes, _) = self.frozen;
         let last: VecDeque<_> = PieceSummary::read_list(list).ok_or(NO_LIST)?.collect();
         if self.announced.is_some() || pieces == 0 || last.len() as u64 > pieces {
@@ -219,9 +250,10 @@ impl PendingContent {
         }
         let needs_hash = match &self.owner {
             ContentOwner::File(_, file, _) => pieces > 1 || file.size() > 0,
-            ContentOwner::Upload(..) => false,
+            ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
         };
         let hash = match needs_hash {
+            true if hash.is_empty() && pieces > 1 && version >= 5 => Some(TreeHash::unknown()),
             true => Some(TreeHash::from_bytes(bytes, hash).ok_or("it has no hash of its pieces")?),
             false if hash.is_empty() => None,
             false => return Err("it has an unneeded hash"),
@@ -311,6 +343,7 @@ impl Restore {
             has_lost: false,
             locks: 0,
             lacks_locks: false,
+            lacks_others: false,
             end: None,
         }
     }
@@ -348,7 +381,10 @@ impl Restore {
     /// Returns how many files are missing; `None` if something else is, too.
     #[doc(hidden)]
     pub fn accept_losses(&mut self) -> Option<u64> {
-        let missing = self.end?.missing_files(&self.totals()).filter(|_| !self.lacks_locks);
+        let missing = self
+            .end?
+            .missing_files(&self.totals())
+            .filter(|_| !self.lacks_locks && !self.lacks_others);
         self.set_valid_end();
         missing
     }
@@ -382,7 +418,7 @@ impl Restore {
             let (record, end) = read.map_err(|_| bad("it is not a block of records"))?;
             match record {
                 Record::File { index, .. } => files = (files.0 + 1, index.max(files.1)),
-                Record::Pieces { .. } => {}
+                Record::Pieces { .. } | Record::Attributes { .. } => {}
                 Record::Header { magic: MAGIC, version } => {
                     if !(1..=VERSION).contains(&version) {
                         return Err(RestoreError::Version { found: version });
@@ -416,7 +452,9 @@ impl Restore {
         if enabled(Bug::RestoreForgetsRevisions) {
             adds_up = true;
         }
-        if !adds_up || self.has_unconfirmed {
+        // Its next snapshot would have records that its format does not.
+        let is_too_low = self.version >= 5 && self.store.level < FeatureLevel::ATTRIBUTES;
+        if !adds_up || self.has_unconfirmed || is_too_low && !self.has_lost {
             return Err(RestoreError::StateMismatch);
         }
         let mut store = self.store;
@@ -485,7 +523,11 @@ impl Restore {
             }
             Record::Pieces { list, hash } => {
                 let pending = self.pending.back_mut();
-                pending.ok_or("it refers to pieces of no file")?.announce(list, hash)?;
+                pending.ok_or("it refers to pieces of no file")?.announce(
+                    list,
+                    hash,
+                    self.version,
+                )?;
             }
             Record::PieceHashes { checksum } if checksum == self.piece_hashes || self.has_lost => {
                 self.has_unconfirmed = false;
@@ -501,6 +543,33 @@ impl Restore {
                 }
                 (self.store.level, self.lacks_locks) = (level, locks != self.locks);
                 self.store.files.locks.set_ages(ages);
+            }
+            Record::Attributes { modified, others, layout } => {
+                let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
+                let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
+                file.attributes = PackedAttributes::restored(modified, others, layout);
+            }
+            Record::Multipart { id, name, attributes, began, touched } => {
+                let mut upload = OpenMultipart::new(name, *attributes, began);
+                upload.touched = touched;
+                self.store.files.multiparts.insert(id, upload);
+            }
+            Record::Part { upload, info, at, hash, content: parts } => {
+                let decode = |at| TreeHash::part_from_bytes(at, parts.bytes, hash);
+                let hash = at.map_or(Some(TreeHash::unknown()), decode);
+                let hash = hash.filter(|_| parts.tail.is_empty() && parts.bytes == info.size);
+                let hash = hash.ok_or("it has a part with a wrong size")?;
+                let part = Part { info, content: Content::without_hash() };
+                self.await_pieces(&parts, ContentOwner::Part(upload, part, hash), VecDeque::new())?;
+            }
+            Record::AccessKey { key, .. } => {
+                if !self.store.files.access_keys.insert(*key) {
+                    return Err("it has two access keys with the same ID");
+                }
+            }
+            Record::Capacity { capacity, counts } => {
+                self.store.files.limits.set_capacity(capacity);
+                self.lacks_others = counts != counts_of(&self.store);
             }
         }
         Ok(())
@@ -561,6 +630,10 @@ impl Restore {
                 }
                 ContentOwner::Upload(key, upload) => {
                     self.store.files.uploads.insert(key, Rc::new(upload));
+                }
+                ContentOwner::Part(id, mut part, hash) => {
+                    part.content.set_hash_of_pieces(hash);
+                    self.store.files.multiparts.change(id, |upload| upload.put(part));
                 }
             }
         }

@@ -20,7 +20,7 @@ use crate::lock;
 
 /// The newest feature level that this program understands.
 #[doc(hidden)]
-pub const NEWEST_LEVEL: u32 = 2;
+pub const NEWEST_LEVEL: u32 = 3;
 /// The upper half of the number of a ping that tells a level, which is the lower half.
 const NOTICE: u64 = 1 << 30;
 

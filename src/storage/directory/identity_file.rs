@@ -18,7 +18,7 @@ pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
 /// The newest format of a data directory; the files of the log have a format of their own. The
 /// format is the feature level that a program must understand, so that older ones refuse it.
 #[doc(hidden)]
-pub const NEWEST_FORMAT: u32 = 2;
+pub const NEWEST_FORMAT: u32 = 3;
 
 /// What the file says about feature levels.
 #[derive(Clone, Copy)]

@@ -32,7 +32,7 @@ impl Client {
             };
             self.read_pages(info.uuid, 0..info.size, page, hash_and_pass_on).await?;
         }
-        if *hasher.finalize().as_bytes() != info.hash.0 {
+        if info.hash.is_known() && *hasher.finalize().as_bytes() != info.hash.0 {
             return Err(ClientError::Damaged { name: info.name.as_str().to_owned() });
         }
         Ok(stat)

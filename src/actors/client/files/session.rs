@@ -44,7 +44,7 @@ impl Client {
         self.ensure_discard_task();
         let session = self.session().await?;
         let permit = match command {
-            Command::Stage { .. } => {
+            Command::Stage { .. } | Command::StagePart { .. } => {
                 let admitted = self.shared.requester.admit_new(data.as_ref().len()).await;
                 Some(admitted.map_err(ClientError::NotDone)?)
             }

@@ -37,6 +37,18 @@ impl Client {
         &self,
         size: Option<u64>,
         onto: Option<Uuid>,
+        source: impl Source,
+        progress: impl FnMut(u64),
+    ) -> Result<(Uuid, u64), ClientError> {
+        let command = |upload, offset| Command::Stage { upload, offset, onto };
+        self.stage_by(size, command, source, progress).await
+    }
+
+    /// Does the same with the commands that `command` returns for the upload and an offset.
+    pub(super) async fn stage_by(
+        &self,
+        size: Option<u64>,
+        command: impl Fn(Uuid, u64) -> Command,
         mut source: impl Source,
         mut progress: impl FnMut(u64),
     ) -> Result<(Uuid, u64), ClientError> {
@@ -75,7 +87,7 @@ impl Client {
                     return Ok((upload, offset));
                 } else {
                     let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
-                    let command = Command::Stage { upload, offset, onto };
+                    let command = command(upload, offset);
                     let chunk = at_hand.split_to(length);
                     offset += length as u64;
                     under_way.push_back(actix_rt::spawn(async move {
@@ -128,7 +140,7 @@ impl Client {
     }
 
     /// Discards an upload that nobody will use.
-    async fn discard(&self, upload: Uuid) {
+    pub(super) async fn discard(&self, upload: Uuid) {
         let discarded = self.request(Command::Discard { upload }, [], None).await;
         if is_unresolved(&discarded) {
             self.discard_later(upload);
@@ -184,7 +196,7 @@ impl Client {
 
 impl Shared {
     /// Remembers an upload that nobody will use.
-    fn abandon(&self, upload: Uuid) {
+    pub(super) fn abandon(&self, upload: Uuid) {
         let mut abandoned = self.abandoned.borrow_mut();
         if abandoned.len() < MAX_ABANDONED {
             abandoned.push_back((self.requester.clock.now(), upload));

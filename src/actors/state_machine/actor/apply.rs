@@ -197,6 +197,9 @@ impl StateMachineActor {
     pub(super) fn report_size(&self) {
         let (files, bytes) = self.machine.size();
         self.shared.record_state_size(bytes);
+        if let Some(store) = self.machine.file_store() {
+            self.shared.set_applied_level(store.level());
+        }
         if let Some(metrics) = self.recorder.metrics() {
             metrics.record_size(files, bytes);
         }
@@ -206,7 +209,7 @@ impl StateMachineActor {
         if let (Payload::Command(command), Some(files)) =
             (&entry.payload, self.machine.file_store())
         {
-            let events = &lock_events(files, command, answer);
+            let events = &lock_events(files, index, command, answer);
             self.recorder.report_lock(&LockFact::Applied { index, events });
         }
         let server = self.id;

@@ -4,12 +4,11 @@
 use actix::prelude::{AsyncContext, Context, SpawnHandle};
 use bytes::Bytes;
 use jangada_files::{Answer, ChangeKind, awaited_turn, reports_ages};
-use jangada_net::{Request, Response};
+use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
-use tokio::sync::oneshot;
 
 use super::StateMachineActor;
-use crate::call::{Call, answer};
+use crate::call::answer;
 use crate::messages::Query;
 use crate::state_machine::locks::{Countdown, Moment, Waiters};
 
@@ -73,7 +72,8 @@ impl StateMachineActor {
         if !self.locks.waiters.is_empty() {
             self.wake_waiters(seen);
         }
-        let deadlines = [self.expire_locks(), self.locks.waiters.next_deadline()];
+        let deadlines =
+            [self.expire_locks(), self.expire_multiparts(), self.locks.waiters.next_deadline()];
         if let Some(due) = deadlines.into_iter().flatten().min() {
             self.set_lock_timer(due, ctx);
         }
@@ -110,10 +110,7 @@ impl StateMachineActor {
         let (ages, mut proposals) = (self.machine.file_store()?.reported_ages(), Vec::new());
         let next = countdown.lead(*applied_term, ages, self.server.local_time(), &mut proposals);
         // They queue behind the renewals that have arrived. One that is refused is made again.
-        for payload in proposals {
-            let reply = oneshot::channel().0.into();
-            self.server.calls.push([Call { request: Request::Write(payload), reply }]);
-        }
+        proposals.into_iter().for_each(|payload| self.server.propose(payload));
         Some(self.server.local.when(next))
     }
 

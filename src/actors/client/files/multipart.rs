@@ -1,0 +1,114 @@
+//! Uploads in parts, which any client can continue through any server.
+
+use std::ops::Range;
+
+use jangada_files::{
+    Answer, Attributes, Command, Completion, JoinedPart, Multipart, MultipartListing, PartInfo,
+    PartLabel, PartListing, Query, Selection, Written,
+};
+use uuid::Uuid;
+
+use super::{Client, ClientError, Staged, answer};
+
+impl Client {
+    /// Begins an upload in parts, of a file with this name and these attributes.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn begin_multipart(
+        &self,
+        name: &str,
+        attributes: Attributes,
+    ) -> Result<Multipart, ClientError> {
+        let (upload, attributes) = (Multipart::new(name, self.new_uuid()), Box::new(attributes));
+        let begun = self.change(Command::BeginMultipart { upload, attributes }, &[]).await?;
+        answer!(begun, Answer::Begun(upload) => upload)
+    }
+
+    /// Makes a part of [uploaded](Self::upload_part) content, in place of the one with its number.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn put_part(
+        &self,
+        upload: &Multipart,
+        label: PartLabel,
+        content: Staged,
+    ) -> Result<PartInfo, ClientError> {
+        let (upload, at) = (upload.clone(), content.at);
+        let put = |size, staged| Command::PutPart { upload, label, at, size, staged };
+        answer!(self.commit(content, put).await?, Answer::Part(part) => part)
+    }
+
+    /// Makes a part of a file, or of a range of it, without moving its bytes.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn copy_part(
+        &self,
+        upload: &Multipart,
+        label: PartLabel,
+        from: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<PartInfo, ClientError> {
+        let copy =
+            Command::CopyPart { upload: upload.clone(), label, file: format!("/{from}"), range };
+        answer!(self.change(copy, &[]).await?, Answer::Part(part) => part)
+    }
+
+    /// Joins parts to the file. Doing that again succeeds again.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn complete_multipart(
+        &self,
+        upload: &Multipart,
+        completion: Completion,
+    ) -> Result<Written, ClientError> {
+        let complete = Command::CompleteMultipart { upload: upload.clone(), completion };
+        answer!(self.change(complete, &[]).await?, Answer::Written(written) => written)
+    }
+
+    /// Drops an upload with its parts.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn abort_multipart(&self, upload: &Multipart) -> Result<(), ClientError> {
+        self.change(Command::AbortMultipart { upload: upload.clone() }, &[]).await.map(drop)
+    }
+
+    /// Returns a page of the open uploads: see [`Query::Multiparts`].
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn multiparts(
+        &self,
+        selection: Selection,
+        after_id: Option<Uuid>,
+    ) -> Result<MultipartListing, ClientError> {
+        let listed = self.query(Query::Multiparts { selection, after_id }).await?;
+        answer!(listed, Answer::Multiparts(listing) => listing)
+    }
+
+    /// Returns up to `limit` parts of an upload, with numbers above `after`.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn parts(
+        &self,
+        upload: &Multipart,
+        after: u32,
+        limit: u64,
+    ) -> Result<PartListing, ClientError> {
+        let listed = self.query(Query::Parts { upload: upload.clone(), after, limit }).await?;
+        answer!(listed, Answer::Parts(listing) => *listing)
+    }
+
+    /// Returns the parts that a file was joined from.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn layout(&self, uuid: Uuid) -> Result<Vec<JoinedPart>, ClientError> {
+        answer!(self.query(Query::Layout { uuid }).await?, Answer::Layout(parts) => parts)
+    }
+}

@@ -1,0 +1,231 @@
+//! Files with their attributes, and buckets. All names here are exact, and never taken for a uuid.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use jangada_files::{
+    Access, Answer, Attributes, Command, Condition, Deletion, Excerpt, FileDetails, Folder,
+    Listing, Query, Refusal, Removal, Selection, Span, Test, Written,
+};
+use uuid::Uuid;
+
+use super::{Client, ClientError, ClientResponse, Staged, answer};
+
+impl Client {
+    /// Returns the same client, which makes a change only if the file with this name passes a test
+    /// then, in addition to earlier ones.
+    pub fn when(&self, name: &str, test: Test) -> Client {
+        let mut client = self.clone();
+        client.conditions.push(Condition::on(name, test));
+        client
+    }
+
+    /// Returns the same client, whose changes and queries are refused unless this
+    /// [bucket](Condition::Bucket) exists then. Names still begin with that of the bucket.
+    pub fn in_bucket(&self, bucket: &str) -> Client {
+        Client { bucket: Some(bucket.into()), ..self.clone() }
+    }
+
+    /// Returns the same client, whose changes and queries are refused unless this access key [has
+    /// this right](Condition::Granted) then. A query can depend on two.
+    pub fn granted(&self, key: &str, bucket: &str, access: Access) -> Client {
+        let mut client = self.clone();
+        client.grants.push((key.into(), bucket.into(), access));
+        client
+    }
+
+    /// Makes a file of [uploaded](Self::upload) content, in place of one that has the name.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn put(
+        &self,
+        name: &str,
+        content: Staged,
+        attributes: Attributes,
+    ) -> Result<Written, ClientError> {
+        let (uuid, name, attributes) = (self.new_uuid(), name.to_owned(), Box::new(attributes));
+        let put =
+            |size, upload| Command::Put { uuid, name, size, upload, replace: true, attributes };
+        answer!(self.commit(content, put).await?, Answer::Written(written) => written)
+    }
+
+    /// Uploads bytes in memory, and [puts](Self::put) them.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn put_bytes(
+        &self,
+        name: &str,
+        content: impl Into<Bytes>,
+        attributes: Attributes,
+    ) -> Result<Written, ClientError> {
+        attributes.check()?;
+        let content = self.upload(None, &mut content.into()).await?;
+        self.put(name, content, attributes).await
+    }
+
+    /// Appends [uploaded](Self::upload_onto) content to a file. With [`Test::Size`], that is an
+    /// append at an offset.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn append_staged(
+        &self,
+        name: &str,
+        content: Staged,
+    ) -> Result<ClientResponse, ClientError> {
+        let file = format!("/{name}");
+        let append = |size, upload| match upload {
+            Some(upload) => Command::AppendStaged { file, upload, size },
+            None => Command::Append { file },
+        };
+        self.commit(content, append).await
+    }
+
+    /// Copies a file without moving its bytes, in place of one that has the name. Without
+    /// attributes, the copy has those of the original.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn copy(
+        &self,
+        from: &str,
+        to: &str,
+        attributes: Option<Attributes>,
+    ) -> Result<Written, ClientError> {
+        let (file, uuid, name) = (format!("/{from}"), self.new_uuid(), to.to_owned());
+        let attributes = attributes.map(Box::new);
+        let copy = Command::Copy { file, uuid, name, replace: true, attributes };
+        answer!(self.change(copy, &[]).await?, Answer::Written(written) => written)
+    }
+
+    /// Renames a file, in place of one that has the new name.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn rename(&self, from: &str, to: &str) -> Result<(), ClientError> {
+        let rename = Command::Move { file: format!("/{from}"), name: to.to_owned(), replace: true };
+        self.change(rename, &[]).await.map(drop)
+    }
+
+    /// Replaces the attributes of a file.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn set_attributes(
+        &self,
+        name: &str,
+        attributes: Attributes,
+    ) -> Result<Written, ClientError> {
+        let set =
+            Command::SetAttributes { file: format!("/{name}"), attributes: Box::new(attributes) };
+        answer!(self.change(set, &[]).await?, Answer::Written(written) => written)
+    }
+
+    /// Deletes a file.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn delete(&self, name: &str) -> Result<(), ClientError> {
+        self.change(Command::Delete { file: format!("/{name}") }, &[]).await.map(drop)
+    }
+
+    /// Deletes up to [`MAX_DELETIONS`](jangada_files::MAX_DELETIONS) files in one step, and returns
+    /// what has become of each.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn delete_each(&self, files: Vec<Deletion>) -> Result<Vec<Removal>, ClientError> {
+        answer!(self.change(Command::DeleteEach { files }, &[]).await?, Answer::Removals(all) => all)
+    }
+
+    /// Returns all that is known about a file, and up to `limit` bytes of a span of it, in one
+    /// query. [`read_page`](Self::read_page) returns the others.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn get(&self, name: &str, span: Span, limit: u64) -> Result<Excerpt, ClientError> {
+        let get = Query::Get { file: format!("/{name}"), span, limit };
+        answer!(self.query(get).await?, Answer::Excerpt(excerpt) => *excerpt)
+    }
+
+    /// Returns all that is known about a file.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn details(&self, name: &str) -> Result<FileDetails, ClientError> {
+        Ok(self.get(name, Span::From(0), 0).await?.file)
+    }
+
+    /// Returns up to [`MAX_READ`](jangada_files::MAX_READ) bytes with which a range of a file
+    /// begins. A reader can go on even if the file is deleted, and its bucket.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn read_page(&self, uuid: Uuid, range: Range<u64>) -> Result<Bytes, ClientError> {
+        let (offset, limit) = (range.start, range.end.saturating_sub(range.start));
+        let read = self.query_anywhere(&Query::Read { uuid, offset, limit }).await?;
+        answer!(read, Answer::Content { bytes, .. } => bytes)
+    }
+
+    /// Returns a page of files and folders.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn browse(&self, selection: Selection) -> Result<Listing, ClientError> {
+        answer!(self.query(Query::Browse(selection)).await?, Answer::Listing(listing) => listing)
+    }
+
+    /// Creates the record of a [bucket](Condition::Bucket). Returns whether it is new.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
+        let (uuid, name, attributes) = (self.new_uuid(), format!("{bucket}/"), Box::default());
+        let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
+        match self.change(put, &[]).await {
+            Err(ClientError::Refused(Refusal::NameExists { .. })) => Ok(false),
+            created => created.map(|_| true),
+        }
+    }
+
+    /// Deletes a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none, or it is not empty; else as [`ClientError`] says.
+    pub async fn delete_bucket(&self, bucket: &str) -> Result<(), ClientError> {
+        self.change(Command::DeleteBucket { name: bucket.to_owned() }, &[]).await.map(drop)
+    }
+
+    /// Returns a bucket.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn bucket(&self, bucket: &str) -> Result<Folder, ClientError> {
+        let prefix = format!("{bucket}/");
+        let mut selection = Selection::new(&*prefix);
+        selection.limit = 1;
+        match self.browse(selection).await?.files.first() {
+            Some(first) => Ok(Folder::new(prefix, first)),
+            None => Err(Refusal::NoSuchBucket { bucket: bucket.to_owned() }.into()),
+        }
+    }
+
+    /// Returns all top folders.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn buckets(&self) -> Result<Vec<Folder>, ClientError> {
+        let (mut all, mut selection) = (Vec::new(), Selection::new(""));
+        selection.delimiter = Some("/".to_owned());
+        loop {
+            let page = self.browse(selection.clone()).await?;
+            all.extend(page.folders);
+            if page.next.is_none() {
+                return Ok(all);
+            }
+            selection.after = page.next;
+        }
+    }
+}

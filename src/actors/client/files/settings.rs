@@ -1,0 +1,70 @@
+//! What an operator sets for all servers: the limits of the store, and access keys.
+
+use jangada_files::{AccessKey, Answer, Command, Query, Usage};
+
+use super::{Client, ClientError, answer};
+
+impl Client {
+    /// Returns the limits of the store, and how full it is.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn capacity(&self) -> Result<Usage, ClientError> {
+        answer!(self.query(Query::Usage).await?, Answer::Usage(usage) => usage)
+    }
+
+    /// Changes the [limits](jangada_files::Capacity) that are given.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn set_capacity(
+        &self,
+        file_bytes: Option<u64>,
+        store_bytes: Option<u64>,
+        files: Option<u64>,
+    ) -> Result<Usage, ClientError> {
+        let set = Command::SetCapacity { file_bytes, store_bytes, files };
+        answer!(self.change(set, &[]).await?, Answer::Usage(usage) => usage)
+    }
+
+    /// Adds an access key.
+    ///
+    /// # Errors
+    /// Refused if its ID is taken; else as [`ClientError`] says.
+    pub async fn add_access_key(&self, key: AccessKey) -> Result<(), ClientError> {
+        self.change(Command::PutAccessKey { key, replace: false }, &[]).await.map(drop)
+    }
+
+    /// Replaces the access key with this ID.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn change_access_key(&self, key: AccessKey) -> Result<(), ClientError> {
+        self.change(Command::PutAccessKey { key, replace: true }, &[]).await.map(drop)
+    }
+
+    /// Removes an access key.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn revoke_access_key(&self, id: &str) -> Result<(), ClientError> {
+        self.change(Command::RevokeAccessKey { id: id.to_owned() }, &[]).await.map(drop)
+    }
+
+    /// Returns an access key, if it exists.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn access_key(&self, id: &str) -> Result<Option<AccessKey>, ClientError> {
+        let found = self.query(Query::AccessKeys { id: Some(id.to_owned()) }).await?;
+        answer!(found, Answer::AccessKeys(keys) => keys.into_iter().next())
+    }
+
+    /// Returns all access keys.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn access_keys(&self) -> Result<Vec<AccessKey>, ClientError> {
+        answer!(self.query(Query::AccessKeys { id: None }).await?, Answer::AccessKeys(keys) => keys)
+    }
+}

@@ -1,0 +1,177 @@
+//! Content that is sent first, and becomes a file or a part only by a later step. Whoever streams it
+//! can verify it in between.
+
+use std::collections::VecDeque;
+use std::{io, mem};
+
+use bytes::{Bytes, BytesMut};
+use jangada_files::{CHUNK_BYTES, Command};
+use uuid::Uuid;
+
+use super::{Client, ClientError, ClientResponse, Source};
+
+/// Content that was [uploaded](Client::upload), and that nobody sees yet. It can be used once, by a
+/// clone of the client that has uploaded it. If it is dropped, the cluster drops it a while later.
+#[must_use = "it is of no use until it is put or appended"]
+pub struct Staged {
+    client: Client,
+    size: u64,
+    /// The offset at which it is expected, if it is a part.
+    pub(super) at: u64,
+    /// All of it, if it fits into one command; otherwise it is an upload.
+    data: Bytes,
+    upload: Option<Uuid>,
+}
+
+crate::impl_debug!(Staged);
+
+/// Cuts what a source provides into full chunks: each one is an entry of the log, and a piece that
+/// every server keeps track of.
+struct Chunks<'a, S> {
+    source: &'a mut S,
+    /// Chunks that were cut to see whether there is more than one.
+    cut: VecDeque<Bytes>,
+    rest: Bytes,
+    has_ended: bool,
+}
+
+impl Staged {
+    /// Returns its size in bytes.
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Has the cluster drop it now.
+    pub async fn discard(mut self) {
+        if let Some(upload) = self.upload {
+            self.client.discard(upload).await;
+            self.upload = None;
+        }
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        if let Some(upload) = self.upload {
+            self.client.shared.abandon(upload);
+        }
+    }
+}
+
+impl Client {
+    /// Sends all that a source provides, in pieces of any size, for [`put`](Self::put). Up to
+    /// [`CHUNK_BYTES`] are only read, and sent with the change.
+    ///
+    /// # Errors
+    /// If a size is given, and the source has another; else as [`ClientError`] says.
+    pub async fn upload(
+        &self,
+        size: Option<u64>,
+        source: &mut impl Source,
+    ) -> Result<Staged, ClientError> {
+        let chunk = |upload, offset| Command::Stage { upload, offset, onto: None };
+        self.upload_chunks(size, source, async || Ok(chunk)).await
+    }
+
+    /// Does the same for [`put_part`](Self::put_part). `at` is the offset that the part is expected
+    /// to have in the file: see [`Command::PutPart`].
+    ///
+    /// # Errors
+    /// As for [`upload`](Self::upload).
+    pub async fn upload_part(
+        &self,
+        at: u64,
+        size: Option<u64>,
+        source: &mut impl Source,
+    ) -> Result<Staged, ClientError> {
+        let chunk = move |upload, offset| Command::StagePart { upload, offset, at };
+        let mut staged = self.upload_chunks(size, source, async || Ok(chunk)).await?;
+        staged.at = at;
+        Ok(staged)
+    }
+
+    /// Does the same for [`append_staged`](Self::append_staged) to the file with this name.
+    ///
+    /// # Errors
+    /// As for [`upload`](Self::upload).
+    pub async fn upload_onto(
+        &self,
+        name: &str,
+        size: Option<u64>,
+        source: &mut impl Source,
+    ) -> Result<Staged, ClientError> {
+        let chunks = async || {
+            let onto = self.append_target(&format!("/{name}"), self.key.is_some()).await?;
+            Ok(move |upload, offset| Command::Stage { upload, offset, onto })
+        };
+        self.upload_chunks(size, source, chunks).await
+    }
+
+    /// Makes the change that uses content. `command` is given its size, and its upload if it is one.
+    #[doc(hidden)]
+    pub async fn commit(
+        &self,
+        mut content: Staged,
+        command: impl FnOnce(u64, Option<Uuid>) -> Command,
+    ) -> Result<ClientResponse, ClientError> {
+        let command = command(content.size, content.upload);
+        match content.upload.take() {
+            Some(upload) => self.use_upload(upload, command).await,
+            None => self.change(command, &content.data).await,
+        }
+    }
+
+    /// `commands` is called if there are several chunks, and says how to stage each.
+    async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
+        &self,
+        size: Option<u64>,
+        source: &mut impl Source,
+        commands: impl AsyncFnOnce() -> Result<F, ClientError>,
+    ) -> Result<Staged, ClientError> {
+        let mut chunks =
+            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false };
+        let data = chunks.cut_next().await.map_err(ClientError::Source)?;
+        let second = chunks.cut_next().await.map_err(ClientError::Source)?;
+        let (size, data, upload) = if second.is_empty() {
+            let found = data.len() as u64;
+            if let Some(expected) = size.filter(|size| *size != found) {
+                return Err(ClientError::SizeChanged { expected, found });
+            }
+            (found, data, None)
+        } else {
+            chunks.cut.extend([data, second]);
+            let (upload, size) = self.stage_by(size, commands().await?, chunks, |_| {}).await?;
+            (size, Bytes::new(), Some(upload))
+        };
+        Ok(Staged { client: self.clone(), size, at: 0, data, upload })
+    }
+}
+
+impl<S: Source> Chunks<'_, S> {
+    /// Returns a full chunk, or what is left at the end. One that comes in one piece is not copied.
+    async fn cut_next(&mut self) -> io::Result<Bytes> {
+        let mut gathered = BytesMut::new();
+        while gathered.len() + self.rest.len() < CHUNK_BYTES && !self.has_ended {
+            match self.source.next().await? {
+                Some(next) => gathered.extend_from_slice(&mem::replace(&mut self.rest, next)),
+                None => self.has_ended = true,
+            }
+        }
+        let last = self.rest.split_to(self.rest.len().min(CHUNK_BYTES - gathered.len()));
+        if gathered.is_empty() {
+            return Ok(last);
+        }
+        gathered.extend_from_slice(&last);
+        Ok(gathered.freeze())
+    }
+}
+
+impl<S: Source> Source for Chunks<'_, S> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let chunk = match self.cut.pop_front() {
+            Some(chunk) => chunk,
+            None => self.cut_next().await?,
+        };
+        Ok((!chunk.is_empty()).then_some(chunk))
+    }
+}
