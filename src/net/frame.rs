@@ -20,12 +20,24 @@ const LENGTH_BYTES: usize = 4;
 
 /// Appends one frame to `out`; `body` appends its contents.
 pub fn write_frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
+    write_frame_front(out, |out| {
+        body(out);
+        &[]
+    });
+}
+
+/// Appends the front of a frame to `out`. Returns the rest, as `front` does.
+pub(super) fn write_frame_front<'a>(
+    out: &mut Vec<u8>,
+    front: impl FnOnce(&mut Vec<u8>) -> &'a [u8],
+) -> &'a [u8] {
     let at = out.len();
     out.extend([0; LENGTH_BYTES]);
-    body(out);
-    let length = u32::try_from(out.len() - at - LENGTH_BYTES);
+    let rest = front(out);
+    let length = u32::try_from(out.len() - at - LENGTH_BYTES + rest.len());
     let length = length.expect("invariant: what is sent is bounded by its queue");
     out[at..at + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+    rest
 }
 
 /// Whether this is the error for a frame that is larger than allowed. Errors of TLS have the same
@@ -39,13 +51,15 @@ pub(super) fn is_too_large(error: &io::Error) -> bool {
 pub struct FrameReader {
     codec: LengthDelimitedCodec,
     buffer: BytesMut,
+    /// Whether the last frame was larger than a new buffer.
+    was_large: bool,
 }
 
 impl FrameReader {
     /// Creates a reader that accepts frames of at most `limit` bytes.
     pub fn new(limit: usize) -> Self {
         let codec = LengthDelimitedCodec::builder().max_frame_length(limit).new_codec();
-        Self { codec, buffer: BytesMut::new() }
+        Self { codec, buffer: BytesMut::new(), was_large: false }
     }
 
     /// Changes the largest accepted frame.
@@ -63,7 +77,8 @@ impl FrameReader {
     /// # Errors
     /// If it is larger than allowed.
     pub fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
-        Ok(self.codec.decode(&mut self.buffer)?.map(BytesMut::freeze))
+        let frame = self.codec.decode(&mut self.buffer)?.map(BytesMut::freeze);
+        Ok(frame.inspect(|frame| self.was_large = frame.len() > READ_BYTES))
     }
 
     /// How many bytes of a frame have been received when [`next_frame`](Self::next_frame) returns
@@ -80,8 +95,12 @@ impl FrameReader {
 
     /// Reads some more bytes. Returns how many; 0 at the end of the stream.
     pub(super) async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
-        if self.buffer.capacity() - self.buffer.len() < MIN_SPARE_CAPACITY {
-            self.buffer.reserve(READ_BYTES);
+        // Growing the buffer copies it. The codec makes room for a whole frame as soon as it has
+        // its length, so little is read before that if the frame is likely to be large, and
+        // nothing grows near its end.
+        let (pending, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        if spare == 0 || spare.max(pending) < MIN_SPARE_CAPACITY {
+            self.buffer.reserve(if self.was_large { MIN_SPARE_CAPACITY } else { READ_BYTES });
         }
         let mut free = BufMut::limit(&mut self.buffer, READ_BYTES);
         Ok(stream.read_buf(&mut free).await? as u64)
@@ -100,6 +119,25 @@ impl FrameReader {
                 let cut_off = || io::Error::from(io::ErrorKind::UnexpectedEof);
                 return if self.buffer.is_empty() { Ok(None) } else { Err(cut_off()) };
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It was copied into a buffer of twice its size, which the log then kept in memory.
+    #[tokio::test]
+    async fn a_large_frame_is_read_into_a_buffer_of_its_size() {
+        let (body, mut sent) = (vec![7; 4 * READ_BYTES + 100], Vec::new());
+        for _ in 0..2 {
+            write_frame(&mut sent, |out| out.extend(&body));
+        }
+        let (mut frames, mut stream) = (FrameReader::new(MAX_FRAME), &sent[..]);
+        while !stream.is_empty() {
+            assert!(frames.read_frame(&mut stream).await.unwrap().unwrap() == body);
+            assert!(frames.buffer.capacity() < MIN_SPARE_CAPACITY);
         }
     }
 }

@@ -165,11 +165,18 @@ fn size_of_entry(entry: &Entry) -> usize {
 impl Frame {
     /// Appends the encoded frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        let rest = self.encode_front(out);
+        out.extend_from_slice(rest);
+    }
+
+    /// Appends the encoded frame to `out`, except for the raw bytes at its end, which it returns.
+    pub(super) fn encode_front(&self, out: &mut Vec<u8>) -> &[u8] {
         match self {
             Frame::Ping(number) => write_postcard(out, &Header::Ping(*number)),
             Frame::Pong(number) => write_postcard(out, &Header::Pong(*number)),
-            Frame::Packet(packet) => packet.encode(out),
+            Frame::Packet(packet) => return packet.encode_front(out),
         }
+        &[]
     }
 
     /// Returns whether these bytes can be a frame of a client: a keepalive or a call. Other headers
@@ -217,7 +224,8 @@ impl Frame {
 }
 
 impl Packet {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode_front(&self, out: &mut Vec<u8>) -> &[u8] {
+        let mut rest: &[u8] = &[];
         match self {
             Packet::Message { message, attachment: Attachment::Empty } => {
                 write_postcard(out, &Header::Message(*message));
@@ -225,34 +233,39 @@ impl Packet {
             Packet::Message { message, attachment: Attachment::Entries(entries) } => {
                 let count = u32::try_from(entries.len()).expect("invariant: a batch is bounded");
                 write_postcard(out, &Header::Entries(*message, count));
-                entries.iter().for_each(|entry| write_entry(out, entry));
+                for entry in entries.iter() {
+                    out.extend_from_slice(rest);
+                    rest = write_entry_header(out, entry);
+                }
             }
             Packet::Message { message, attachment: Attachment::SnapshotData(bytes) } => {
                 write_postcard(out, &Header::Part(*message));
-                out.extend_from_slice(bytes);
+                rest = bytes;
             }
             Packet::Audit(audit) => write_postcard(out, &Header::Audit(audit.clone())),
             Packet::PeerAddresses(all) => write_postcard(out, &Header::PeerAddresses(all.clone())),
             Packet::Call { number, request: Request::Write(command) } => {
                 write_postcard(out, &Header::Write(*number));
-                out.extend_from_slice(command);
+                rest = command;
             }
             Packet::Call { number, request: Request::Read(query, consistency) } => {
                 write_postcard(out, &Header::Read(*number, *consistency));
-                out.extend_from_slice(query);
+                rest = query;
             }
             Packet::Answer { number, answer: Ok(answered) } => {
                 write_postcard(out, &Header::Response(*number, answered.index));
-                out.extend_from_slice(&answered.answer);
+                rest = &answered.answer;
             }
             Packet::Answer { number, answer: Err(error) } => {
                 write_postcard(out, &Header::NoAnswer(*number, *error));
             }
         }
+        rest
     }
 }
 
-fn write_entry(out: &mut Vec<u8>, entry: &Entry) {
+/// Returns the raw bytes that have to follow.
+fn write_entry_header<'a>(out: &mut Vec<u8>, entry: &'a Entry) -> &'a [u8] {
     let head = match &entry.payload {
         Payload::NoOp => EntryHeader::NoOp,
         Payload::Configuration(configuration) => EntryHeader::Configuration(configuration.clone()),
@@ -261,9 +274,7 @@ fn write_entry(out: &mut Vec<u8>, entry: &Entry) {
         ),
     };
     write_postcard(out, &(entry.term, head));
-    if let Payload::Command(command) = &entry.payload {
-        out.extend_from_slice(command);
-    }
+    if let Payload::Command(command) = &entry.payload { command } else { &[] }
 }
 
 /// Decodes the entries in `rest`, which is a part of `frame`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Buf;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
@@ -14,7 +15,7 @@ use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
 use super::transport::ByteStream;
-use crate::frame::{FrameReader, MAX_FRAME, write_frame};
+use crate::frame::{FrameReader, MAX_FRAME, write_frame_front};
 use crate::packet::{Frame, Packet, PacketError};
 
 /// How often each end sends a ping.
@@ -238,23 +239,41 @@ async fn write_loop(
         // Only now: the level may have risen just before the last of these was queued.
         let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
         for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {
-            write_frame(&mut buffer, |out| frame.encode(out));
-        }
-        let mut rest = &buffer[..];
-        while !rest.is_empty() {
-            let count = writer.write_buf(&mut rest).await? as u64;
-            if count == 0 {
-                return Err(io::Error::from(io::ErrorKind::WriteZero).into());
+            let rest = write_frame_front(&mut buffer, |out| frame.encode_front(out));
+            if rest.len() < MIN_UNCOPIED {
+                buffer.extend_from_slice(rest);
+            } else {
+                write_all(&mut writer, Buf::chain(&buffer[..], rest), counters, activity).await?;
+                buffer.clear();
             }
-            counters.bytes_out.fetch_add(count, Ordering::Relaxed);
-            activity.sent.fetch_add(count, Ordering::Relaxed);
         }
+        write_all(&mut writer, &buffer[..], counters, activity).await?;
         writer.flush().await?;
         buffer.clear();
         buffer.shrink_to(MAX_RETAINED_BUFFER);
     }
 }
 
+/// Writes these bytes, and counts them as they go.
+async fn write_all(
+    writer: &mut WriteHalf<Box<dyn ByteStream>>,
+    mut bytes: impl Buf,
+    counters: &Counters,
+    activity: &Activity,
+) -> io::Result<()> {
+    while bytes.has_remaining() {
+        let count = writer.write_buf(&mut bytes).await? as u64;
+        if count == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        counters.bytes_out.fetch_add(count, Ordering::Relaxed);
+        activity.sent.fetch_add(count, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// A payload of this size is written from where it is: a write of its own costs less than a copy.
+const MIN_UNCOPIED: usize = 64 << 10;
 /// A larger write buffer is shrunk to this after use.
 const MAX_RETAINED_BUFFER: usize = 1 << 20;
 
@@ -290,6 +309,7 @@ mod tests {
 
     use super::*;
     use crate::Request;
+    use crate::frame::write_frame;
     use jangada_raft::ServerId;
 
     /// A connection from a client. Returns the client's end, and why the connection has ended.
