@@ -8,11 +8,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::checksum;
 use super::content::Piece;
 use super::file::ContentHash;
 
 /// The maximum size of recently read chunks that are kept in memory. Otherwise, a piece would be
-/// read and hashed again for each small page of a file, and a block for each small file.
+/// read and verified again for each small page of a file, and a block for each small file.
 const RECENT_BYTES: usize = 4 << 20;
 
 /// How many chunks are remembered of which a part was read. If another part is requested, the whole
@@ -96,7 +97,7 @@ impl ChunkCache {
         }
         let id = piece.hash();
         // The length comes from a snapshot, perhaps of another server, which may have been wrong.
-        let bytes = self.read_cached(id)?;
+        let bytes = self.cached(id, || self.read_piece(piece))?;
         if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
     }
 
@@ -107,13 +108,26 @@ impl ChunkCache {
         self.bytes(piece).unwrap_or_else(|_| vec![0; piece.len()].into())
     }
 
-    /// Reads a chunk that will soon be needed again.
-    fn read_cached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
+    /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
+    /// that is wrong, the chunk store finds out why.
+    fn read_piece(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
+        let id = piece.hash();
+        let read = self.0.as_ref().and_then(|inner| inner.chunks.chunk_range(&id, 0..piece.len()));
+        let sound = read.filter(|bytes| checksum::of(bytes) == piece.checksum());
+        sound.map_or_else(|| self.read_uncached(id), Ok)
+    }
+
+    /// Returns a chunk that will soon be needed again: from the cache, or else from `read`.
+    fn cached(
+        &self,
+        id: ContentHash,
+        read: impl FnOnce() -> Result<Bytes, LostChunk>,
+    ) -> Result<Bytes, LostChunk> {
         let recent = self.0.as_ref().map(|inner| &inner.recent);
         if let Some(bytes) = recent.and_then(|recent| recent.borrow().get(&id)) {
             return Ok(bytes);
         }
-        let bytes = self.read_uncached(id)?;
+        let bytes = read()?;
         if let Some(recent) = recent {
             recent.borrow_mut().add(id, bytes.clone());
         }
@@ -135,7 +149,7 @@ impl ChunkCache {
         if let Some(part) = part.and_then(|part| read(&part)) {
             return Ok(part);
         }
-        let part = self.read_cached(id)?.get(place).and_then(read);
+        let part = self.cached(id, || self.read_uncached(id))?.get(place).and_then(read);
         // Continuing without it would silently truncate the file.
         Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
     }
@@ -278,6 +292,32 @@ mod tests {
         let read = |length| cache.bytes(&Piece::stored(id, length, 0));
         assert_eq!(read(bytes.len()).as_ref(), Ok(bytes));
         assert_eq!(read(bytes.len() + 1), Err(LostChunk(id)));
+    }
+
+    /// A disk whose only chunk has these bytes, and does not match its hash.
+    struct Unhashed(&'static [u8]);
+
+    impl ChunkStore for Unhashed {
+        fn chunk(&self, _: &ContentHash) -> Option<Bytes> {
+            None
+        }
+
+        fn chunk_range(&self, _: &ContentHash, place: Range<usize>) -> Option<Bytes> {
+            self.0.get(place).map(Bytes::from_static)
+        }
+
+        fn has_chunk(&self, _: &ContentHash) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn a_piece_is_verified_by_its_checksum() {
+        let piece = Piece::new(Bytes::from_static(b"sail"));
+        piece.evict();
+        let read = |stored| ChunkCache::new(Box::new(Unhashed(stored))).bytes(&piece);
+        assert_eq!(read(b"sail"), Ok(Bytes::from_static(b"sail")));
+        assert_eq!(read(b"tail"), Err(LostChunk(piece.hash())));
     }
 
     #[test]

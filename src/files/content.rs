@@ -15,7 +15,7 @@ use super::tree_hash::TreeHash;
 
 /// Data of at least this many bytes is kept as a slice of the log entry that contained it. Less is
 /// copied, because a short slice would keep a whole entry, or a whole network frame, in memory.
-const MIN_SHARED_BYTES: usize = 16 * 1024;
+pub(super) const MIN_SHARED_BYTES: usize = 16 * 1024;
 
 /// The maximum size of the tail, before it becomes a piece.
 pub(super) const TAIL_BYTES: usize = 64 * 1024;

@@ -9,6 +9,7 @@ use super::access_keys::AccessKey;
 use super::attributes::{Attributes, Written};
 use super::capacity::Usage;
 use super::condition::Removal;
+use super::content::MIN_SHARED_BYTES;
 use super::file::FileInfo;
 use super::history::Change;
 use super::level::FeatureLevel;
@@ -235,7 +236,24 @@ impl Answer {
             _ => Err(Refusal::UnknownAnswer { bytes: reply.len() as u64 }),
         }
     }
+
+    /// The same as [`decode`](Self::decode), but a page of a download is not copied.
+    ///
+    /// # Errors
+    /// As `decode`.
+    #[doc(hidden)]
+    pub fn decode_shared(reply: &Bytes) -> Reply {
+        match reply.strip_prefix(&CONTENT).map(postcard::take_from_bytes::<(u64, u64, &[u8])>) {
+            Some(Ok(((offset, size, page), []))) if page.len() >= MIN_SHARED_BYTES => {
+                Ok(Self::Content { offset, size, bytes: reply.slice_ref(page) })
+            }
+            _ => Self::decode(reply),
+        }
+    }
 }
+
+/// How an encoded [`Answer::Content`] begins.
+const CONTENT: [u8; 2] = [0, 10];
 
 /// The size in which most answers fit: that to a new file has two uuids and a hash.
 const INLINE_BYTES: usize = 128;
@@ -265,7 +283,7 @@ pub fn encode(reply: &Reply) -> Bytes {
         Ok(Answer::Excerpt(excerpt)) => 2 * INLINE_BYTES + excerpt.bytes.len(),
         _ => 0,
     };
-    postcard::to_extend(reply, Vec::with_capacity(INLINE_BYTES + content))
+    postcard::to_io(reply, Vec::with_capacity(INLINE_BYTES + content))
         .expect("invariant: a vector grows, and answers serialize")
         .into()
 }
@@ -280,6 +298,17 @@ mod tests {
         for reply in [Ok(content), Err(Refusal::SessionExpired { session: 7 })] {
             assert_eq!(Answer::decode(&encode(&reply)), reply);
         }
+    }
+
+    #[test]
+    fn a_page_shares_the_memory_of_its_reply() {
+        let bytes = Bytes::from(vec![7; MIN_SHARED_BYTES]);
+        let page = Ok(Answer::Content { offset: 300, size: 1 << 40, bytes });
+        let reply = encode(&page);
+        let decoded = Answer::decode_shared(&reply);
+        assert_eq!(decoded, page);
+        let Ok(Answer::Content { bytes, .. }) = decoded else { unreachable!() };
+        assert!(reply.as_ptr_range().contains(&bytes.as_ptr()));
     }
 
     #[test]

@@ -319,5 +319,5 @@ impl Outcome {
 }
 
 fn decode(answered: &Response) -> Result<ClientResponse, ClientError> {
-    Ok(ClientResponse { index: answered.index, answer: Answer::decode(&answered.answer)? })
+    Ok(ClientResponse { index: answered.index, answer: Answer::decode_shared(&answered.answer)? })
 }

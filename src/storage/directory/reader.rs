@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, pread};
 
 use super::writer::{RESERVE, TEMPORARY_SUFFIX};
 use crate::disk::{DiskError, DiskFiles, FileId, is_zeroed};
@@ -83,18 +85,17 @@ impl<D: HasReader> DiskFiles for D {
 
     fn read_range(&self, id: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
         let file = open(id, &self.reader().path_of(id))?;
-        let mut bytes = vec![0; length];
-        let mut read = 0;
-        while read < length {
-            match file.read_at(&mut bytes[read..], at + read as u64) {
-                Ok(0) => break,
-                Ok(more) => read += more,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+        // Not filled with zeros first, which takes as long as reading from the page cache.
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            let at = at + bytes.len() as u64;
+            match pread(&file, spare_capacity(&mut bytes), at) {
+                Ok(1..) | Err(Errno::INTR) => {}
                 // Bytes that the disk does not return count as missing.
-                Err(_) => break,
+                Ok(0) | Err(_) => break,
             }
         }
-        bytes.truncate(read);
+        bytes.truncate(length);
         Ok(bytes.into())
     }
 }
