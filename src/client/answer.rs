@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use awc::ClientResponse;
@@ -23,6 +24,8 @@ pub(super) struct Answer {
     silence: Duration,
     /// Since when the caller has waited for the next bytes of the body.
     waiting_since: Option<Instant>,
+    /// Why the body broke off behind the bytes that were returned last.
+    broken: Option<String>,
     /// Its body, unless the caller reads it.
     body: BytesMut,
     response: ClientResponse,
@@ -42,7 +45,7 @@ impl Answer {
         silence: Duration,
     ) -> Self {
         let (status, body) = (response.status(), BytesMut::new());
-        Self { endpoint, status, sent, silence, waiting_since: None, body, response }
+        Self { endpoint, status, sent, silence, waiting_since: None, broken: None, body, response }
     }
 
     pub(super) fn header(&self, name: &str) -> Option<&str> {
@@ -104,6 +107,32 @@ impl Answer {
             Ok(Some(Err(error))) => Err(error.to_string()),
             Err(_) => Err(format!("it sent nothing for {} s", silence.as_secs_f64())),
         }
+    }
+
+    /// The same as [`chunk`](Self::chunk), but adds what else has arrived, until there are `enough`
+    /// bytes, which the body must have. awc reads 8 KiB at a time: too little to hash or write fast.
+    pub(super) async fn chunks(
+        &mut self,
+        silence: Duration,
+        enough: usize,
+    ) -> Result<Option<Bytes>, String> {
+        self.broken.take().map_or(Ok(()), Err)?;
+        let Some(first) = self.chunk(silence).await? else { return Ok(None) };
+        let (mut length, mut all) = (first.len(), vec![first]);
+        // The next call to `chunk` leaves a waker.
+        let context = &mut Context::from_waker(Waker::noop());
+        while length < enough && self.broken.is_none() {
+            match Pin::new(&mut self.response).poll_next(context) {
+                Poll::Ready(Some(Ok(bytes))) => {
+                    length += bytes.len();
+                    all.push(bytes);
+                }
+                Poll::Ready(Some(Err(error))) => self.broken = Some(error.to_string()),
+                Poll::Ready(None) => self.broken = Some("it ended early".to_owned()),
+                Poll::Pending => break,
+            }
+        }
+        Ok(if all.len() == 1 { all.pop() } else { Some(all.concat().into()) })
     }
 
     /// Reads the whole body, which must be small.

@@ -53,6 +53,8 @@ pub struct Download<'a> {
 
 /// The most failures in a row without a byte received.
 const MAX_BROKEN: u32 = 5;
+/// How many bytes are returned at a time, if they have arrived.
+const PIECE_BYTES: u64 = 256 << 10;
 
 impl Client {
     /// Begins to read a file.
@@ -116,7 +118,8 @@ impl Download<'_> {
     /// hash is wrong.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while !self.left.is_empty() {
-            let reason = match self.answer.chunk(self.client.silence()).await {
+            let enough = (self.left.end - self.left.start).min(PIECE_BYTES) as usize;
+            let reason = match self.answer.chunks(self.client.silence(), enough).await {
                 Ok(Some(bytes)) if bytes.len() as u64 <= self.left.end - self.left.start => {
                     if bytes.is_empty() {
                         continue;
