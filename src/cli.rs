@@ -34,6 +34,7 @@ use jangada::console;
 use jangada::daemon::config::log_filter;
 use jangada::files::escape_control;
 
+pub(crate) use self::memory::Allocator;
 use self::remote::lock::watchdog;
 
 const EXAMPLES: &str = "\
