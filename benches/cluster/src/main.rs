@@ -4,12 +4,10 @@
 mod client;
 mod cluster;
 mod etcd;
-mod http;
 mod load;
 mod locks;
 mod report;
 mod studies;
-mod usage;
 mod zookeeper;
 
 use std::fs;
@@ -19,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Parser;
 use jangada::actors::{ClockKind, run};
+use jangada_cluster_bench::{http, usage};
 
 use crate::cluster::{Cluster, Port, System};
 use crate::load::{KEYS, Work};
@@ -27,7 +26,7 @@ use crate::report::Results;
 /// Measures jangada beside etcd and ZooKeeper, and prints medians and ratios as Markdown.
 #[derive(Parser)]
 struct Arguments {
-    /// What to measure: writes, reads, failover, restart, load, locks. All of it by default.
+    /// What to measure: writes, reads, failover, restart, locks. All of it by default.
     sections: Vec<String>,
     /// Less than five minutes.
     #[arg(long)]
@@ -68,13 +67,9 @@ struct Plan {
     failovers: usize,
     restarts: usize,
     restart_keys: usize,
-    loads: usize,
     contenders: Vec<usize>,
     holders: usize,
 }
-
-/// The size of the large file.
-const LARGE: u64 = 1 << 30;
 
 impl Plan {
     fn new(arguments: &Arguments) -> Self {
@@ -88,7 +83,6 @@ impl Plan {
                 failovers: 5,
                 restarts: 1,
                 restart_keys: 20_000,
-                loads: 1,
                 contenders: vec![1, 8, 64],
                 holders: 1000,
             }
@@ -101,7 +95,6 @@ impl Plan {
                 failovers: 15,
                 restarts: 3,
                 restart_keys: 100_000,
-                loads: 3,
                 contenders: vec![1, 8, 64],
                 holders: 10_000,
             }
@@ -144,9 +137,6 @@ async fn compare(arguments: &Arguments) -> Result<Results> {
     }
     if wanted("restart") {
         restarts(arguments, &plan, &mut results).await?;
-    }
-    if wanted("load") {
-        large_files(arguments, &plan, &mut results).await?;
     }
     if wanted("locks") {
         lock_studies(arguments, &plan, &mut results).await?;
@@ -332,25 +322,6 @@ async fn restarts(arguments: &Arguments, plan: &Plan, results: &mut Results) -> 
             eprintln!("{name:>14} restart {seconds:.2} s, {memory:.0} MiB");
             results.study(&format!("Restart with {keys} keys of 100 B, s"), name, seconds);
             results.study(&format!("Memory with {keys} keys, restarted, MiB"), name, memory);
-        }
-    }
-    Ok(())
-}
-
-async fn large_files(arguments: &Arguments, plan: &Plan, results: &mut Results) -> Result<()> {
-    let dir = arguments.dir.join("load");
-    fs::create_dir_all(&dir)?;
-    let source = dir.join("source");
-    studies::make_source(&source, LARGE)?;
-    let program = &arguments.jangada;
-    let cluster = Cluster::start(System::Jangada, program, &dir.join("jangada")).await?;
-    for _ in 0..plan.loads {
-        for (who, seconds) in [
-            ("three copies, each synced", studies::copies(&source, &dir)?),
-            ("jangada HTTP", studies::load(&cluster, &source).await?),
-        ] {
-            eprintln!("{who:>14} 1 GiB in {seconds:.2} s");
-            results.study("A file of 1 GiB, s", who, seconds);
         }
     }
     Ok(())

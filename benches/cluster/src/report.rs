@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use jangada_cluster_bench::figures::{median, number};
 use serde_json::{Value, json};
 
 use crate::cluster::Port;
@@ -16,24 +17,6 @@ pub(crate) struct Results {
     pub(crate) studies: BTreeMap<String, Vec<(&'static str, Vec<f64>)>>,
     /// Durable writes per second of a bare loop, by their size.
     pub(crate) floors: BTreeMap<usize, Vec<f64>>,
-}
-
-/// The median, or the lesser of the two middle values.
-pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.into_iter().collect();
-    values.sort_unstable_by(f64::total_cmp);
-    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
-}
-
-fn number(value: f64) -> String {
-    match value {
-        value if value.is_nan() => "-".to_owned(),
-        value if value >= 1e6 => format!("{:.2} M", value / 1e6),
-        value if value >= 1e4 => format!("{:.1} K", value / 1e3),
-        value if value >= 100.0 => format!("{value:.0}"),
-        value if value >= 10.0 => format!("{value:.1}"),
-        value => format!("{value:.2}"),
-    }
 }
 
 impl Results {
@@ -157,22 +140,4 @@ impl Results {
 
 fn middle(ports: &BTreeMap<Port, Vec<Measured>>, port: Port, field: fn(&Measured) -> f64) -> f64 {
     ports.get(&port).map_or(f64::NAN, |rounds| median(rounds.iter().map(field)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_median_is_one_of_them() {
-        assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
-        assert_eq!(median([4.0, 1.0, 2.0, 3.0]), 2.0);
-        assert!(median([]).is_nan());
-    }
-
-    #[test]
-    fn numbers_are_short() {
-        let shown = [0.123, 12.34, 123.4, 12_345.0, 1_234_567.0].map(number);
-        assert_eq!(shown, ["0.12", "12.3", "123", "12.3 K", "1.23 M"]);
-    }
 }

@@ -1,17 +1,15 @@
-//! Measurements other than throughput: failover, restarts, a large file, and the disk alone.
+//! Measurements other than throughput: failover, restarts, and the disk alone.
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::cluster::{Cluster, Port, SERVERS, System};
-use crate::http::Http;
+use crate::cluster::{Cluster, Port, SERVERS};
 use crate::usage;
 
 /// The timeout of each attempt to write while there is no leader.
@@ -75,56 +73,6 @@ pub(crate) async fn restart(cluster: &mut Cluster, key: usize) -> Result<(f64, f
     let seconds = began.elapsed().as_secs_f64();
     tokio::time::sleep(Duration::from_millis(500)).await;
     Ok((seconds, usage::memory(cluster.pids()[follower])))
-}
-
-/// Uploads a file to the cluster over HTTP. Returns the time in seconds.
-pub(crate) async fn load(cluster: &Cluster, source: &Path) -> Result<f64> {
-    if cluster.system != System::Jangada {
-        bail!("the others keep no large values");
-    }
-    let leader = cluster.leader().await?;
-    let size = fs::metadata(source)?.len();
-    let mut client = Http::connect(&cluster.address(leader)).await?;
-    let began = Instant::now();
-    let (status, body) = client.upload("/v1/files/large", &mut File::open(source)?, size).await?;
-    let seconds = began.elapsed().as_secs_f64();
-    if !(200..300).contains(&status) {
-        bail!("{status}: {}", String::from_utf8_lossy(&body));
-    }
-    client.ask("DELETE", "/v1/files/large", None).await?;
-    Ok(seconds)
-}
-
-/// Writes a file of random bytes, which does not compress.
-pub(crate) fn make_source(path: &Path, bytes: u64) -> Result<()> {
-    let (mut file, mut state) = (File::create(path)?, 88_172_645_463_325_252_u64);
-    let mut piece = vec![0; 1 << 20];
-    for _ in 0..bytes >> 20 {
-        for word in piece.chunks_exact_mut(8) {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            word.copy_from_slice(&state.to_le_bytes());
-        }
-        file.write_all(&piece)?;
-    }
-    file.sync_all()?;
-    Ok(())
-}
-
-/// Makes three copies of a file, each synced. Returns the time in seconds.
-pub(crate) fn copies(source: &Path, dir: &Path) -> Result<f64> {
-    let began = Instant::now();
-    for number in 0..SERVERS {
-        let mut copy = File::create(dir.join(format!("copy{number}")))?;
-        std::io::copy(&mut File::open(source)?, &mut copy)?;
-        copy.sync_all()?;
-    }
-    let seconds = began.elapsed().as_secs_f64();
-    for number in 0..SERVERS {
-        fs::remove_file(dir.join(format!("copy{number}")))?;
-    }
-    Ok(seconds)
 }
 
 /// Measures the raw speed of the disk: the durable writes per second of one loop, to a file that

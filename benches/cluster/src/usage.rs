@@ -3,7 +3,7 @@
 use std::fs;
 
 /// The CPU time of a process so far, in seconds. 0 if it has exited.
-pub(crate) fn cpu(pid: u32) -> f64 {
+pub fn cpu(pid: u32) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // The name may contain spaces, so count the fields after it.
     let fields = text.rsplit(") ").next().unwrap_or_default().split(' ');
@@ -12,12 +12,12 @@ pub(crate) fn cpu(pid: u32) -> f64 {
 }
 
 /// The total CPU time of these processes, in seconds.
-pub(crate) fn cpu_of(pids: &[u32]) -> f64 {
+pub fn cpu_of(pids: &[u32]) -> f64 {
     pids.iter().map(|pid| cpu(*pid)).sum()
 }
 
 /// The resident memory of a process, in MiB.
-pub(crate) fn memory(pid: u32) -> f64 {
+pub fn memory(pid: u32) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());

@@ -1,0 +1,38 @@
+//! Medians, and how figures are shown.
+
+/// The median, or the lesser of the two middle values.
+pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_unstable_by(f64::total_cmp);
+    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
+}
+
+/// A figure with some three digits.
+pub fn number(value: f64) -> String {
+    match value {
+        value if value.is_nan() => "-".to_owned(),
+        value if value >= 1e6 => format!("{:.2} M", value / 1e6),
+        value if value >= 1e4 => format!("{:.1} K", value / 1e3),
+        value if value >= 100.0 => format!("{value:.0}"),
+        value if value >= 10.0 => format!("{value:.1}"),
+        value => format!("{value:.2}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_is_one_of_them() {
+        assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
+        assert_eq!(median([4.0, 1.0, 2.0, 3.0]), 2.0);
+        assert!(median([]).is_nan());
+    }
+
+    #[test]
+    fn numbers_are_short() {
+        let shown = [0.123, 12.34, 123.4, 12_345.0, 1_234_567.0].map(number);
+        assert_eq!(shown, ["0.12", "12.3", "123", "12.3 K", "1.23 M"]);
+    }
+}
