@@ -1,1 +1,44 @@
 //! The S3 API of the file store.
+//!
+//! A [`Service`] turns a request into a response. It knows no sockets and keeps no state: its
+//! [`Host`] has the connections and the clients, and the cluster has buckets, objects and keys. A
+//! bucket is a top folder, and an object a file in it. A request passes, in this order:
+//!
+//! 1. `gate`, which finds its operation and its one signature;
+//! 2. `signature`, where s3s verifies that, with a secret that is derived from the [`RootKey`];
+//! 3. `gate` again, which refuses whatever would be ignored;
+//! 4. `operations`, which read the body through `payload`, with all its checksums, and make one
+//!    command or query of it. That carries the access key, the bucket and the conditions, so the
+//!    state machine tests them in the same step in which it acts.
+//!
+//! Nothing here logs: the headers and the URL of a request are enough to repeat it. s3s does, so the
+//! logger of the program must drop all records whose target begins with `s3s`, as the daemon's does.
+
+#![forbid(unsafe_code)]
+
+mod checksum;
+mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
+mod gate;
+mod host;
+mod operations;
+mod payload;
+mod response;
+mod secret;
+mod service;
+mod signature;
+#[cfg(test)]
+mod tests;
+mod text;
+mod xml;
+
+#[doc(hidden)]
+pub use {
+    gate::OPERATIONS,
+    host::{Answer, Body, Direction, Host, MAX_RESERVATION, RequestBody, Reservation},
+    response::{REGION, slow_down},
+    secret::RootKey,
+    service::Service,
+};

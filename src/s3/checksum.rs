@@ -1,0 +1,249 @@
+//! The checksums that clients send with a body, and that are stored with an object.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use crc_fast::CrcAlgorithm;
+use s3s::crypto::{self, Checksum as _};
+use s3s::{S3Result, s3_error};
+
+use crate::gate::Head;
+use crate::response::{Response, WithHeader};
+use crate::xml::Xml;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+    Sha1,
+    Sha256,
+}
+
+/// What the checksum of an object from several parts is of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    /// Its bytes.
+    FullObject,
+    /// The checksums of its parts.
+    Composite,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Checksum {
+    pub(crate) algorithm: Algorithm,
+    /// In base64. A composite one ends in `-` and the number of parts.
+    pub(crate) value: String,
+}
+
+/// Computes the MD5 of a content, and the checksums that were asked for, each once.
+#[derive(Default)]
+pub(crate) struct Hasher {
+    md5: crypto::Md5,
+    others: s3s::checksum::ChecksumHasher,
+}
+
+/// The results of a [`Hasher`].
+pub(crate) struct Digests {
+    pub(crate) md5: [u8; 16],
+    others: s3s::dto::Checksum,
+}
+
+impl Algorithm {
+    const ALL: [Self; 5] = [Self::Crc32, Self::Crc32c, Self::Crc64Nvme, Self::Sha1, Self::Sha256];
+
+    /// Its header, and its element in XML.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Crc32 => ("x-amz-checksum-crc32", "ChecksumCRC32"),
+            Self::Crc32c => ("x-amz-checksum-crc32c", "ChecksumCRC32C"),
+            Self::Crc64Nvme => ("x-amz-checksum-crc64nvme", "ChecksumCRC64NVME"),
+            Self::Sha1 => ("x-amz-checksum-sha1", "ChecksumSHA1"),
+            Self::Sha256 => ("x-amz-checksum-sha256", "ChecksumSHA256"),
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        &self.names().1["Checksum".len()..]
+    }
+
+    pub(crate) fn header(self) -> &'static str {
+        self.names().0
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn of_header(header: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.header().eq_ignore_ascii_case(header))
+    }
+
+    pub(crate) fn of_element(element: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.names().1.as_bytes() == element)
+    }
+
+    /// The one that a request asks for by name.
+    pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
+        let name = head.header("x-amz-checksum-algorithm");
+        let name = name.or_else(|| head.header("x-amz-sdk-checksum-algorithm"));
+        let unknown = |name| s3_error!(NotImplemented, "the checksum {name:?} is not supported");
+        name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
+    }
+
+    /// The CRC and its length in bytes, if it is one.
+    fn crc(self) -> Option<(CrcAlgorithm, usize)> {
+        match self {
+            Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
+            Self::Crc32c => Some((CrcAlgorithm::Crc32Iscsi, 4)),
+            Self::Crc64Nvme => Some((CrcAlgorithm::Crc64Nvme, 8)),
+            Self::Sha1 | Self::Sha256 => None,
+        }
+    }
+
+    /// The kind of checksum that it gives an object from parts, if this one was asked for.
+    pub(crate) fn kind(self, requested: Option<Kind>) -> S3Result<Kind> {
+        match (self, requested) {
+            (Self::Sha1 | Self::Sha256, Some(kind @ Kind::FullObject))
+            | (Self::Crc64Nvme, Some(kind @ Kind::Composite)) => {
+                Err(s3_error!(InvalidRequest, "{} cannot be {}", self.name(), kind.name()))
+            }
+            (Self::Crc64Nvme, _) => Ok(Kind::FullObject),
+            _ => Ok(requested.unwrap_or(Kind::Composite)),
+        }
+    }
+
+    /// The checksum of an object from the checksums and sizes of its parts.
+    pub(crate) fn join(self, kind: Kind, parts: &[(Checksum, u64)]) -> Option<Checksum> {
+        if kind == Kind::Composite {
+            let mut hasher = Hasher::with([self]);
+            for (part, _) in parts {
+                hasher.update(&part.bytes()?);
+            }
+            let value = format!("{}-{}", hasher.finish().checksum(self)?.value, parts.len());
+            return Some(Checksum { algorithm: self, value });
+        }
+        let (crc, length) = self.crc()?;
+        // The CRC of nothing is 0 for all three.
+        let mut whole = 0;
+        for (part, size) in parts {
+            let part = part.bytes()?.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
+            whole = crc_fast::checksum_combine(crc, whole, part, *size);
+        }
+        Some(Checksum { algorithm: self, value: BASE64.encode(&whole.to_be_bytes()[8 - length..]) })
+    }
+}
+
+impl Kind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::FullObject => "FULL_OBJECT",
+            Self::Composite => "COMPOSITE",
+        }
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        [Self::FullObject, Self::Composite].into_iter().find(|kind| kind.name() == name)
+    }
+
+    pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
+        let unknown = |name| s3_error!(InvalidRequest, "{name:?} is no type of checksum");
+        let name = head.header("x-amz-checksum-type");
+        name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
+    }
+}
+
+impl Checksum {
+    /// The one in the headers of a request.
+    pub(crate) fn given(head: &Head) -> S3Result<Option<Self>> {
+        let mut given = Algorithm::ALL.into_iter().filter_map(|algorithm| {
+            Some(Self { algorithm, value: head.header(algorithm.header())?.to_owned() })
+        });
+        match (given.next(), given.next()) {
+            (only, None) => Ok(only),
+            _ => Err(s3_error!(InvalidRequest, "send only one header `x-amz-checksum-*`")),
+        }
+    }
+
+    /// As the store keeps it. This is a format, and must not change.
+    pub(crate) fn to_stored(&self) -> String {
+        [self.algorithm.name(), ":", &self.value].concat()
+    }
+
+    pub(crate) fn from_stored(stored: Option<&str>) -> Option<Self> {
+        let (name, value) = stored?.split_once(':')?;
+        Some(Self { algorithm: Algorithm::named(name)?, value: value.to_owned() })
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        if self.value.contains('-') { Kind::Composite } else { Kind::FullObject }
+    }
+
+    pub(crate) fn bytes(&self) -> Option<Vec<u8>> {
+        BASE64.decode(&self.value).ok()
+    }
+
+    /// Checks that it is what the client has given. Some leave out the number of parts.
+    pub(crate) fn verify(&self, given: &str) -> S3Result {
+        if self.value == given || self.value.split_once('-').is_some_and(|(sum, _)| sum == given) {
+            return Ok(());
+        }
+        let name = self.algorithm.name();
+        Err(s3_error!(BadDigest, "the {name} of the content is not the one that was given"))
+    }
+
+    pub(crate) fn write(&self, xml: &mut Xml) {
+        xml.text(self.algorithm.names().1, &self.value);
+    }
+
+    pub(crate) fn write_with_kind(&self, xml: &mut Xml) {
+        self.write(xml);
+        xml.text("ChecksumType", self.kind().name());
+    }
+
+    pub(crate) fn set_header(&self, response: &mut Response) {
+        response.set(self.algorithm.header(), &self.value);
+    }
+}
+
+impl Hasher {
+    pub(crate) fn with(algorithms: impl IntoIterator<Item = Algorithm>) -> Self {
+        let mut hasher = Self::default();
+        algorithms.into_iter().for_each(|algorithm| hasher.add(algorithm));
+        hasher
+    }
+
+    /// Computes this checksum, too. It must be added before the first bytes.
+    pub(crate) fn add(&mut self, algorithm: Algorithm) {
+        let others = &mut self.others;
+        match algorithm {
+            Algorithm::Crc32 => others.crc32 = Some(crypto::Crc32::new()),
+            Algorithm::Crc32c => others.crc32c = Some(crypto::Crc32c::new()),
+            Algorithm::Crc64Nvme => others.crc64nvme = Some(crypto::Crc64Nvme::new()),
+            Algorithm::Sha1 => others.sha1 = Some(crypto::Sha1::new()),
+            Algorithm::Sha256 => others.sha256 = Some(crypto::Sha256::new()),
+        }
+    }
+
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
+        self.md5.update(bytes);
+        self.others.update(bytes);
+    }
+
+    pub(crate) fn finish(self) -> Digests {
+        Digests { md5: self.md5.finalize(), others: self.others.finalize() }
+    }
+}
+
+impl Digests {
+    /// `None` unless it was asked for.
+    pub(crate) fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
+        let value = match algorithm {
+            Algorithm::Crc32 => &self.others.checksum_crc32,
+            Algorithm::Crc32c => &self.others.checksum_crc32c,
+            Algorithm::Crc64Nvme => &self.others.checksum_crc64nvme,
+            Algorithm::Sha1 => &self.others.checksum_sha1,
+            Algorithm::Sha256 => &self.others.checksum_sha256,
+        };
+        Some(Checksum { algorithm, value: value.clone()? })
+    }
+}

@@ -1,0 +1,108 @@
+//! The errors of the cluster, as S3 names them.
+
+use http::StatusCode;
+use jangada_actors::{ClientError, NotDone};
+use jangada_files::Refusal;
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+
+/// Turns the result of the native client into one of S3.
+pub(crate) trait OrS3<T> {
+    fn or_s3(self) -> S3Result<T>;
+}
+
+impl<T> OrS3<T> for Result<T, ClientError> {
+    fn or_s3(self) -> S3Result<T> {
+        self.map_err(|error| match error {
+            ClientError::Refused(refusal) => of_refusal(&refusal),
+            // That of the payload.
+            ClientError::Source(error) => error.downcast().unwrap_or_else(|error| failed(&error)),
+            ClientError::NotDone(NotDone::Refused { refusal, .. })
+                if refusal == jangada_raft::Refusal::DiskFull =>
+            {
+                full(&refusal)
+            }
+            ClientError::NotDone(NotDone::Refused { refusal, .. })
+                if refusal == jangada_raft::Refusal::TooLarge =>
+            {
+                s3_error!(MaxMessageLengthExceeded, "{refusal}")
+            }
+            // Never 409 or 412: a client would conclude that somebody else has won.
+            ClientError::NotDone(_) | ClientError::Unknown => {
+                s3_error!(ServiceUnavailable, "{error}")
+            }
+            error => failed(&error),
+        })
+    }
+}
+
+fn of_refusal(refusal: &Refusal) -> S3Error {
+    let code = match refusal {
+        Refusal::NoSuchAccessKey { .. } => return unknown_key(),
+        Refusal::NotGranted { .. } => S3ErrorCode::AccessDenied,
+        Refusal::NoSuchBucket { .. } => S3ErrorCode::NoSuchBucket,
+        Refusal::BucketNotEmpty { .. } => S3ErrorCode::BucketNotEmpty,
+        Refusal::NoSuchFile { .. } => return s3_error!(NoSuchKey, "there is no such object"),
+        Refusal::ConditionFailed { .. } => return precondition_failed(),
+        // Only appends demand a size, or create a file without replacing one.
+        Refusal::WrongSize { .. } | Refusal::NameExists { .. } => {
+            return custom(StatusCode::BAD_REQUEST, "InvalidWriteOffset", refusal);
+        }
+        Refusal::KeyReused { .. } => {
+            let message = "the client token was used for another request";
+            return custom(StatusCode::BAD_REQUEST, "IdempotencyParameterMismatch", &message);
+        }
+        Refusal::NoSuchMultipart { .. } => return no_such_upload(),
+        Refusal::NoSuchPart { .. } => S3ErrorCode::InvalidPart,
+        Refusal::PartsOutOfOrder => S3ErrorCode::InvalidPartOrder,
+        Refusal::PartTooSmall { .. } => S3ErrorCode::EntityTooSmall,
+        Refusal::BadRange { .. } => S3ErrorCode::InvalidRange,
+        Refusal::MetadataTooLarge { .. } => S3ErrorCode::MetadataTooLarge,
+        Refusal::BadName { .. } | Refusal::BadValue { .. } => S3ErrorCode::InvalidArgument,
+        Refusal::FileTooLarge { .. } => S3ErrorCode::EntityTooLarge,
+        Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } | Refusal::TooMany { .. } => {
+            return full(refusal);
+        }
+        Refusal::TooManyUploads { .. } | Refusal::TooManyUnacknowledged { .. } => {
+            S3ErrorCode::SlowDown
+        }
+        // A session or an upload has expired, a file has changed while it was read, or the cluster
+        // is being upgraded: the same request may succeed next time.
+        _ => S3ErrorCode::ServiceUnavailable,
+    };
+    S3Error::with_message(code, refusal.to_string())
+}
+
+/// An error that s3s has no code for.
+pub(crate) fn custom(status: StatusCode, code: &'static str, message: &dyn ToString) -> S3Error {
+    let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message.to_string());
+    error.set_status_code(status);
+    error
+}
+
+fn full(reason: &dyn ToString) -> S3Error {
+    custom(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", reason)
+}
+
+pub(crate) fn failed(reason: &dyn ToString) -> S3Error {
+    S3Error::with_message(S3ErrorCode::InternalError, reason.to_string())
+}
+
+pub(crate) fn overloaded() -> S3Error {
+    s3_error!(SlowDown, "too many requests are in progress")
+}
+
+pub(crate) fn unknown_key() -> S3Error {
+    s3_error!(InvalidAccessKeyId, "there is no such access key, or it was revoked")
+}
+
+pub(crate) fn precondition_failed() -> S3Error {
+    s3_error!(PreconditionFailed, "a condition of the request does not hold")
+}
+
+pub(crate) fn no_such_upload() -> S3Error {
+    s3_error!(NoSuchUpload, "there is no such upload: it may be completed, aborted or expired")
+}
+
+pub(crate) fn no_versions() -> S3Error {
+    s3_error!(NotImplemented, "versioning is not supported: the only version is `null`")
+}

@@ -1,0 +1,87 @@
+//! The entry point for the target `s3_gate` in `fuzz/`, which the crate's tests also call.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use futures_core::Stream;
+use http::request::Parts;
+
+use crate::gate::{Claim, Domains, Head, Operation};
+use crate::operations::parse_documents;
+use crate::payload::{Payload, Wire};
+use crate::secret::RootKey;
+use crate::signature::Verifier;
+
+/// A body that has arrived in these pieces.
+pub(crate) struct Pieces(pub(crate) VecDeque<io::Result<Bytes>>);
+
+impl Pieces {
+    pub(crate) fn of(body: &[u8], size: usize) -> Self {
+        Self(body.chunks(size).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect())
+    }
+}
+
+impl Stream for Pieces {
+    type Item = io::Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(self.0.pop_front())
+    }
+}
+
+/// Takes `data` for a request: `METHOD TARGET`, a line for each header, an empty line, and the body.
+///
+/// # Panics
+/// If the request counts as signed, is taken for a plain write although it asks for more, or has a
+/// content that depends on how it arrives.
+pub fn gate(data: &[u8]) {
+    let end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
+    let (head, body) = (&data[..end], data.get(end + 2..).unwrap_or_default());
+    parse_documents(body);
+    let domains = Domains(vec!["s3.test".to_owned()]);
+    let Some(Ok(head)) = parts_of(head).map(|parts| Head::parse(parts, &domains)) else { return };
+    let operation = Operation::of(&head);
+    if operation == Operation::PutObject && operation.admit(&head).is_ok() {
+        for name in ["uploadId", "partNumber", "renameObject", "acl", "tagging", "append"] {
+            assert_eq!(head.parameter(name), None);
+        }
+        for name in ["x-amz-copy-source", "x-amz-rename-source", "content-range"] {
+            assert_eq!(head.header(name), None);
+        }
+    }
+    if let Ok(claim) = Claim::of(&head, 1_800_000_000) {
+        let verifier = Verifier::new(RootKey::new(b"known to no input"), domains);
+        assert!(at_once(verifier.verify(&head, &claim, s3s::Body::empty())).is_err());
+    }
+    // The rest is what somebody with a key can get to.
+    let claim = Claim { access_key: String::new(), is_version_2: true };
+    let [whole, bytewise] = [usize::MAX, 1].map(|size| {
+        let wire = Wire::new(&head, &claim, Box::pin(Pieces::of(body, size))).ok()?;
+        let mut payload = Payload::new(&head, operation, wire).ok()?;
+        let content = at_once(payload.collect(body.len())).ok()?;
+        assert!(payload.length().is_none_or(|length| length == content.len() as u64));
+        Some(content)
+    });
+    assert_eq!(whole, bytewise);
+}
+
+fn parts_of(head: &[u8]) -> Option<Parts> {
+    let mut lines = head.split(|&byte| byte == b'\n');
+    let (method, target) = str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
+    let mut request = http::Request::builder().method(method).uri(target);
+    for line in lines {
+        let (name, value) = line.split_at(line.iter().position(|&byte| byte == b':')?);
+        request = request.header(name, value[1..].trim_ascii());
+    }
+    Some(request.body(()).ok()?.into_parts().0)
+}
+
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => unreachable!("all of the body is there"),
+    }
+}

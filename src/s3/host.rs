@@ -1,0 +1,73 @@
+//! What the service needs from the server that hosts it, and what it gives back.
+
+use std::any::Any;
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_core::Stream;
+use jangada_actors::{Client, Consistency};
+
+/// The most memory that one request reserves, in bytes.
+pub const MAX_RESERVATION: usize = 16 << 20;
+
+/// The pieces of a body. An error of the kind `TimedOut` means that the client is too slow.
+pub type RequestBody = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
+
+/// Memory for a body, which is free again when this is dropped.
+pub type Reservation = Box<dyn Any>;
+
+/// Which body memory is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Direction {
+    /// The one that is received.
+    Request,
+    /// The one that is sent.
+    Response,
+}
+
+/// One worker thread of a server.
+pub trait Host {
+    /// Returns a client whose reads are linearizable.
+    fn reader(&self) -> Client;
+
+    /// Returns a client that reads from this server alone, which may be behind.
+    fn local(&self) -> Client {
+        self.reader().with(Consistency::Stale)
+    }
+
+    /// Returns a client whose session has space for a change; `None` if too many are under way.
+    fn writer(&self) -> Option<Client>;
+
+    /// Waits for memory, from 1 to [`MAX_RESERVATION`] bytes; `None` if the server is overloaded.
+    /// Only requests with a valid signature ask, and before their body is read.
+    fn reserve(
+        &self,
+        direction: Direction,
+        bytes: usize,
+    ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>>;
+
+    /// Returns the time since 1970.
+    fn now(&self) -> Duration;
+}
+
+/// The response to a request, and what the request was.
+pub struct Answer {
+    /// One of [`OPERATIONS`](crate::OPERATIONS).
+    pub operation: &'static str,
+    /// Without `Date` and `Content-Length`.
+    pub response: http::Response<Body>,
+}
+
+/// The body of a response.
+pub enum Body {
+    /// The status allows none, and no `Content-Length` either.
+    None,
+    /// The response to `HEAD`: only the length is sent.
+    Omitted(u64),
+    /// All of it.
+    Full(Bytes),
+    /// Exactly so many bytes. After an error, the connection must be broken.
+    Stream(u64, RequestBody),
+}

@@ -1,0 +1,68 @@
+//! The headers that are stored with an object.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use jangada_actors::ClientError;
+use jangada_files::Attributes;
+use s3s::S3Result;
+
+use crate::error::OrS3;
+use crate::gate::Head;
+use crate::response::{Response, WithHeader};
+
+/// Besides the type and the user's metadata.
+const STORED: [&str; 5] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
+const METADATA: &str = "x-amz-meta-";
+
+/// Whether this standard header is kept with an object, and can be overridden for a download.
+pub(super) fn is_stored(name: &str) -> bool {
+    name == "content-type" || STORED.contains(&name)
+}
+
+/// The attributes that a request gives to an object.
+pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
+    let mut attributes = Attributes::default();
+    for (name, value) in head.all_headers() {
+        if let Some(name) = name.strip_prefix(METADATA) {
+            attributes.metadata.insert(name.to_owned(), value.to_owned());
+            continue;
+        }
+        let value = match name {
+            "content-encoding" => without_framing(value),
+            _ if is_stored(name) => value.to_owned(),
+            _ => continue,
+        };
+        match name {
+            _ if value.is_empty() => {}
+            "content-type" => attributes.content_type = Some(value),
+            _ => drop(attributes.headers.insert(name.to_owned(), value)),
+        }
+    }
+    attributes.check().map_err(ClientError::Refused).or_s3()?;
+    Ok(attributes)
+}
+
+/// `aws-chunked` is how the content was sent, not how it is.
+fn without_framing(encodings: &str) -> String {
+    let kept = encodings.split(',').filter(|it| !it.trim().eq_ignore_ascii_case("aws-chunked"));
+    kept.collect::<Vec<_>>().join(",").trim().to_owned()
+}
+
+/// Sets the headers of an object. Of those that other APIs may have stored, only the same are sent.
+pub(super) fn set_headers(response: &mut Response, attributes: &Attributes) {
+    let content_type = attributes.content_type.as_deref();
+    response.set("content-type", content_type.unwrap_or("binary/octet-stream"));
+    for (name, value) in attributes.headers.iter().filter(|(name, _)| is_stored(name)) {
+        response.set(name, value);
+    }
+    for (name, value) in &attributes.metadata {
+        let name = [METADATA, name].concat();
+        if value.is_ascii() {
+            response.set(&name, value);
+        } else {
+            // As S3 does (RFC 2047): clients do not agree on what other bytes in a header mean.
+            response.set(&name, &format!("=?UTF-8?B?{}?=", BASE64.encode(value)));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Buckets.
+
+use http::StatusCode;
+use jangada_files::Access;
+use s3s::xml::DeError;
+use s3s::{S3Result, s3_error};
+
+use super::{Call, seconds};
+use crate::error::{OrS3, unknown_key};
+use crate::gate::is_bucket_name;
+use crate::response::{REGION, Response, WithHeader, document, empty, write_owner};
+use crate::text::xml_date;
+use crate::xml;
+
+/// The most buckets in one response.
+const MAX_BUCKETS: u64 = 10_000;
+
+impl Call<'_> {
+    /// Lists the top folders that the key may read, and that S3 can address.
+    pub(super) async fn list_buckets(&self) -> S3Result<Response> {
+        let head = self.head;
+        let limit = head.number_parameter("max-buckets")?.unwrap_or(MAX_BUCKETS);
+        if !(1..=MAX_BUCKETS).contains(&limit) {
+            return Err(s3_error!(InvalidArgument, "`max-buckets` is from 1 to {MAX_BUCKETS}"));
+        }
+        let reader = self.host.reader();
+        let key = reader.access_key(self.access_key).await.or_s3()?.ok_or_else(unknown_key)?;
+        let folders = reader.buckets().await.or_s3()?;
+        let (prefix, after) = (head.parameter("prefix"), head.parameter("continuation-token"));
+        let is_listed = |name: &str| {
+            is_bucket_name(name)
+                && key.access(name).is_some()
+                && name.starts_with(prefix.unwrap_or_default())
+                && Some(name) > after
+                && head.parameter("bucket-region").is_none_or(|region| region == REGION)
+        };
+        let mut buckets: Vec<_> = folders
+            .iter()
+            .map(|folder| (folder.prefix.trim_end_matches('/'), seconds(folder.modified)))
+            .filter(|(name, _)| is_listed(name))
+            .collect();
+        // `a-b/` is before `a/`, but `a` before `a-b`.
+        buckets.sort_unstable();
+        let has_more = buckets.len() as u64 > limit;
+        buckets.truncate(limit as usize);
+        Ok(document("ListAllMyBucketsResult", |xml| {
+            write_owner(xml, "Owner");
+            xml.element("Buckets", |xml| {
+                for (name, created) in &buckets {
+                    xml.element("Bucket", |xml| {
+                        xml.text("Name", name);
+                        xml.text("CreationDate", xml_date(*created));
+                        xml.text("BucketRegion", REGION);
+                    });
+                }
+            });
+            xml.optional("ContinuationToken", buckets.last().filter(|_| has_more).map(|it| it.0));
+            xml.optional("Prefix", prefix);
+        }))
+    }
+
+    /// As in `us-east-1`, creating a bucket again succeeds and changes nothing.
+    pub(super) async fn create_bucket(&self, body: &[u8]) -> S3Result<Response> {
+        // Clients name the region that they were configured with, and every region is here.
+        let (mut region, mut asks_for_more) = (None, false);
+        if !body.is_empty() {
+            let parsed = xml::parse(body, "CreateBucketConfiguration", |parser, name| match name {
+                b"LocationConstraint" => xml::field(parser, &mut region, xml::any),
+                _ => {
+                    asks_for_more = true;
+                    Err(DeError::UnexpectedTagName)
+                }
+            });
+            if asks_for_more {
+                return Err(s3_error!(NotImplemented, "a bucket has no setting but its region"));
+            }
+            parsed?;
+        }
+        let bucket = &self.head.bucket;
+        self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3()?;
+        Ok(empty(StatusCode::OK).with("location", &format!("/{bucket}")))
+    }
+
+    pub(super) async fn head_bucket(&self) -> S3Result<Response> {
+        self.reader(Access::Read).bucket(&self.head.bucket).await.or_s3()?;
+        Ok(empty(StatusCode::OK).with("x-amz-bucket-region", REGION))
+    }
+
+    pub(super) async fn delete_bucket(&self) -> S3Result<Response> {
+        self.once(self.administrator()?, &[]).delete_bucket(&self.head.bucket).await.or_s3()?;
+        Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Answers for a setting that has its default, which S3 writes as an empty element.
+    pub(super) async fn empty_setting(&self, root: &str) -> S3Result<Response> {
+        self.reader(Access::Read).bucket(&self.head.bucket).await.or_s3()?;
+        Ok(document(root, |_| {}))
+    }
+
+    /// Makes a bucket or an object private, which it is. The gate has refused any other ACL.
+    pub(super) async fn put_private_acl(&self) -> S3Result<Response> {
+        if self.head.header("x-amz-acl").is_none_or(str::is_empty) {
+            return Err(s3_error!(NotImplemented, "the only ACL is `private`"));
+        }
+        let reader = self.reader(Access::Write);
+        if self.head.key.is_empty() {
+            reader.bucket(&self.head.bucket).await.or_s3()?;
+        } else {
+            reader.details(&self.name()?).await.or_s3()?;
+        }
+        Ok(empty(StatusCode::OK))
+    }
+}

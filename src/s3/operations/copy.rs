@@ -1,0 +1,183 @@
+//! Copying and renaming, which move no bytes.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::StatusCode;
+use jangada_actors::Client;
+use jangada_files::{Access, FileDetails, PartLabel};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+
+use super::conditions::Conditions;
+use super::get::{checksum_of, unsatisfiable};
+use super::multipart::{Plan, part_number};
+use super::{Call, attributes, file_name, seconds};
+use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
+use crate::error::{OrS3, no_versions};
+use crate::gate::{Head, parse_path};
+use crate::response::{Response, document, empty, quoted};
+use crate::text::{hex, number, unhex, url_decode, xml_date};
+
+/// The object that is copied.
+struct Original {
+    bucket: String,
+    name: String,
+}
+
+impl Call<'_> {
+    pub(super) async fn copy_object(&self) -> S3Result<Response> {
+        let head = self.head;
+        let (original, name) = (Original::of(head)?, self.name()?);
+        let mut attributes = match head.header("x-amz-metadata-directive") {
+            None | Some("COPY") => None,
+            Some("REPLACE") => Some(attributes::of_request(head)?),
+            Some(_) => {
+                let message = "`x-amz-metadata-directive` is `COPY` or `REPLACE`";
+                return Err(s3_error!(InvalidArgument, "{message}"));
+            }
+        };
+        let algorithm = Algorithm::requested(head)?;
+        if original.name == name && attributes.is_none() && algorithm.is_none() {
+            self.reader(Access::Write).details(&name).await.or_s3()?;
+            return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
+        }
+        let mut writer = Conditions::of(head, "")?.on(self.copier(&original)?, &name);
+        let (mut checksum, mut version) = (None, Vec::new());
+        if algorithm.is_some() {
+            let file = self.details_of(&original).await?;
+            let (md5, computed) = self.digests_of(&file, 0..file.info.size, algorithm).await?;
+            let attributes = attributes.get_or_insert_with(|| file.attributes.clone());
+            attributes.modified = None;
+            attributes.etag = Some(md5);
+            attributes.checksum = computed.as_ref().map(Checksum::to_stored);
+            (writer, checksum, version) = (pinned(&writer, &file), computed, file.etag().into());
+        }
+        let writer = self.once(writer, &version);
+        let written = writer.copy(&original.name, &name, attributes).await.or_s3();
+        // The command has tested only the bucket that it writes to.
+        if written.as_ref().is_err_and(|error| *error.code() == S3ErrorCode::NoSuchKey) {
+            self.details_of(&original).await?;
+        }
+        let written = written?;
+        Ok(document("CopyObjectResult", |xml| {
+            xml.text("LastModified", xml_date(seconds(written.modified)));
+            xml.text("ETag", quoted(&written.etag));
+            checksum.inspect(|checksum| checksum.write_with_kind(xml));
+        }))
+    }
+
+    pub(super) async fn upload_part_copy(&self) -> S3Result<Response> {
+        let head = self.head;
+        let (original, number) = (Original::of(head)?, part_number(head)?);
+        let range = head.header("x-amz-copy-source-range").map(parse_range).transpose()?;
+        let info = self.upload_info().await?;
+        let file = self.details_of(&original).await?;
+        let range = range.unwrap_or(0..file.info.size);
+        if range.end > file.info.size {
+            let mut error = unsatisfiable(file.info.size);
+            // 416 is about the object of the request.
+            error.set_status_code(StatusCode::BAD_REQUEST);
+            return Err(error);
+        }
+        let algorithm = Plan::of(&info).map(|plan| plan.algorithm);
+        let (md5, checksum) = self.digests_of(&file, range.clone(), algorithm).await?;
+        let mut label = PartLabel::new(number, md5);
+        label.checksum = checksum.as_ref().map(Checksum::to_stored);
+        let writer = pinned(&self.copier(&original)?, &file);
+        let range = (range != (0..file.info.size)).then_some(range);
+        let part = writer.copy_part(&info.upload, label, &original.name, range).await.or_s3()?;
+        Ok(document("CopyPartResult", |xml| {
+            xml.text("LastModified", xml_date(seconds(part.modified)));
+            xml.text("ETag", quoted(&part.label.etag));
+            checksum.inspect(|checksum| checksum.write(xml));
+        }))
+    }
+
+    /// Renames within the bucket, in one step, and replaces what has the new name.
+    pub(super) async fn rename_object(&self) -> S3Result<Response> {
+        let (from, to) = (self.rename_source().await?, self.name()?);
+        let writer = Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
+        let writer = Conditions::of(self.head, "")?.on(writer, &to);
+        self.once(writer, &[]).rename(&from, &to).await.or_s3()?;
+        Ok(empty(StatusCode::OK))
+    }
+
+    /// Clients send the key alone, or after the bucket as for a copy.
+    async fn rename_source(&self) -> S3Result<String> {
+        let missing = || s3_error!(InvalidArgument, "`x-amz-rename-source` is missing");
+        let source = url_decode(self.head.header("x-amz-rename-source").ok_or_else(missing)?)?;
+        let (bucket, key) = (&self.head.bucket, source.strip_prefix('/').unwrap_or(&source));
+        let Some(rest) = key.strip_prefix(bucket).and_then(|rest| rest.strip_prefix('/')) else {
+            return file_name(bucket, key);
+        };
+        // A key may begin with the name of its bucket. If there is such an object, it is meant.
+        let Ok(name) = file_name(bucket, key) else { return file_name(bucket, rest) };
+        match self.reader(Access::Write).details(&name).await.or_s3() {
+            Err(error) if *error.code() == S3ErrorCode::NoSuchKey => file_name(bucket, rest),
+            found => found.map(|_| name),
+        }
+    }
+
+    /// A writer that also demands the right to read the original, and the conditions on it.
+    fn copier(&self, original: &Original) -> S3Result<Client> {
+        let writer = self.writer()?.granted(self.access_key, &original.bucket, Access::Read);
+        Ok(Conditions::of(self.head, "x-amz-copy-source-")?.on(writer, &original.name))
+    }
+
+    async fn details_of(&self, original: &Original) -> S3Result<FileDetails> {
+        let reader = self.confined(&self.host.reader(), &original.bucket, Access::Read);
+        reader.details(&original.name).await.or_s3()
+    }
+
+    /// Returns the MD5 of a range in hex, and its checksum. It is read unless both are known.
+    async fn digests_of(
+        &self,
+        file: &FileDetails,
+        range: Range<u64>,
+        algorithm: Option<Algorithm>,
+    ) -> S3Result<(String, Option<Checksum>)> {
+        let known = checksum_of(file)
+            .filter(|known| Some(known.algorithm) == algorithm && known.kind() == Kind::FullObject);
+        if range == (0..file.info.size)
+            && unhex::<16>(&file.etag()).is_some()
+            && known.is_some() == algorithm.is_some()
+        {
+            return Ok((file.etag(), known));
+        }
+        let content = self.download(file.info.uuid, range, Bytes::new()).await?;
+        let digests = content.hash(Hasher::with(algorithm)).await?;
+        Ok((hex(&digests.md5), algorithm.and_then(|algorithm| digests.checksum(algorithm))))
+    }
+}
+
+impl Original {
+    fn of(head: &Head) -> S3Result<Self> {
+        let source = head.header("x-amz-copy-source").unwrap_or_default();
+        let (path, version) = source.split_once("?versionId=").unwrap_or((source, "null"));
+        if version != "null" {
+            return Err(no_versions());
+        }
+        let path = path.strip_prefix('/').or_else(|| path.strip_prefix("%2F")).unwrap_or(path);
+        let parsed = parse_path(None, &format!("/{path}")).ok().filter(|(_, key)| !key.is_empty());
+        let (bucket, key) = parsed.ok_or_else(|| {
+            s3_error!(InvalidArgument, "`x-amz-copy-source` must be BUCKET/KEY, URL-encoded")
+        })?;
+        Ok(Self { name: file_name(&bucket, &key)?, bucket })
+    }
+}
+
+/// Returns the client, whose change demands that a file is still what was hashed. Its revision
+/// counts renames, too. The refusal is no 412, so the client tries again.
+fn pinned(client: &Client, file: &FileDetails) -> Client {
+    client.if_revision(&file.info.uuid.to_string(), file.info.revision)
+}
+
+fn parse_range(text: &str) -> S3Result<Range<u64>> {
+    let range = text.strip_prefix("bytes=").and_then(|range| {
+        let (first, last) = range.split_once('-')?;
+        Some(number(first)?..number::<u64>(last)?.checked_add(1)?)
+    });
+    range.filter(|range| !range.is_empty()).ok_or_else(|| {
+        s3_error!(InvalidArgument, "`x-amz-copy-source-range` must be `bytes=FIRST-LAST`")
+    })
+}

@@ -1,0 +1,122 @@
+//! Deleting objects. One that is missing counts as deleted, whatever the conditions.
+
+use http::StatusCode;
+use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
+use s3s::xml::{DeError, DeResult, Deserializer};
+use s3s::{S3Result, s3_error};
+
+use super::conditions::{Conditions, timestamp, unquoted};
+use super::{Call, file_name};
+use crate::error::{OrS3, no_versions, precondition_failed};
+use crate::response::{Response, document, empty};
+use crate::text::{number, parse_date};
+use crate::xml;
+
+/// An `Object` of a `Delete` document.
+pub(super) struct Doomed {
+    key: String,
+    version: Option<String>,
+    tests: Vec<Test>,
+}
+
+impl Call<'_> {
+    pub(super) async fn delete_object(&self) -> S3Result<Response> {
+        let head = self.head;
+        let mut deletion = Deletion::new(self.name()?);
+        deletion.tests.extend(Conditions::of(head, "")?.tests());
+        deletion.tests.extend(head.number_header("x-amz-if-match-size")?.map(Test::Size));
+        if let Some(time) = head.header("x-amz-if-match-last-modified-time") {
+            let invalid = || s3_error!(InvalidArgument, "{time:?} is no date");
+            deletion.tests.extend(modified_at(time).ok_or_else(invalid)?);
+        }
+        let removals = self.once(self.writer()?, &[]).delete_each(vec![deletion]).await.or_s3()?;
+        outcome(removals.first().copied())?;
+        Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Deletes all in one step, with an answer for each.
+    pub(super) async fn delete_objects(&self, body: &[u8]) -> S3Result<Response> {
+        let (objects, is_quiet) = parse(body)?;
+        let (mut deletions, mut checked) = (Vec::new(), Vec::new());
+        for object in &objects {
+            checked.push(object.deletion(&self.head.bucket).map(|it| deletions.push(it)));
+        }
+        let writer = self.once(self.writer()?, body);
+        let mut removals = writer.delete_each(deletions).await.or_s3()?.into_iter();
+        Ok(document("DeleteResult", |xml| {
+            for (object, checked) in objects.iter().zip(checked) {
+                let error = checked.and_then(|()| outcome(removals.next())).err();
+                if is_quiet && error.is_none() {
+                    continue;
+                }
+                xml.element(if error.is_some() { "Error" } else { "Deleted" }, |xml| {
+                    xml.text("Key", &object.key);
+                    xml.optional("VersionId", object.version.as_ref());
+                    if let Some(error) = error {
+                        xml.text("Code", error.code().as_str());
+                        xml.optional("Message", error.message());
+                    }
+                });
+            }
+        }))
+    }
+}
+
+impl Doomed {
+    fn parse(parser: &mut Deserializer<'_>) -> DeResult<Self> {
+        let (mut key, mut version, mut etag, mut size, mut time) = (None, None, None, None, None);
+        parser.for_each_element(|parser, name| match name {
+            b"Key" => xml::field(parser, &mut key, xml::any),
+            b"VersionId" => xml::field(parser, &mut version, xml::any),
+            b"ETag" => xml::field(parser, &mut etag, |etag| match etag {
+                "*" => Some(Test::Exists),
+                _ => Some(Test::EtagIn(vec![unquoted(etag)])),
+            }),
+            b"Size" => xml::field(parser, &mut size, |size| number(size).map(Test::Size)),
+            b"LastModifiedTime" => xml::field(parser, &mut time, modified_at),
+            _ => Err(DeError::UnexpectedTagName),
+        })?;
+        let tests = etag.into_iter().chain(size).chain(time.into_iter().flatten()).collect();
+        Ok(Self { key: key.ok_or(DeError::MissingField)?, version, tests })
+    }
+
+    fn deletion(&self, bucket: &str) -> S3Result<Deletion> {
+        if !matches!(self.version.as_deref(), None | Some("" | "null")) {
+            return Err(no_versions());
+        }
+        let mut deletion = Deletion::new(file_name(bucket, &self.key)?);
+        deletion.tests.clone_from(&self.tests);
+        Ok(deletion)
+    }
+}
+
+/// Returns the objects of a `Delete` document, and whether only errors are to be reported.
+pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<Doomed>, bool)> {
+    let (mut objects, mut is_quiet) = (Vec::new(), None);
+    let parsed = xml::parse(body, "Delete", |parser, name| match name {
+        b"Object" if objects.len() <= MAX_DELETIONS => {
+            Doomed::parse(parser).map(|object| objects.push(object))
+        }
+        b"Quiet" => xml::field(parser, &mut is_quiet, |it| it.to_lowercase().parse().ok()),
+        _ => Err(DeError::UnexpectedTagName),
+    });
+    if objects.len() > MAX_DELETIONS || (parsed.is_ok() && objects.is_empty()) {
+        return Err(s3_error!(MalformedXML, "name from 1 to {MAX_DELETIONS} objects"));
+    }
+    parsed.map(|()| (objects, is_quiet.unwrap_or(false)))
+}
+
+/// The tests that an object was last changed in this very second.
+fn modified_at(date: &str) -> Option<[Test; 2]> {
+    let second = parse_date(date)?;
+    let before = timestamp(second.saturating_sub(1));
+    Some([Test::ModifiedSince(before), Test::UnmodifiedSince(timestamp(second))])
+}
+
+fn outcome(removal: Option<Removal>) -> S3Result {
+    match removal {
+        Some(Removal::Deleted | Removal::Missing) => Ok(()),
+        Some(Removal::ConditionFailed) => Err(precondition_failed()),
+        _ => Err(s3_error!(InternalError, "the cluster has not said what became of the object")),
+    }
+}

@@ -1,0 +1,234 @@
+//! Reading an object, and what is known about it.
+
+use std::ops::Range;
+
+use http::header::CONTENT_RANGE;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use jangada_files::{Access, Excerpt, FileDetails, JoinedPart, MAX_LISTING, Span};
+use s3s::{S3Error, S3Result, s3_error};
+
+use super::conditions::{Conditions, unquoted};
+use super::download::SMALL_BODY;
+use super::multipart::part_number;
+use super::{Call, attributes, seconds};
+use crate::checksum::Checksum;
+use crate::error::OrS3;
+use crate::gate::Head;
+use crate::host::Body;
+use crate::response::{Response, WithHeader, document, empty, quoted};
+use crate::text::{http_date, parse_date};
+use crate::xml::Xml;
+
+/// What a request wants of an object.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Whole,
+    Range(s3s::dto::Range),
+    Part(u32),
+}
+
+impl Call<'_> {
+    /// `GetObject` and `HeadObject`. A small object takes one query.
+    pub(super) async fn get_object(&self) -> S3Result<Response> {
+        let head = self.head;
+        let mut wanted = Wanted::of(head)?;
+        let mut excerpt = self.excerpt(wanted).await?;
+        if matches!(wanted, Wanted::Range(_)) && !if_range_holds(head, &excerpt.file) {
+            wanted = Wanted::Whole;
+            excerpt = self.excerpt(wanted).await?;
+        }
+        let Excerpt { file, span, bytes, .. } = excerpt;
+        let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
+        let is_wanted = Conditions::of(head, "")?.wants(&etag, modified)?;
+        let status = if is_wanted { StatusCode::OK } else { StatusCode::NOT_MODIFIED };
+        let mut response =
+            empty(status).with("etag", &quoted(&etag)).with("last-modified", &http_date(modified));
+        if !is_wanted {
+            for name in ["cache-control", "expires"] {
+                file.attributes.headers.get(name).inspect(|value| response.set(name, value));
+            }
+            return Ok(response);
+        }
+        let size = file.info.size;
+        let range = match wanted {
+            Wanted::Range(range) => range.check(size).ok().filter(|it| !it.is_empty()),
+            Wanted::Whole | Wanted::Part(_) => Some(span),
+        };
+        let range = range.ok_or_else(|| unsatisfiable(size))?;
+        if !matches!(wanted, Wanted::Whole) && !range.is_empty() {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+            response
+                .set("content-range", &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+        }
+        if matches!(wanted, Wanted::Part(_)) && file.parts > 0 {
+            response.set("x-amz-mp-parts-count", &file.parts.to_string());
+        }
+        response.set("accept-ranges", "bytes");
+        attributes::set_headers(&mut response, &file.attributes);
+        set_overrides(&mut response, head)?;
+        if head.header("x-amz-checksum-mode").is_some_and(|it| it.eq_ignore_ascii_case("ENABLED")) {
+            self.set_checksum(&mut response, &file, wanted).await?;
+        }
+        let length = range.end - range.start;
+        *response.body_mut() = if head.method == Method::HEAD {
+            Body::Omitted(length)
+        } else if bytes.len() as u64 == length {
+            Body::Full(bytes)
+        } else {
+            Body::Stream(length, Box::pin(self.download(file.info.uuid, range, bytes).await?))
+        };
+        Ok(response)
+    }
+
+    async fn excerpt(&self, wanted: Wanted) -> S3Result<Excerpt> {
+        let (span, length) = match wanted {
+            Wanted::Whole => (Span::From(0), None),
+            Wanted::Range(s3s::dto::Range::Int { first, last }) => {
+                (Span::From(first), last.map(|last| last - first + 1))
+            }
+            Wanted::Range(s3s::dto::Range::Suffix { length }) => (Span::Last(length), None),
+            Wanted::Part(number) => (Span::Part(number), None),
+        };
+        let most = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
+        let limit = length.map_or(most, |length| length.min(most));
+        self.reader(Access::Read).get(&self.name()?, span, limit).await.or_s3()
+    }
+
+    /// Sets the checksum of what is sent, if that has one: clients compare it.
+    async fn set_checksum(
+        &self,
+        response: &mut Response,
+        file: &FileDetails,
+        wanted: Wanted,
+    ) -> S3Result {
+        let Some(whole) = checksum_of(file) else { return Ok(()) };
+        let kind = whole.kind();
+        let checksum = match wanted {
+            Wanted::Range(_) => None,
+            Wanted::Part(number) if file.parts > 0 => {
+                let parts = self.layout(file).await?;
+                let part = parts.get(number as usize - 1);
+                part.and_then(|part| Checksum::from_stored(part.checksum.as_deref()))
+            }
+            Wanted::Whole | Wanted::Part(_) => Some(whole),
+        };
+        if let Some(checksum) = checksum {
+            checksum.set_header(response);
+            response.set("x-amz-checksum-type", kind.name());
+        }
+        Ok(())
+    }
+
+    async fn layout(&self, file: &FileDetails) -> S3Result<Vec<JoinedPart>> {
+        let parts = self.reader(Access::Read).layout(file.info.uuid).await.or_s3()?;
+        // An append keeps the uuid, and forgets the parts.
+        if parts.len() != file.parts as usize {
+            return Err(s3_error!(ServiceUnavailable, "the object has changed while it was read"));
+        }
+        Ok(parts)
+    }
+
+    pub(super) async fn get_object_attributes(&self) -> S3Result<Response> {
+        const ALL: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
+        let head = self.head;
+        let asked = head.header("x-amz-object-attributes").unwrap_or_default();
+        let asked: Vec<_> = asked.split(',').map(str::trim).collect();
+        if !asked.iter().all(|name| ALL.contains(name)) {
+            return Err(s3_error!(
+                InvalidArgument,
+                "`x-amz-object-attributes` has some of {ALL:?}"
+            ));
+        }
+        let after = head.number_header("x-amz-part-number-marker")?.unwrap_or(0);
+        let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
+        let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
+        let file = self.reader(Access::Read).details(&self.name()?).await.or_s3()?;
+        let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
+        if !Conditions::of(head, "")?.wants(&etag, modified)? {
+            return Ok(empty(StatusCode::NOT_MODIFIED).with("etag", &quoted(&etag)));
+        }
+        let has_parts = asked.contains(&"ObjectParts") && file.parts > 0;
+        let parts = if has_parts { Some(self.layout(&file).await?) } else { None };
+        let checksum = checksum_of(&file);
+        let response = document("GetObjectAttributesResponse", |xml| {
+            xml.optional("ETag", asked.contains(&"ETag").then_some(&etag));
+            if let Some(checksum) = checksum.as_ref().filter(|_| asked.contains(&"Checksum")) {
+                xml.element("Checksum", |xml| checksum.write_with_kind(xml));
+            }
+            if let Some(parts) = &parts {
+                xml.element("ObjectParts", |xml| write_parts(xml, parts, page, checksum.is_some()));
+            }
+            xml.optional("StorageClass", asked.contains(&"StorageClass").then_some("STANDARD"));
+            xml.optional("ObjectSize", asked.contains(&"ObjectSize").then_some(file.info.size));
+        });
+        Ok(response.with("last-modified", &http_date(modified)))
+    }
+
+    /// No object has tags. The AWS CLI asks for them before it copies a large one.
+    pub(super) async fn get_object_tagging(&self) -> S3Result<Response> {
+        self.reader(Access::Read).details(&self.name()?).await.or_s3()?;
+        Ok(document("Tagging", |xml| xml.element("TagSet", |_| {})))
+    }
+}
+
+impl Wanted {
+    fn of(head: &Head) -> S3Result<Self> {
+        match (head.header("range"), head.parameter("partNumber")) {
+            (None, None) => Ok(Self::Whole),
+            // As S3 does, and HTTP allows: several ranges, or a malformed one, give the whole.
+            (Some(range), None) => {
+                Ok(s3s::dto::Range::parse(range).map_or(Self::Whole, Self::Range))
+            }
+            (None, Some(_)) => part_number(head).map(Self::Part),
+            _ => Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),
+        }
+    }
+}
+
+pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
+    Checksum::from_stored(file.attributes.checksum.as_deref())
+}
+
+fn if_range_holds(head: &Head, file: &FileDetails) -> bool {
+    head.header("if-range").is_none_or(|known| {
+        unquoted(known) == file.etag()
+            || parse_date(known) == Some(seconds(file.attributes.modified))
+    })
+}
+
+/// Sets the headers that the parameters `response-*` ask for.
+fn set_overrides(response: &mut Response, head: &Head) -> S3Result {
+    for (parameter, value) in &head.query {
+        let Some(name) = parameter.strip_prefix("response-") else { continue };
+        if !attributes::is_stored(name) || HeaderValue::from_str(value).is_err() {
+            return Err(s3_error!(InvalidArgument, "{parameter:?} cannot be set, or not to this"));
+        }
+        response.set(name, value);
+    }
+    Ok(())
+}
+
+pub(super) fn unsatisfiable(size: u64) -> S3Error {
+    let mut error = s3_error!(InvalidRange, "the range is outside the object of {size} bytes");
+    let range = format!("bytes */{size}").parse().expect("the text is ASCII");
+    error.set_headers(HeaderMap::from_iter([(CONTENT_RANGE, range)]));
+    error
+}
+
+/// Writes the parts whose places, counted from 0, are in `page`.
+fn write_parts(xml: &mut Xml, parts: &[JoinedPart], page: Range<u64>, has_checksums: bool) {
+    let count = parts.len() as u64;
+    xml.text("PartsCount", count);
+    xml.text("PartNumberMarker", page.start);
+    xml.text("NextPartNumberMarker", page.end.min(count));
+    xml.text("MaxParts", page.end - page.start);
+    xml.text("IsTruncated", page.end < count);
+    for (place, part) in (0..).zip(parts).filter(|(place, _)| page.contains(place)) {
+        xml.element("Part", |xml| {
+            xml.text("PartNumber", place + 1);
+            xml.text("Size", part.size);
+            let stored = part.checksum.as_deref().filter(|_| has_checksums);
+            Checksum::from_stored(stored).inspect(|checksum| checksum.write(xml));
+        });
+    }
+}

@@ -1,0 +1,224 @@
+//! The listings of a bucket.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jangada_files::{Access, FileDetails, Listing, MAX_LISTING, Selection};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use s3s::{S3Result, s3_error};
+
+use super::multipart::{parse_id, write_plan};
+use super::{Call, seconds};
+use crate::checksum::Checksum;
+use crate::error::{OrS3, no_versions};
+use crate::gate::Head;
+use crate::response::{Response, document, quoted, write_owner};
+use crate::text::{url_encode, xml_date};
+use crate::xml::Xml;
+
+/// What all listings have in common.
+struct Page<'a> {
+    bucket: &'a str,
+    prefix: &'a str,
+    delimiter: Option<&'a str>,
+    limit: u64,
+    is_url_encoded: bool,
+}
+
+impl Call<'_> {
+    pub(super) async fn list_objects(&self) -> S3Result<Response> {
+        let page = Page::of(self.head, "max-keys")?;
+        let marker = self.head.parameter("marker").unwrap_or_default();
+        let listing = self.browse(&page, marker).await?;
+        Ok(document("ListBucketResult", |xml| {
+            xml.text("Name", page.bucket);
+            xml.text("Prefix", page.encode_sparingly(page.prefix));
+            xml.text("Marker", page.encode(marker));
+            xml.optional("NextMarker", listing.next.as_deref().map(|name| page.key(name)));
+            page.write_listing(xml, &listing, "Contents", |xml| write_owner(xml, "Owner"));
+        }))
+    }
+
+    pub(super) async fn list_objects_v2(&self) -> S3Result<Response> {
+        let head = self.head;
+        if head.parameter("list-type") != Some("2") {
+            return Err(s3_error!(InvalidArgument, "`list-type` must be 2"));
+        }
+        let page = Page::of(head, "max-keys")?;
+        let (token, start) = (head.parameter("continuation-token"), head.parameter("start-after"));
+        let after = match token.filter(|token| !token.is_empty()) {
+            None => start.unwrap_or_default().to_owned(),
+            Some(token) => (BASE64.decode(token).ok().and_then(|key| String::from_utf8(key).ok()))
+                .ok_or_else(|| s3_error!(InvalidArgument, "this is no continuation token"))?,
+        };
+        let listing = self.browse(&page, &after).await?;
+        let has_owner =
+            head.parameter("fetch-owner").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        Ok(document("ListBucketResult", |xml| {
+            xml.text("Name", page.bucket);
+            xml.text("Prefix", page.encode(page.prefix));
+            xml.optional("StartAfter", start.map(|key| page.encode(key)));
+            xml.optional("ContinuationToken", token);
+            let next = listing.next.as_deref().map(|name| BASE64.encode(page.raw_key(name)));
+            xml.optional("NextContinuationToken", next);
+            xml.text("KeyCount", listing.files.len() + listing.folders.len());
+            page.write_listing(xml, &listing, "Contents", |xml| {
+                if has_owner {
+                    write_owner(xml, "Owner");
+                }
+            });
+        }))
+    }
+
+    /// Lists each object as its only version.
+    pub(super) async fn list_object_versions(&self) -> S3Result<Response> {
+        let page = Page::of(self.head, "max-keys")?;
+        let marker = self.head.parameter("key-marker").unwrap_or_default();
+        let version = self.head.parameter("version-id-marker").unwrap_or_default();
+        if !matches!(version, "" | "null") {
+            return Err(no_versions());
+        }
+        let listing = self.browse(&page, marker).await?;
+        Ok(document("ListVersionsResult", |xml| {
+            xml.text("Name", page.bucket);
+            xml.text("Prefix", page.encode(page.prefix));
+            xml.text("KeyMarker", page.encode(marker));
+            xml.text("VersionIdMarker", version);
+            if let Some(next) = &listing.next {
+                xml.text("NextKeyMarker", page.key(next));
+                xml.text("NextVersionIdMarker", "null");
+            }
+            page.write_listing(xml, &listing, "Version", |xml| {
+                xml.text("VersionId", "null");
+                xml.text("IsLatest", true);
+                write_owner(xml, "Owner");
+            });
+        }))
+    }
+
+    pub(super) async fn list_multipart_uploads(&self) -> S3Result<Response> {
+        let page = Page::of(self.head, "max-uploads")?;
+        let marker = self.head.parameter("key-marker").unwrap_or_default();
+        let id_marker = self.head.parameter("upload-id-marker").unwrap_or_default();
+        let after_id = (!id_marker.is_empty() && !marker.is_empty()).then(|| {
+            parse_id(id_marker).ok_or_else(|| s3_error!(InvalidArgument, "this is no upload id"))
+        });
+        let reader = self.reader(Access::Read);
+        let listing = reader.multiparts(page.after(marker), after_id.transpose()?).await.or_s3()?;
+        let last_upload = listing.uploads.last().map(|it| (&it.upload.name, Some(it.upload.id)));
+        let last = last_upload.max(listing.folders.last().map(|folder| (folder, None)));
+        Ok(document("ListMultipartUploadsResult", |xml| {
+            xml.text("Bucket", page.bucket);
+            xml.text("Prefix", page.encode(page.prefix));
+            xml.text("KeyMarker", page.encode(marker));
+            xml.text("UploadIdMarker", id_marker);
+            if let Some((name, id)) = last {
+                xml.text("NextKeyMarker", page.key(name));
+                xml.optional("NextUploadIdMarker", id.map(uuid::Uuid::simple));
+            }
+            page.write_settings(xml, "MaxUploads", listing.more && last.is_some());
+            for info in &listing.uploads {
+                xml.element("Upload", |xml| {
+                    xml.text("Key", page.key(&info.upload.name));
+                    xml.text("Initiated", xml_date(seconds(info.began)));
+                    write_plan(xml, info);
+                });
+            }
+            page.write_prefixes(xml, &listing.folders);
+        }))
+    }
+
+    async fn browse(&self, page: &Page<'_>, after: &str) -> S3Result<Listing> {
+        self.reader(Access::Read).browse(page.after(after)).await.or_s3()
+    }
+}
+
+impl<'a> Page<'a> {
+    /// `limit` is the parameter that has the size of the page.
+    fn of(head: &'a Head, limit: &str) -> S3Result<Self> {
+        let encoding = head.parameter("encoding-type");
+        if encoding.is_some_and(|encoding| encoding != "url") {
+            return Err(s3_error!(InvalidArgument, "`encoding-type` must be `url`"));
+        }
+        Ok(Self {
+            bucket: &head.bucket,
+            prefix: head.parameter("prefix").unwrap_or_default(),
+            delimiter: head.parameter("delimiter").filter(|delimiter| !delimiter.is_empty()),
+            limit: head.number_parameter(limit)?.unwrap_or(u64::MAX).min(MAX_LISTING as u64),
+            is_url_encoded: encoding.is_some(),
+        })
+    }
+
+    /// Selects what follows a key. Even the empty key leaves out the record of the bucket.
+    fn after(&self, key: &str) -> Selection {
+        let mut selection = Selection::new([self.bucket, "/", self.prefix].concat());
+        selection.delimiter = self.delimiter.map(str::to_owned);
+        selection.after = Some([self.bucket, "/", key].concat());
+        selection.limit = self.limit;
+        selection
+    }
+
+    fn raw_key<'n>(&self, name: &'n str) -> &'n str {
+        &name[self.bucket.len() + 1..]
+    }
+
+    /// The key of a file, as the client wants it.
+    fn key<'n>(&self, name: &'n str) -> Cow<'n, str> {
+        self.encode(self.raw_key(name))
+    }
+
+    fn encode<'k>(&self, key: &'k str) -> Cow<'k, str> {
+        if self.is_url_encoded { url_encode(key) } else { key.into() }
+    }
+
+    /// Encodes only what a decoder would change, or XML cannot carry: boto3 asks for the encoding by
+    /// itself, but does not decode the prefix in the first version of the listing.
+    fn encode_sparingly<'k>(&self, key: &'k str) -> Cow<'k, str> {
+        const ESCAPED: &AsciiSet = &CONTROLS.remove(b'\n').add(b'%').add(b'+');
+        if self.is_url_encoded { utf8_percent_encode(key, ESCAPED).into() } else { key.into() }
+    }
+
+    fn write_settings(&self, xml: &mut Xml, limit: &str, is_truncated: bool) {
+        xml.text(limit, self.limit);
+        xml.optional("Delimiter", self.delimiter.map(|delimiter| self.encode(delimiter)));
+        xml.optional("EncodingType", self.is_url_encoded.then_some("url"));
+        xml.text("IsTruncated", is_truncated);
+    }
+
+    /// Writes an `element` for each object, with what `more` adds, and the common prefixes.
+    fn write_listing(
+        &self,
+        xml: &mut Xml,
+        listing: &Listing,
+        element: &str,
+        more: impl Fn(&mut Xml),
+    ) {
+        self.write_settings(xml, "MaxKeys", listing.next.is_some());
+        for file in &listing.files {
+            xml.element(element, |xml| {
+                self.write_object(xml, file);
+                more(xml);
+            });
+        }
+        self.write_prefixes(xml, listing.folders.iter().map(|folder| &folder.prefix));
+    }
+
+    fn write_object(&self, xml: &mut Xml, file: &FileDetails) {
+        xml.text("Key", self.key(file.info.name.as_str()));
+        xml.text("LastModified", xml_date(seconds(file.attributes.modified)));
+        xml.text("ETag", quoted(&file.etag()));
+        if let Some(checksum) = Checksum::from_stored(file.attributes.checksum.as_deref()) {
+            xml.text("ChecksumAlgorithm", checksum.algorithm.name());
+            xml.text("ChecksumType", checksum.kind().name());
+        }
+        xml.text("Size", file.info.size);
+        xml.text("StorageClass", "STANDARD");
+    }
+
+    fn write_prefixes<'n>(&self, xml: &mut Xml, folders: impl IntoIterator<Item = &'n String>) {
+        for folder in folders {
+            xml.element("CommonPrefixes", |xml| xml.text("Prefix", self.key(folder)));
+        }
+    }
+}

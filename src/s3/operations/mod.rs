@@ -1,0 +1,193 @@
+//! The operations, as commands and queries of the file store.
+
+mod attributes;
+mod bucket;
+mod conditions;
+mod copy;
+mod delete;
+mod download;
+mod get;
+mod list;
+mod multipart;
+mod put;
+
+use jangada_actors::Client;
+use jangada_files::{Access, FileName, IdempotencyKey, NameError, Timestamp};
+use s3s::{S3Result, s3_error};
+
+use crate::error::overloaded;
+use crate::gate::{Head, Operation};
+use crate::host::{Direction, Host, MAX_RESERVATION, Reservation};
+use crate::payload::{Payload, Wire};
+use crate::response::Response;
+
+/// The largest XML body, in bytes. That of 10,000 parts with their checksums has half as many.
+const MAX_XML: usize = 4 << 20;
+
+/// A request with a valid signature. Whether its key still exists, and what it may do, is tested by
+/// the cluster: so every operation has to use one of the clients below, which tell it the key.
+pub(crate) struct Call<'a> {
+    pub(crate) host: &'a dyn Host,
+    pub(crate) head: &'a Head,
+    pub(crate) access_key: &'a str,
+}
+
+impl Call<'_> {
+    pub(crate) async fn run(&self, operation: Operation, wire: Wire) -> S3Result<Response> {
+        let payload = || Payload::new(self.head, operation, wire);
+        // The futures of the frequent operations are not to be as large as those of the rare ones.
+        let response = match operation {
+            Operation::GetObject | Operation::HeadObject => return self.get_object().await,
+            Operation::PutObject => return self.put_object(payload()?).await,
+            Operation::UploadPart => return Box::pin(self.upload_part(payload()?)).await,
+            _ if self.head.method.is_safe() => Box::pin(self.query(operation)).await?,
+            _ => Box::pin(self.command(operation, payload()?)).await?,
+        };
+        self.hold_memory(response).await
+    }
+
+    async fn query(&self, operation: Operation) -> S3Result<Response> {
+        match operation {
+            Operation::ListBuckets => self.list_buckets().await,
+            Operation::HeadBucket => self.head_bucket().await,
+            Operation::GetBucketLocation => self.empty_setting("LocationConstraint").await,
+            Operation::GetBucketVersioning => self.empty_setting("VersioningConfiguration").await,
+            Operation::ListObjects => self.list_objects().await,
+            Operation::ListObjectsV2 => self.list_objects_v2().await,
+            Operation::ListObjectVersions => self.list_object_versions().await,
+            Operation::GetObjectAttributes => self.get_object_attributes().await,
+            Operation::GetObjectTagging => self.get_object_tagging().await,
+            Operation::ListParts => self.list_parts().await,
+            Operation::ListMultipartUploads => self.list_multipart_uploads().await,
+            _ => Err(s3_error!(NotImplemented)),
+        }
+    }
+
+    /// Carries out a change whose body is XML, or empty.
+    async fn command(&self, operation: Operation, mut payload: Payload) -> S3Result<Response> {
+        let length = payload.length().map_or(MAX_XML, |it| it.min(MAX_XML as u64) as usize);
+        // The text, and what is parsed from it.
+        let _memory = self.reserve(Direction::Request, payload.memory().max(2 * length)).await?;
+        let body = payload.collect(MAX_XML).await?;
+        match operation {
+            Operation::CreateBucket => self.create_bucket(&body).await,
+            Operation::DeleteObjects => self.delete_objects(&body).await,
+            Operation::CompleteMultipartUpload => self.complete_multipart_upload(&body).await,
+            _ if !body.is_empty() => Err(s3_error!(NotImplemented, "a body is not supported here")),
+            Operation::DeleteBucket => self.delete_bucket().await,
+            Operation::PutBucketAcl | Operation::PutObjectAcl => self.put_private_acl().await,
+            Operation::CopyObject => self.copy_object().await,
+            Operation::RenameObject => self.rename_object().await,
+            Operation::DeleteObject => self.delete_object().await,
+            Operation::CreateMultipartUpload => self.create_multipart_upload().await,
+            Operation::UploadPartCopy => self.upload_part_copy().await,
+            Operation::AbortMultipartUpload => self.abort_multipart_upload().await,
+            _ => Err(s3_error!(NotImplemented)),
+        }
+    }
+
+    /// A client whose queries demand that the bucket exists, and that the key has this access.
+    fn reader(&self, access: Access) -> Client {
+        self.confined(&self.host.reader(), &self.head.bucket, access)
+    }
+
+    /// A client whose changes demand that the bucket exists, and that the key may write to it.
+    fn writer(&self) -> S3Result<Client> {
+        let writer = self.host.writer().ok_or_else(overloaded)?;
+        Ok(self.confined(&writer, &self.head.bucket, Access::Write))
+    }
+
+    /// A client whose changes demand that the key may create and delete the bucket.
+    fn administrator(&self) -> S3Result<Client> {
+        let writer = self.host.writer().ok_or_else(overloaded)?;
+        Ok(writer.granted(self.access_key, &self.head.bucket, Access::Admin))
+    }
+
+    fn confined(&self, client: &Client, bucket: &str, access: Access) -> Client {
+        client.granted(self.access_key, bucket, access).in_bucket(bucket)
+    }
+
+    /// Lets a retry of this request get the first answer, if the client says that it is one.
+    /// `content` stands for what the head does not have.
+    fn once(&self, client: Client, content: &[u8]) -> Client {
+        let token = self.head.header("x-amz-client-token");
+        let Some(id) = token.or_else(|| self.head.header("amz-sdk-invocation-id")) else {
+            return client;
+        };
+        let fingerprint = self.fingerprint(content);
+        // S3 refuses a token that is used again for another request. It promises nothing about ids
+        // of invocations, so there the other request counts on its own.
+        let scope = if token.is_some() { 0 } else { fingerprint };
+        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
+        let client_id = who | IdempotencyKey::ONE_SHOT;
+        client.with_key(IdempotencyKey { client: client_id, serial: 0, fingerprint })
+    }
+
+    /// Hashes what the request does. A retry may go to another server, at another time.
+    fn fingerprint(&self, content: &[u8]) -> u64 {
+        let head = self.head;
+        let matters = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
+            Some(rest) => !["date", "security-token", "user-agent"].contains(&rest),
+            None => name.starts_with("if-") || attributes::is_stored(name),
+        };
+        let mut headers: Vec<_> = head.all_headers().filter(matters).collect();
+        headers.sort_unstable();
+        let upload = head.parameter("uploadId").unwrap_or_default();
+        let request = [Operation::of(head).name(), &head.bucket, &head.key, upload];
+        let texts = request.into_iter().chain(headers.into_iter().flat_map(<[&str; 2]>::from));
+        hash(texts.map(str::as_bytes).chain([content]))
+    }
+
+    /// The name of the file that is the object of the request.
+    fn name(&self) -> S3Result<String> {
+        file_name(&self.head.bucket, &self.head.key)
+    }
+
+    async fn reserve(&self, direction: Direction, bytes: usize) -> S3Result<Option<Reservation>> {
+        if bytes == 0 {
+            return Ok(None);
+        }
+        let reservation = self.host.reserve(direction, bytes.min(MAX_RESERVATION)).await;
+        reservation.map(Some).ok_or_else(overloaded)
+    }
+}
+
+/// Has each parser of documents look at one.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn parse_documents(body: &[u8]) {
+    drop((delete::parse(body), multipart::parse_completion(body)));
+}
+
+/// The name of the file that is an object. A key that can be none is refused, never rewritten.
+fn file_name(bucket: &str, key: &str) -> S3Result<String> {
+    let name = [bucket, "/", key].concat();
+    match FileName::extended(&name) {
+        // That is the record of the bucket.
+        _ if key.is_empty() => Err(s3_error!(InvalidArgument, "the key is empty")),
+        Ok(_) => Ok(name),
+        Err(NameError::TooLong { .. }) => {
+            Err(s3_error!(KeyTooLongError, "a key has at most 1024 bytes"))
+        }
+        Err(NameError::Control(_)) => Err(s3_error!(InvalidURI, "a key has no control characters")),
+        Err(_) => Err(s3_error!(
+            InvalidArgument,
+            "a key does not begin with `/`, and has no `//` and no segment `.` or `..`"
+        )),
+    }
+}
+
+/// A time as S3 has it, in whole seconds since 1970. Files from before times were kept have 0.
+fn seconds(time: Option<Timestamp>) -> u64 {
+    time.and_then(|time| time.seconds().try_into().ok()).unwrap_or(0)
+}
+
+/// Idempotency keys are stored, so this and what it is given must not change between releases.
+fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut hasher = blake3::Hasher::new();
+    for field in fields {
+        hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
+    }
+    let mut first = [0; 8];
+    hasher.finalize_xof().fill(&mut first);
+    u64::from_le_bytes(first)
+}

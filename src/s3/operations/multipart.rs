@@ -1,0 +1,302 @@
+//! Uploads in parts.
+
+use http::StatusCode;
+use jangada_files::{
+    Access, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo, PartLabel, PartListing,
+};
+use s3s::crypto::{Checksum as _, Md5};
+use s3s::xml::{DeError, DeResult, Deserializer};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+use uuid::Uuid;
+
+use super::conditions::{Conditions, unquoted};
+use super::get::checksum_of;
+use super::{Call, attributes, seconds};
+use crate::checksum::{Algorithm, Checksum, Kind};
+use crate::error::{OrS3, no_such_upload, precondition_failed};
+use crate::gate::Head;
+use crate::host::Direction;
+use crate::payload::Payload;
+use crate::response::{Response, WithHeader, document, empty, quoted, write_owner};
+use crate::text::{hex, number, parse_date, unhex, url_encode, xml_date};
+use crate::xml::{self, Xml};
+
+/// The smallest part, other than the last, in bytes.
+const MIN_PART: u64 = 5 << 20;
+
+/// The checksum that the object of an upload is to have.
+#[derive(Clone, Copy)]
+pub(super) struct Plan {
+    pub(super) algorithm: Algorithm,
+    kind: Kind,
+}
+
+/// A `Part` of a `CompleteMultipartUpload` document.
+pub(super) struct Chosen {
+    number: u32,
+    etag: String,
+    checksum: Option<Checksum>,
+}
+
+impl Call<'_> {
+    pub(super) async fn create_multipart_upload(&self) -> S3Result<Response> {
+        let head = self.head;
+        let plan = match (Algorithm::requested(head)?, Kind::requested(head)?) {
+            (Some(algorithm), kind) => Some(Plan { algorithm, kind: algorithm.kind(kind)? }),
+            (None, None) => None,
+            (None, Some(_)) => {
+                return Err(s3_error!(InvalidRequest, "a type of checksum needs an algorithm"));
+            }
+        };
+        let mut attributes = attributes::of_request(head)?;
+        attributes.checksum = plan.map(Plan::to_stored);
+        let writer = self.once(self.writer()?, &[]);
+        let upload = writer.begin_multipart(&self.name()?, attributes).await.or_s3()?;
+        let mut response = document("InitiateMultipartUploadResult", |xml| {
+            xml.text("Bucket", &head.bucket);
+            xml.text("Key", &head.key);
+            xml.text("UploadId", upload.id.simple());
+        });
+        if let Some(Plan { algorithm, kind }) = plan {
+            response.set("x-amz-checksum-algorithm", algorithm.name());
+            response.set("x-amz-checksum-type", kind.name());
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn upload_part(&self, mut payload: Payload) -> S3Result<Response> {
+        let number = part_number(self.head)?;
+        let info = self.upload_info().await?;
+        let planned = Plan::of(&info).map(|plan| plan.algorithm);
+        planned.inspect(|&algorithm| payload.also_compute(algorithm));
+        let _memory = self.reserve(Direction::Request, payload.memory()).await?;
+        let (writer, length) = (self.writer()?, payload.length());
+        // Right for all parts but the last, if they are of one size.
+        let offset = length.unwrap_or(0).saturating_mul(u64::from(number - 1));
+        let content = writer.upload_part(offset, length, &mut payload).await.or_s3()?;
+        let digests = payload.digests()?;
+        let sent = payload.checksum();
+        let kept = planned.and_then(|algorithm| digests.checksum(algorithm)).or(sent.clone());
+        let mut label = PartLabel::new(number, hex(&digests.md5));
+        label.checksum = kept.as_ref().map(Checksum::to_stored);
+        let part = writer.put_part(&info.upload, label, content).await.or_s3()?;
+        let mut response = empty(StatusCode::OK).with("etag", &quoted(&part.label.etag));
+        sent.iter().chain(&kept).for_each(|checksum| checksum.set_header(&mut response));
+        Ok(response)
+    }
+
+    pub(super) async fn complete_multipart_upload(&self, body: &[u8]) -> S3Result<Response> {
+        let (head, upload, chosen) = (self.head, self.upload()?, parse_completion(body)?);
+        let reader = self.reader(Access::Write);
+        let listing = match reader.parts(&upload, 0, MAX_PARTS as u64).await.or_s3() {
+            // Only the command can tell whether this very request has completed it before.
+            Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => None,
+            listing => Some(listing?),
+        };
+        // If a part is replaced from now on, the command finds that its MD5 is another.
+        let checked = listing.as_ref().map(|listing| check_parts(head, listing, &chosen));
+        let mut checksum = checked.transpose()?.flatten();
+        let etag = joined_etag(&chosen);
+        let mut completion =
+            Completion::new(chosen.into_iter().map(|it| (it.number, it.etag)).collect());
+        completion.etag = Some(etag);
+        completion.checksum = checksum.as_ref().map(Checksum::to_stored);
+        completion.min_part_bytes = MIN_PART;
+        let writer = self.once(Conditions::of(head, "")?.on(self.writer()?, &upload.name), body);
+        let written = writer.complete_multipart(&upload, completion).await.or_s3()?;
+        if listing.is_none() {
+            let file = reader.details(&upload.name).await.ok();
+            checksum = file.filter(|it| it.info.uuid == upload.id).and_then(|it| checksum_of(&it));
+        }
+        Ok(document("CompleteMultipartUploadResult", |xml| {
+            xml.text("Location", format_args!("/{}", url_encode(&upload.name)));
+            xml.text("Bucket", &head.bucket);
+            xml.text("Key", &head.key);
+            xml.text("ETag", quoted(&written.etag));
+            checksum.inspect(|checksum| checksum.write_with_kind(xml));
+        }))
+    }
+
+    pub(super) async fn abort_multipart_upload(&self) -> S3Result<Response> {
+        if let Some(time) = self.head.header("x-amz-if-match-initiated-time")
+            && parse_date(time) != Some(seconds(self.upload_info().await?.began))
+        {
+            return Err(precondition_failed());
+        }
+        self.once(self.writer()?, &[]).abort_multipart(&self.upload()?).await.or_s3()?;
+        Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    pub(super) async fn list_parts(&self) -> S3Result<Response> {
+        let head = self.head;
+        let after = head.number_parameter("part-number-marker")?.unwrap_or(0);
+        let after = u32::try_from(after).unwrap_or(u32::MAX);
+        let limit = head.number_parameter("max-parts")?.unwrap_or(u64::MAX).min(MAX_LISTING as u64);
+        let listing =
+            self.reader(Access::Read).parts(&self.upload()?, after, limit).await.or_s3()?;
+        let last = listing.parts.last().map(|part| part.label.number);
+        Ok(document("ListPartsResult", |xml| {
+            xml.text("Bucket", &head.bucket);
+            xml.text("Key", &head.key);
+            write_plan(xml, &listing.upload);
+            xml.text("PartNumberMarker", after);
+            xml.text("NextPartNumberMarker", last.unwrap_or(0));
+            xml.text("MaxParts", limit);
+            xml.text("IsTruncated", listing.more && last.is_some());
+            for part in &listing.parts {
+                xml.element("Part", |xml| {
+                    xml.text("PartNumber", part.label.number);
+                    xml.text("LastModified", xml_date(seconds(part.modified)));
+                    xml.text("ETag", quoted(&part.label.etag));
+                    xml.text("Size", part.size);
+                    Checksum::from_stored(part.label.checksum.as_deref())
+                        .inspect(|it| it.write(xml));
+                });
+            }
+        }))
+    }
+
+    /// The upload that the request names. A malformed id becomes one that no upload has, so that a
+    /// missing right or bucket is reported first.
+    fn upload(&self) -> S3Result<Multipart> {
+        let id = self.head.parameter("uploadId").ok_or_else(no_such_upload)?;
+        Ok(Multipart::new(self.name()?, parse_id(id).unwrap_or_default()))
+    }
+
+    /// Looks up the upload, for a key that may write to it.
+    pub(super) async fn upload_info(&self) -> S3Result<MultipartInfo> {
+        Ok(self.reader(Access::Write).parts(&self.upload()?, 0, 0).await.or_s3()?.upload)
+    }
+}
+
+impl Plan {
+    /// The upload keeps it where its object will have the checksum, with the kind as the value.
+    fn to_stored(self) -> String {
+        Checksum { algorithm: self.algorithm, value: self.kind.name().to_owned() }.to_stored()
+    }
+
+    pub(super) fn of(upload: &MultipartInfo) -> Option<Self> {
+        let stored = Checksum::from_stored(upload.attributes.checksum.as_deref())?;
+        Some(Self { algorithm: stored.algorithm, kind: Kind::named(&stored.value)? })
+    }
+}
+
+/// Writes what both listings say about an upload.
+pub(super) fn write_plan(xml: &mut Xml, info: &MultipartInfo) {
+    xml.text("UploadId", info.upload.id.simple());
+    write_owner(xml, "Initiator");
+    write_owner(xml, "Owner");
+    xml.text("StorageClass", "STANDARD");
+    if let Some(Plan { algorithm, kind }) = Plan::of(info) {
+        xml.text("ChecksumAlgorithm", algorithm.name());
+        xml.text("ChecksumType", kind.name());
+    }
+}
+
+pub(super) fn parse_id(text: &str) -> Option<Uuid> {
+    unhex(text).map(Uuid::from_bytes)
+}
+
+pub(super) fn part_number(head: &Head) -> S3Result<u32> {
+    let given = head.parameter("partNumber").and_then(number::<u32>);
+    given
+        .filter(|given| (1..=MAX_PARTS as u32).contains(given))
+        .ok_or_else(|| s3_error!(InvalidArgument, "`partNumber` is from 1 to {MAX_PARTS}"))
+}
+
+impl Chosen {
+    fn parse(parser: &mut Deserializer<'_>) -> DeResult<Self> {
+        let (mut part, mut etag, mut checksum) = (None, None, None);
+        parser.for_each_element(|parser, name| match (name, Algorithm::of_element(name)) {
+            (b"PartNumber", _) => xml::field(parser, &mut part, number),
+            (b"ETag", _) => xml::field(parser, &mut etag, |etag| Some(unquoted(etag))),
+            (_, Some(algorithm)) => {
+                let value: String = parser.content()?;
+                // Some clients write an empty element for each algorithm that they do not use.
+                let is_second =
+                    !value.is_empty() && checksum.replace(Checksum { algorithm, value }).is_some();
+                if is_second { Err(DeError::DuplicateField) } else { Ok(()) }
+            }
+            _ => Err(DeError::UnexpectedTagName),
+        })?;
+        let (number, etag) = part.zip(etag).ok_or(DeError::MissingField)?;
+        Ok(Self { number, etag, checksum })
+    }
+}
+
+pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
+    let mut chosen: Vec<Chosen> = Vec::new();
+    xml::parse(body, "CompleteMultipartUpload", |parser, name| {
+        if name != b"Part" || chosen.len() == MAX_PARTS as usize {
+            return Err(DeError::UnexpectedTagName);
+        }
+        let part = Chosen::parse(parser)?;
+        // A client that lists each attempt at a part means the later one, which replaced the other.
+        chosen.pop_if(|last| last.number == part.number && last.etag != part.etag);
+        chosen.push(part);
+        Ok(())
+    })?;
+    if chosen.is_empty() {
+        return Err(s3_error!(MalformedXML, "an upload needs at least one part"));
+    }
+    if !chosen.is_sorted_by(|one, next| one.number < next.number) {
+        return Err(s3_error!(InvalidPartOrder, "the numbers of the parts must ascend"));
+    }
+    Ok(chosen)
+}
+
+/// The MD5 of the MD5s of the parts, and their number.
+fn joined_etag(chosen: &[Chosen]) -> String {
+    let mut md5 = Md5::new();
+    for part in chosen {
+        // Parts from the native API have other ETags.
+        md5.update(&unhex(&part.etag).unwrap_or_else(|| Md5::checksum(part.etag.as_bytes())));
+    }
+    format!("{}-{}", hex(&md5.finalize()), chosen.len())
+}
+
+/// Checks all that the request says about the parts and the object, and returns its checksum.
+fn check_parts(
+    head: &Head,
+    listing: &PartListing,
+    chosen: &[Chosen],
+) -> S3Result<Option<Checksum>> {
+    let mut parts = Vec::with_capacity(chosen.len());
+    for Chosen { number, etag, checksum } in chosen {
+        let invalid =
+            || s3_error!(InvalidPart, "part {number} is missing, or has another ETag or checksum");
+        let place = listing.parts.binary_search_by_key(number, |part| part.label.number);
+        let part = &listing.parts[place.map_err(|_| invalid())?];
+        let kept = Checksum::from_stored(part.label.checksum.as_deref());
+        if part.label.etag != *etag || (checksum.is_some() && *checksum != kept) {
+            return Err(invalid());
+        }
+        parts.push((kept, part.size));
+    }
+    let size: u64 = parts.iter().map(|(_, size)| size).sum();
+    if head.number_header("x-amz-mp-object-size")?.is_some_and(|given| given != size) {
+        return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, not as many as given"));
+    }
+    let (given, kind) = (Checksum::given(head)?, Kind::requested(head)?);
+    let plan = match (Plan::of(&listing.upload), &given) {
+        (Some(plan), _) => plan,
+        (None, Some(given)) => {
+            let kind = kind.or(given.algorithm.kind(Some(given.kind())).ok());
+            Plan { algorithm: given.algorithm, kind: given.algorithm.kind(kind)? }
+        }
+        (None, None) => return Ok(None),
+    };
+    if kind.is_some_and(|kind| kind != plan.kind) {
+        return Err(s3_error!(BadDigest, "the upload began with another type of checksum"));
+    }
+    let of_plan = |(kept, size): (Option<Checksum>, u64)| {
+        Some((kept.filter(|kept| kept.algorithm == plan.algorithm)?, size))
+    };
+    let parts: Option<Vec<_>> = parts.into_iter().map(of_plan).collect();
+    let checksum =
+        parts.and_then(|parts| plan.algorithm.join(plan.kind, &parts)).ok_or_else(|| {
+            s3_error!(InvalidRequest, "not every part was sent with a {}", plan.algorithm.name())
+        })?;
+    given.map_or(Ok(()), |given| checksum.verify(&given.value))?;
+    Ok(Some(checksum))
+}

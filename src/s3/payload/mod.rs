@@ -1,0 +1,194 @@
+//! The content of a request, which ends without an error only if all that was said of it is true.
+
+mod wire;
+
+use std::{io, mem};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use http::StatusCode;
+use jangada_actors::Source;
+use jangada_files::CHUNK_BYTES;
+use s3s::{S3Error, S3Result, s3_error};
+
+use wire::Encoding;
+pub(crate) use wire::Wire;
+
+use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
+use crate::error::{custom, failed};
+use crate::gate::{Head, MAX_SIGNED_CHUNK, Operation};
+
+/// The most memory that an upload takes: chunks in flight, the one being read, and what was
+/// received beyond it.
+const UPLOAD_MEMORY: u64 = 20 * CHUNK_BYTES as u64;
+
+pub(crate) struct Payload {
+    wire: Wire,
+    /// As announced.
+    length: Option<u64>,
+    read: u64,
+    md5: Option<[u8; 16]>,
+    /// Of the checksum that is sent or asked for.
+    algorithm: Option<Algorithm>,
+    given: Given,
+    hasher: Hasher,
+    /// Once it has ended well.
+    digests: Option<Digests>,
+}
+
+/// Where the client has put its checksum.
+enum Given {
+    Nowhere,
+    Header(String),
+    Trailer,
+}
+
+impl Payload {
+    pub(crate) fn new(head: &Head, operation: Operation, wire: Wire) -> S3Result<Self> {
+        let trailer = head.header("x-amz-trailer");
+        let decoded_length = head.number_header("x-amz-decoded-content-length")?;
+        let length = if wire.encoding.is_chunked() {
+            Some(decoded_length.ok_or_else(|| missing("x-amz-decoded-content-length"))?)
+        } else if trailer.is_some() || decoded_length.is_some() {
+            // The framing would end up in the object.
+            let message = "the body is in chunks, but `x-amz-content-sha256` does not say so";
+            return Err(s3_error!(InvalidRequest, "{message}"));
+        } else if head.headers.contains_key("transfer-encoding") {
+            None
+        } else if matches!(operation, Operation::PutObject | Operation::UploadPart) {
+            Some(head.number_header("content-length")?.ok_or_else(|| missing("content-length"))?)
+        } else {
+            head.number_header("content-length")?.or(Some(0))
+        };
+        let md5 = head.header("content-md5").map(|md5| {
+            let md5 = BASE64.decode(md5).ok().and_then(|md5| md5.try_into().ok());
+            md5.ok_or_else(|| s3_error!(InvalidDigest, "`Content-MD5` is not 16 bytes in base64"))
+        });
+        // There, the header is about the object.
+        let is_of_body = operation != Operation::CompleteMultipartUpload;
+        let (algorithm, given) = match (Checksum::given(head)?.filter(|_| is_of_body), trailer) {
+            (None, None) => (Algorithm::requested(head)?, Given::Nowhere),
+            (Some(Checksum { algorithm, value }), None) => (Some(algorithm), Given::Header(value)),
+            (None, Some(name)) => match Algorithm::of_header(name) {
+                Some(algorithm) => (Some(algorithm), Given::Trailer),
+                None => return Err(s3_error!(NotImplemented, "the trailer {name:?} is unknown")),
+            },
+            (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "send only one checksum")),
+        };
+        if Algorithm::requested(head)?.is_some_and(|requested| Some(requested) != algorithm) {
+            return Err(s3_error!(InvalidRequest, "the checksum is not of the algorithm named"));
+        }
+        let is_hashed = matches!(wire.encoding, Encoding::Hashed(_));
+        let hasher =
+            Hasher::with(algorithm.into_iter().chain(is_hashed.then_some(Algorithm::Sha256)));
+        let md5 = md5.transpose()?;
+        Ok(Self { wire, length, read: 0, md5, algorithm, given, hasher, digests: None })
+    }
+
+    pub(crate) fn length(&self) -> Option<u64> {
+        self.length
+    }
+
+    /// Computes this checksum, too. Nothing must have been read.
+    pub(crate) fn also_compute(&mut self, algorithm: Algorithm) {
+        self.hasher.add(algorithm);
+    }
+
+    /// The memory that it takes to pass the content on to the cluster, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let length = self.length.unwrap_or(u64::MAX);
+        let waiting = match self.wire.encoding {
+            Encoding::SignedChunks => MAX_SIGNED_CHUNK,
+            // A chunk is copied if it arrives in pieces.
+            _ => CHUNK_BYTES,
+        };
+        (length.min(UPLOAD_MEMORY) + length.min(waiting as u64)) as usize
+    }
+
+    /// Reads all of a content that has at most `limit` bytes.
+    pub(crate) async fn collect(&mut self, limit: usize) -> S3Result<Vec<u8>> {
+        let too_long =
+            || s3_error!(MaxMessageLengthExceeded, "this body has at most {limit} bytes");
+        if self.length.is_some_and(|length| length > limit as u64) {
+            return Err(too_long());
+        }
+        let mut content = Vec::with_capacity(self.length.unwrap_or(0) as usize);
+        while let Some(piece) = self.piece().await? {
+            if content.len() + piece.len() > limit {
+                return Err(too_long());
+            }
+            content.extend_from_slice(&piece);
+        }
+        Ok(content)
+    }
+
+    /// The hashes of the content, which must have been read to its end.
+    pub(crate) fn digests(&self) -> S3Result<&Digests> {
+        self.digests.as_ref().ok_or_else(|| failed(&"the body was not read to its end"))
+    }
+
+    /// The checksum that was sent or asked for.
+    pub(crate) fn checksum(&self) -> Option<Checksum> {
+        self.digests.as_ref()?.checksum(self.algorithm?)
+    }
+
+    async fn piece(&mut self) -> S3Result<Option<Bytes>> {
+        while self.digests.is_none() {
+            let Some(piece) = self.wire.next().await? else {
+                self.digests = Some(self.verify()?);
+                break;
+            };
+            self.read += piece.len() as u64;
+            if let Some(length) = self.length.filter(|&length| self.read > length) {
+                return Err(wrong_length(length));
+            }
+            if !piece.is_empty() {
+                self.hasher.update(&piece);
+                return Ok(Some(piece));
+            }
+        }
+        Ok(None)
+    }
+
+    fn verify(&mut self) -> S3Result<Digests> {
+        if let Some(length) = self.length.filter(|&length| self.read != length) {
+            return Err(wrong_length(length));
+        }
+        let announced = self.algorithm.filter(|_| matches!(self.given, Given::Trailer));
+        let trailer = self.wire.trailer(announced.map(Algorithm::header))?;
+        let digests = mem::take(&mut self.hasher).finish();
+        if let Encoding::Hashed(signed) = self.wire.encoding
+            && digests.checksum(Algorithm::Sha256).and_then(|it| it.bytes()) != Some(signed.into())
+        {
+            let message = "the SHA-256 of the body is not the one that was signed";
+            return Err(custom(StatusCode::BAD_REQUEST, "XAmzContentSHA256Mismatch", &message));
+        }
+        if self.md5.is_some_and(|md5| md5 != digests.md5) {
+            return Err(s3_error!(BadDigest, "the MD5 of the body is not `Content-MD5`"));
+        }
+        let given = match &self.given {
+            Given::Header(value) => Some(value),
+            Given::Trailer | Given::Nowhere => trailer.as_ref(),
+        };
+        let computed = self.algorithm.and_then(|algorithm| digests.checksum(algorithm));
+        if let (Some(given), Some(computed)) = (given, computed) {
+            computed.verify(given)?;
+        }
+        Ok(digests)
+    }
+}
+
+impl Source for Payload {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        self.piece().await.map_err(io::Error::other)
+    }
+}
+
+fn missing(header: &str) -> S3Error {
+    s3_error!(MissingContentLength, "the header `{header}` is missing")
+}
+
+fn wrong_length(announced: u64) -> S3Error {
+    s3_error!(IncompleteBody, "the body does not have the {announced} bytes that were announced")
+}

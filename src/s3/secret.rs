@@ -1,0 +1,36 @@
+//! The secrets of access keys, which are derived and never stored.
+
+use std::fmt;
+
+/// The key from which the secrets of all access keys derive. Every server has it, outside the log.
+#[derive(Clone)]
+pub struct RootKey([u8; blake3::KEY_LEN]);
+
+impl RootKey {
+    /// Derives the key from random bytes of any length.
+    pub fn new(material: &[u8]) -> Self {
+        Self(blake3::derive_key("jangada S3 root key 1", material))
+    }
+
+    /// Returns a value that is the same for the same key, and reveals nothing about it.
+    pub fn check(&self) -> [u8; 32] {
+        blake3::derive_key("jangada S3 root key check 1", &self.0)
+    }
+
+    /// Returns the secret of an access key: 40 letters and digits. Users keep it, so the derivation
+    /// must never change.
+    pub fn secret(&self, access_key_id: &str) -> String {
+        const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+        let mut bytes = [0; 40];
+        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        hasher.update(access_key_id.as_bytes()).finalize_xof().fill(&mut bytes);
+        // Eight characters are a little likelier than the others, which leaves more than 220 bits.
+        bytes.iter().map(|&byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
+    }
+}
+
+impl fmt::Debug for RootKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RootKey").finish_non_exhaustive()
+    }
+}

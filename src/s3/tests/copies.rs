@@ -1,0 +1,96 @@
+//! Copies and renames.
+
+use super::*;
+
+fn copy(from: &str, to: &str) -> Request {
+    Request::new(&format!("PUT /box/{to}")).header("x-amz-copy-source", from)
+}
+
+fn rename(from: &str, to: &str) -> Request {
+    Request::new(&format!("PUT /box/{to}?renameObject")).header("x-amz-rename-source", from)
+}
+
+#[test]
+fn a_copy_keeps_or_replaces_the_metadata() {
+    with_rig(async |rig| {
+        let put = Request::new("PUT /box/a%20%2B").header("content-type", "a/b").body("content");
+        rig.ok(put.header("x-amz-meta-old", "1")).await;
+        let reply = rig.ok(copy("/box/a%20%2B?versionId=null", "b")).await;
+        assert_eq!(reply.one("ETag"), etag_of("content"));
+        let kept = rig.ok("GET /box/b").await;
+        assert_eq!((kept.header("content-type"), kept.header("x-amz-meta-old")), ("a/b", "1"));
+        assert_eq!(rig.error(copy("box/b", "b")).await, "400 InvalidRequest");
+        let replace = copy("box/b", "b").header("x-amz-metadata-directive", "REPLACE");
+        rig.ok(replace.header("x-amz-meta-new", "2")).await;
+        let replaced = rig.ok("GET /box/b").await;
+        assert_eq!(
+            (replaced.header("x-amz-meta-old"), replaced.header("x-amz-meta-new")),
+            ("", "2")
+        );
+        assert_eq!((replaced.header("etag"), &*replaced.text()), (&*etag_of("content"), "content"));
+        for (source, expected) in [
+            ("box/missing", "404 NoSuchKey"),
+            ("missing/b", "404 NoSuchBucket"),
+            ("box/", "400 InvalidArgument"),
+            ("box/b?versionId=1", "501 NotImplemented"),
+        ] {
+            assert_eq!(rig.error(copy(source, "c")).await, expected);
+        }
+    });
+}
+
+#[test]
+fn a_copy_computes_the_checksum_that_is_asked_for() {
+    with_rig(async |rig| {
+        rig.put("a", "123456789").await;
+        let reply = rig.ok(copy("box/a", "a").header("x-amz-checksum-algorithm", "CRC32C")).await;
+        assert_eq!(reply.one("ChecksumCRC32C"), "4waSgw==");
+        rig.ok(copy("box/a", "b")).await;
+        let attributes =
+            Request::new("GET /box/b?attributes").header("x-amz-object-attributes", "Checksum");
+        assert_eq!(rig.ok(attributes).await.one("ChecksumCRC32C"), "4waSgw==");
+    });
+}
+
+#[test]
+fn a_copy_never_gets_the_checksum_of_another_version() {
+    with_rig(async |rig| {
+        rig.put("a", noise(3 << 20)).await;
+        let hashing = copy("box/a", "b").header("x-amz-checksum-algorithm", "CRC32");
+        let replacing = async {
+            // The pages have memory from when the copy has found its original.
+            while rig.host.reserved.get() == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            rig.put("a", "another").await
+        };
+        assert_eq!(tokio::join!(rig.error(hashing), replacing).0, "503 ServiceUnavailable");
+        assert_eq!(rig.get("b").await, None);
+    });
+}
+
+#[test]
+fn a_rename_moves_the_object_in_one_step() {
+    with_rig(async |rig| {
+        let etag = rig.put("a", "content").await;
+        rig.put("b", "replaced").await;
+        assert_eq!(rig.error("PUT /box/b?renameObject").await, "400 InvalidArgument");
+        assert_eq!(rig.error(rename("missing", "b")).await, "404 NoSuchKey");
+        let outdated = rename("a", "b").header("x-amz-rename-source-if-match", "older");
+        assert_eq!(rig.error(outdated).await, "412 PreconditionFailed");
+        assert_eq!(rig.get("b").await.unwrap(), "replaced");
+        rig.put("c", "bystander").await;
+        for (from, to) in
+            [("a", "b"), ("b", "b"), ("/box/b", "box/c"), ("box/c", "d%20e"), ("/d%20e", "f")]
+        {
+            rig.ok(rename(from, to).header("x-amz-rename-source-if-match", &etag)).await;
+        }
+        let listed = rig.ok("GET /box").await;
+        assert_eq!(listed.all("Key"), ["c", "f"]);
+        assert_eq!(listed.all("ETag")[1], etag);
+        let token = |request: Request| request.header("x-amz-client-token", "token");
+        rig.ok(token(rename("f", "g"))).await;
+        rig.ok(token(rename("f", "g"))).await;
+        assert_eq!(rig.error(token(rename("g", "h"))).await, "400 IdempotencyParameterMismatch");
+    });
+}

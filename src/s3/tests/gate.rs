@@ -1,0 +1,239 @@
+//! What s3s alone would let through, or ignore.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+
+#[test]
+fn a_url_for_an_upload_cannot_be_made_to_copy() {
+    with_rig(async |rig| {
+        rig.put("private", "secret").await;
+        let put = || Request::new("PUT /box/public");
+        for signed in [put().presigned(60), put().signed(), put().presigned_v2(60)] {
+            let in_header = signed.clone().header("x-amz-copy-source", "box/private");
+            let mut in_query = signed;
+            in_query.add_query("x-amz-copy-source=box/private");
+            for request in [in_header, in_query] {
+                assert_eq!(rig.send(request).await.status, 403);
+            }
+        }
+        // s3s leaves a value that is not UTF-8 out of the signature.
+        let hidden = put().presigned_v2(60).header("x-amz-meta-note", b"\xff");
+        assert_eq!(rig.error(hidden).await, "400 InvalidArgument");
+        // And, with version 2, a parameter that occurs twice.
+        let mut twice = put().presigned_v2(60);
+        twice.add_query("uploadId=1&uploadId=1");
+        assert_eq!(rig.error(twice).await, "400 InvalidArgument");
+        assert_eq!(rig.get("public").await, None);
+    });
+}
+
+#[test]
+fn headers_in_a_presigned_url_count() {
+    with_rig(async |rig| {
+        rig.ok(Request::new("PUT /box/a?x-amz-meta-by=me&x-id=PutObject").presigned(60)).await;
+        assert_eq!(rig.ok("HEAD /box/a").await.header("x-amz-meta-by"), "me");
+        let public = Request::new("PUT /box/a?x-amz-acl=public-read").presigned(60);
+        assert_eq!(rig.error(public).await, "501 NotImplemented");
+    });
+}
+
+#[test]
+fn a_body_is_not_read_for_a_form_or_a_stranger() {
+    with_rig(async |rig| {
+        let form =
+            Request::new("POST /box").header("content-type", "Multipart/Form-Data; boundary=x");
+        let stranger = Request::new("PUT /box/a").body("data").secret("guessed");
+        for (request, status) in [
+            (form.clone().anonymous(), 501),
+            (form, 501),
+            (stranger.clone().in_signed_chunks(2, None), 403),
+            (stranger, 403),
+        ] {
+            let request = request.build().map(|_| Box::pin(Untouchable) as crate::RequestBody);
+            assert_eq!(rig.service.answer(request).await.response.status(), status);
+        }
+    });
+}
+
+struct Untouchable;
+
+impl futures_core::Stream for Untouchable {
+    type Item = std::io::Result<bytes::Bytes>;
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<Self::Item>> {
+        panic!("the body was read");
+    }
+}
+
+#[test]
+fn what_is_not_supported_gets_501_and_changes_nothing() {
+    with_rig(async |rig| {
+        rig.put("a", "kept").await;
+        let settings = "acl cors encryption lifecycle object-lock policy tagging website";
+        let of_bucket = settings.split(' ').flat_map(|setting| {
+            ["GET", "PUT", "DELETE"].map(|method| format!("{method} /box?{setting}"))
+        });
+        let lines = [
+            "PUT /box?versioning",
+            "PUT /box/a?tagging",
+            "PUT /box/a?retention",
+            "PUT /box/a?append&position=4",
+            "PUT /box/a?partNumber=1",
+            "PUT /box/a?versionId=null",
+            "DELETE /box/a?tagging",
+            "DELETE /box/a?versionId=3",
+            "GET /box/a?acl",
+            "POST /box/a?restore",
+            "POST /box/a",
+            "PATCH /box/a",
+            "OPTIONS /box/a",
+            "DELETE /",
+        ];
+        let headers = [
+            ("x-amz-acl", "public-read"),
+            ("x-amz-grant-read", "id=somebody"),
+            ("x-amz-storage-class", "GLACIER"),
+            ("x-amz-tagging", "a=b"),
+            ("x-amz-server-side-encryption", "AES256"),
+            ("x-amz-object-lock-mode", "COMPLIANCE"),
+            ("x-amz-website-redirect-location", "/b"),
+            ("x-amz-rename-source", "b"),
+            ("x-amz-checksum-xxhash64", "AAAAAAAAAAA="),
+            ("x-amz-of-next-year", "1"),
+            ("content-range", "bytes 4-5/6"),
+            ("if-range", "\"etag\""),
+        ];
+        let puts = headers.map(|(name, value)| Request::new("PUT /box/a").header(name, value));
+        let others = [
+            Request::new("DELETE /box").header("if-match", "*"),
+            Request::new("POST /box/a?uploads").header("if-none-match", "*"),
+            Request::new("PUT /box/a?acl").header("x-amz-acl", "private").body("<Policy/>"),
+            Request::new("PUT /new").header("x-amz-bucket-object-lock-enabled", "true"),
+            Request::new("PUT /new")
+                .body("<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>"),
+        ];
+        let plain = of_bucket.map(Request::from).chain(lines.map(Request::new));
+        for request in plain.chain(puts).chain(others) {
+            let shown =
+                format!("{} {} {:?}", request.method, request.target, request.headers.last());
+            assert_eq!(rig.error(request).await, "501 NotImplemented", "{shown}");
+        }
+        assert_eq!(rig.get("a").await.unwrap(), "kept");
+        assert_eq!(rig.ok("GET /").await.all("Name"), ["box"]);
+    });
+}
+
+#[test]
+fn what_means_the_default_is_accepted() {
+    with_rig(async |rig| {
+        let put =
+            Request::new("PUT /box/a").header("x-amz-acl", "private").header("x-amz-tagging", "");
+        rig.ok(put.header("x-amz-storage-class", "STANDARD")).await;
+        rig.ok(Request::new("PUT /box/a?acl").header("x-amz-acl", "private")).await;
+        assert_eq!(rig.ok("GET /box/a?tagging&versionId=null").await.all("TagSet"), [""]);
+        let elsewhere = Request::new("GET /box/a").header("x-amz-expected-bucket-owner", "12");
+        assert_eq!(rig.error(elsewhere).await, "403 AccessDenied");
+    });
+}
+
+#[test]
+fn xml_is_limited_and_read_in_full() {
+    with_rig(async |rig| {
+        rig.put("a", "kept").await;
+        let object = "<Object><Key>a</Key></Object>";
+        let nested = format!("{}{}", "<Object>".repeat(50_000), "</Object>".repeat(50_000));
+        for content in [
+            &nested,
+            &object.repeat(1001),
+            "",
+            "<Object><Key><![CDATA[b]]>a</Key></Object>",
+            "<Object><Key>a</Key><OnlyOnSundays/></Object>",
+            "<Object><Key>b</Key><Key>a</Key></Object>",
+            "<Object><Key>&entity;a</Key></Object>",
+            "<Object><Key>a</Key>",
+        ] {
+            let request =
+                Request::new("POST /box?delete").body(format!("<Delete>{content}</Delete>"));
+            assert_eq!(rig.error(request).await, "400 MalformedXML", "{content:.80}");
+        }
+        let large = format!("<Delete>{object}{}</Delete>", " ".repeat(4 << 20));
+        let announced = Request::new("POST /box?delete").body(large);
+        let unannounced =
+            announced.clone().without("content-length").header("transfer-encoding", "chunked");
+        for request in [announced, unannounced] {
+            assert_eq!(rig.error(request).await, "400 MaxMessageLengthExceeded");
+        }
+        let long = format!("GET /box?prefix={}", "a".repeat(20_000));
+        assert_eq!(rig.error(long).await, "400 InvalidURI");
+        assert_eq!(rig.get("a").await.unwrap(), "kept");
+    });
+}
+
+/// Inputs of the fuzz target, from pieces that get far into the gate.
+fn request() -> impl Strategy<Value = Vec<u8>> {
+    let some = |pieces: &'static [&'static str], most| {
+        let piece = prop_oneof![9 => select(pieces).prop_map(str::to_owned), 1 => "[ -~é]{0,6}"];
+        prop::collection::vec(piece, 0..most)
+    };
+    let start =
+        select(&["PUT /box/a", "PUT /box", "POST /box", "GET /", "PUT /box/%ff", "PUT /a"][..]);
+    let query = some(
+        &[
+            "uploadId=1",
+            "partNumber=1",
+            "renameObject",
+            "append",
+            "x-amz-copy-source=box/b",
+            "AWSAccessKeyId=A&Expires=1800000100&Signature=x",
+            "X-Amz-Signature=0&X-Amz-Expires=9&X-Amz-SignedHeaders=host",
+            "X-Amz-Credential=A/20270115/x/s3/aws4_request",
+        ],
+        3,
+    );
+    let headers = some(
+        &[
+            "host: box.s3.test",
+            "content-length: 3",
+            "transfer-encoding: chunked",
+            "content-range: bytes 0-2/9",
+            "x-amz-rename-source: b",
+            "x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER\n\
+             x-amz-decoded-content-length: 3",
+            "x-amz-trailer: x-amz-checksum-crc32",
+            "authorization: AWS A:b\ndate: Fri, 15 Jan 2027 08:00:00 GMT",
+            "authorization: AWS4-HMAC-SHA256 Credential=A/20270115/x/s3/aws4_request, \
+             SignedHeaders=host;x-amz-date, Signature=0\nx-amz-date: 20270115T080000Z",
+        ],
+        4,
+    );
+    let body = some(
+        &[
+            "abc",
+            "3\r\nabc\r\n0\r\n",
+            "ffffffffffffffff\r\n",
+            "\r\n",
+            "x-amz-checksum-crc32:NSRBwg==\r\n",
+            "<Delete><Object><Key>",
+            "<CompleteMultipartUpload><Part>",
+        ],
+        4,
+    );
+    (start, query, headers, body).prop_map(|(start, query, headers, body)| {
+        let lines = [vec![format!("{start}?{}", query.join("&"))], headers].concat();
+        format!("{}\n\n{}", lines.join("\n"), body.concat()).into_bytes()
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn no_input_gets_past_the_gate(data in request()) {
+        crate::fuzzing::gate(&data);
+    }
+}

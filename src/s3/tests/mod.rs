@@ -1,0 +1,225 @@
+//! Tests against a sandbox cluster in virtual time. Only signatures have the time of the system,
+//! because s3s asks that.
+
+mod access;
+mod bodies;
+mod buckets;
+mod conditions;
+mod copies;
+mod gate;
+mod listings;
+mod multipart;
+mod objects;
+mod races;
+mod signer;
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::HeaderMap;
+use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, run};
+use jangada_files::{Access, AccessKey};
+use s3s::crypto::{Checksum, Md5};
+
+use crate::text::hex;
+use crate::{Body, Direction, Host, MAX_RESERVATION, Reservation, RootKey, Service};
+use signer::Request;
+
+/// The key that may do everything, and signs unless a test says otherwise.
+const ADMIN: &str = "ADMIN";
+
+/// Three servers with the empty bucket `box`, and a service in front of them.
+struct Rig {
+    sandbox: Sandbox,
+    native: Client,
+    host: Rc<TestHost>,
+    service: Service,
+}
+
+struct TestHost {
+    client: Client,
+    /// In bytes.
+    reserved: Rc<Cell<usize>>,
+    has_memory: Cell<bool>,
+    /// How many clients were asked for: each goes to the cluster once.
+    rounds: Cell<usize>,
+}
+
+struct Reserved(Rc<Cell<usize>>, usize);
+
+#[derive(Debug)]
+struct Reply {
+    operation: &'static str,
+    status: u16,
+    headers: HeaderMap,
+    /// `None` if the response has no `Content-Length`.
+    length: Option<u64>,
+    body: Vec<u8>,
+}
+
+fn root_key() -> RootKey {
+    RootKey::new(b"only for tests")
+}
+
+fn now() -> u64 {
+    time::OffsetDateTime::now_utc().unix_timestamp() as u64
+}
+
+fn with_rig(test: impl AsyncFnOnce(&Rig)) {
+    with_seed(0, test);
+}
+
+fn with_seed(seed: u64, test: impl AsyncFnOnce(&Rig)) {
+    let main = async {
+        let options = SandboxOptions { servers: 3, seed, ..SandboxOptions::default() };
+        let sandbox = Sandbox::start(options).unwrap();
+        let (host, service) = serve(&sandbox);
+        let rig = Rig { native: sandbox.client(), sandbox, host, service };
+        rig.add_key(ADMIN, &[("*", Access::Admin)]).await;
+        rig.ok(Request::new("PUT /box")).await;
+        test(&rig).await;
+        assert_eq!(rig.sandbox.violation(), None);
+        assert_eq!(rig.host.reserved.get(), 0, "memory is still reserved");
+    };
+    run(ClockKind::Virtual, main).unwrap();
+}
+
+/// A service with a client of its own, as another server has it.
+fn serve(sandbox: &Sandbox) -> (Rc<TestHost>, Service) {
+    let (client, has_memory) = (sandbox.client(), Cell::new(true));
+    let host = Rc::new(TestHost { client, reserved: Rc::default(), has_memory, rounds: 0.into() });
+    (Rc::clone(&host), Service::new(host, root_key(), &["s3.test".to_owned()]))
+}
+
+impl Rig {
+    async fn add_key(&self, id: &str, grants: &[(&str, Access)]) {
+        let mut key = AccessKey::new(id, root_key().check());
+        key.grants.extend(grants.iter().map(|(bucket, access)| ((*bucket).to_owned(), *access)));
+        self.native.add_access_key(key).await.unwrap();
+    }
+
+    async fn send(&self, request: impl Into<Request>) -> Reply {
+        Reply::of(&self.service, request.into()).await
+    }
+
+    /// Sends a request that must succeed.
+    async fn ok(&self, request: impl Into<Request>) -> Reply {
+        let reply = self.send(request).await;
+        assert!((200..300).contains(&reply.status), "{}: {}", reply.status, reply.text());
+        reply
+    }
+
+    /// Returns the status and the code of the error, as in `404 NoSuchKey`.
+    async fn error(&self, request: impl Into<Request>) -> String {
+        self.send(request).await.outcome()
+    }
+
+    /// Writes an object of `box`, and returns its ETag.
+    async fn put(&self, key: &str, content: impl AsRef<[u8]>) -> String {
+        let request = Request::new(&format!("PUT /box/{}", signer::encode(key))).body(content);
+        self.ok(request).await.header("etag").to_owned()
+    }
+
+    /// Reads an object of `box`.
+    async fn get(&self, key: &str) -> Option<String> {
+        let reply = self.send(Request::new(&format!("GET /box/{key}"))).await;
+        assert!(matches!(&*reply.outcome(), "200" | "404 NoSuchKey"), "{}", reply.text());
+        (reply.status == 200).then(|| reply.text())
+    }
+}
+
+impl Reply {
+    async fn of(service: &Service, request: Request) -> Self {
+        let answer = service.answer(request.build()).await;
+        let (parts, body) = answer.response.into_parts();
+        let (length, body) = match body {
+            Body::None => (None, Vec::new()),
+            Body::Omitted(length) => (Some(length), Vec::new()),
+            Body::Full(bytes) => (Some(bytes.len() as u64), bytes.into()),
+            Body::Stream(length, mut stream) => {
+                let mut body = Vec::new();
+                while let Some(piece) = poll_fn(|context| stream.as_mut().poll_next(context)).await
+                {
+                    body.extend_from_slice(&piece.unwrap());
+                }
+                assert_eq!(body.len() as u64, length);
+                (Some(length), body)
+            }
+        };
+        let (operation, status) = (answer.operation, parts.status.as_u16());
+        Self { operation, status, headers: parts.headers, length, body }
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// Empty if there is none.
+    fn header(&self, name: &str) -> &str {
+        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
+    }
+
+    /// The contents of all elements with this name.
+    fn all(&self, element: &str) -> Vec<String> {
+        let (text, close) = (self.text(), format!("</{element}>"));
+        let content = |rest: &str| rest.split_once(&close).unwrap().0.to_owned();
+        text.split(&format!("<{element}>")).skip(1).map(content).collect()
+    }
+
+    /// The content of the first element with this name; empty if there is none.
+    fn one(&self, element: &str) -> String {
+        self.all(element).into_iter().next().unwrap_or_default()
+    }
+
+    fn outcome(&self) -> String {
+        let code = if self.status >= 400 { self.one("Code") } else { String::new() };
+        format!("{} {code}", self.status).trim().to_owned()
+    }
+}
+
+impl Host for TestHost {
+    fn reader(&self) -> Client {
+        self.rounds.set(self.rounds.get() + 1);
+        self.client.clone()
+    }
+
+    fn writer(&self) -> Option<Client> {
+        Some(self.reader())
+    }
+
+    fn reserve(
+        &self,
+        _: Direction,
+        bytes: usize,
+    ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
+        assert!((1..=MAX_RESERVATION).contains(&bytes));
+        self.reserved.set(self.reserved.get() + bytes);
+        let reserved: Reservation = Box::new(Reserved(Rc::clone(&self.reserved), bytes));
+        Box::pin(std::future::ready(self.has_memory.get().then_some(reserved)))
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_secs(now())
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - self.1);
+    }
+}
+
+/// The ETag of a content that was sent whole.
+fn etag_of(content: impl AsRef<[u8]>) -> String {
+    format!("\"{}\"", hex(&Md5::checksum(content.as_ref())))
+}
+
+/// Bytes in which a shift or a swap would show.
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new().update(&length.to_le_bytes()).finalize_xof().fill(&mut bytes);
+    bytes
+}
