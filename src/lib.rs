@@ -117,11 +117,11 @@ pub mod blackbox {
 /// [`jangada_client`] has the introduction.
 pub mod client {
     pub use jangada_client::{
-        Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client, ClusterLevel,
-        Content, DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error, FileInfo, FileList,
-        Holder, Lock, Member, MemberLevel, Membership, NewMember, Options, Precondition, Priority,
-        Progress, ReadOptions, Refusal, Renamed, RestoreSummary, Status, Watch, for_each,
-        read_token, run,
+        AccessKey, Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client,
+        ClusterLevel, Content, DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error,
+        FileInfo, FileList, Holder, KeyRequest, Lock, Member, MemberLevel, Membership, NewMember,
+        Options, Precondition, Priority, Progress, ReadOptions, Refusal, Renamed, RestoreSummary,
+        Status, Watch, for_each, read_token, run,
     };
 }
 

@@ -60,6 +60,7 @@ mod error;
 mod files;
 mod guard;
 mod ipv6;
+mod keys;
 mod level;
 mod locks;
 mod probe;
@@ -80,6 +81,8 @@ pub use files::{FileList, Precondition};
 pub use guard::Lock;
 pub use watch::Watch;
 
+#[doc(inline)]
+pub use api::{AccessKey, KeyRequest};
 #[doc(inline)]
 pub use api::{
     Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, File as FileInfo, Holder, Member,

@@ -42,6 +42,6 @@ impl Config {
             (None, Some(files)) => files.cluster()?,
             _ => cluster,
         };
-        check_listeners(settings, &Credentials::load(self, cluster.unwrap_or_default())?)
+        check_listeners(self, &Credentials::load(self, cluster.unwrap_or_default())?)
     }
 }

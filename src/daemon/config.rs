@@ -7,6 +7,7 @@
 
 mod pod;
 mod portable;
+mod s3;
 mod values;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
 use uuid::Uuid;
 
+pub use s3::S3Settings;
 use values::{
     blackbox_bytes, hosts, log_format, origins, path, positive, positive_duration, positive_u32,
     scrub_period, size, timeouts, uuid, whole, workers,
@@ -182,6 +184,33 @@ pub const KEYS: &[Key] = &[
         Some("15s"),
     ),
     key(
+        "s3",
+        "ADDR",
+        "The address to listen on for S3 clients, or with `pod` just its port; needs `s3-secret`",
+        Some("off"),
+    ),
+    key(
+        "s3-secret",
+        "FILE",
+        "A file with 32 or more random characters, from which the secrets of access keys derive; \
+         must be the same on all servers",
+        None,
+    ),
+    key(
+        "s3-domains",
+        "NAME,...",
+        "Domains below which a host name is a bucket: `s3.example.org` for `BUCKET.s3.example.org`",
+        Some(""),
+    ),
+    key(
+        "s3-cert",
+        "FILE",
+        "A certificate for the S3 port from any authority, followed by its intermediate ones \
+         [default: that of the HTTP port, if it has one]",
+        None,
+    ),
+    key("s3-key", "FILE", "The private key of that certificate", None),
+    key(
         "election-timeout",
         "MIN..MAX",
         "How long to wait for a leader before starting an election; drawn from this range each \
@@ -272,11 +301,13 @@ pub struct Config {
     pub founders: Vec<ServerId>,
     /// A file with the number of servers, if the members are to follow it.
     pub replicas_file: Option<PathBuf>,
+    /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
+    pub s3: Option<S3Settings>,
 }
 
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
-        Self { settings, https: None, founders: Vec::new(), replicas_file: None }
+        Self { settings, https: None, founders: Vec::new(), replicas_file: None, s3: None }
     }
 }
 
@@ -476,15 +507,15 @@ impl Layers {
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
         self.required("portable", boolean)?;
-        let secure = settings.http_settings.secure;
+        let (secure, s3) = (settings.http_settings.secure, self.s3()?);
         let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
                 return Err(ConfigError::https_without_certificate());
             }
-            (None, None) => return Ok(Config { founders, replicas_file, ..settings.into() }),
+            (None, None) => return Ok(Config { founders, replicas_file, s3, ..settings.into() }),
             (Some(certificate), Some(key)) if secure => {
                 let https = Some(IdentityFiles { certificate, key });
-                return Ok(Config { https, founders, replicas_file, ..settings.into() });
+                return Ok(Config { https, founders, replicas_file, s3, ..settings.into() });
             }
             (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
             _ => "`https-cert` and `https-key` must be given together",
@@ -502,10 +533,12 @@ impl Layers {
             let why = "this program does not support `founders` and `replicas-file`";
             return Err(ConfigError(why.to_owned()));
         }
-        match config.https {
-            None => Ok(config.settings),
-            Some(_) => Err(ConfigError("this program does not support `https-cert`".to_owned())),
-        }
+        let unsupported = match (config.https, config.s3) {
+            (None, None) => return Ok(config.settings),
+            (Some(_), _) => "https-cert",
+            (_, Some(_)) => "s3",
+        };
+        Err(ConfigError(format!("this program does not support `{unsupported}`")))
     }
 
     fn basic_settings(&self) -> Result<Settings, ConfigError> {

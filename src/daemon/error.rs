@@ -33,6 +33,15 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
+    /// It cannot listen for S3 clients.
+    #[error("cannot serve S3 at {address}: {error}")]
+    #[non_exhaustive]
+    S3 {
+        /// The address.
+        address: String,
+        /// The system's error.
+        error: io::Error,
+    },
     /// The name at which it is to listen does not lead to this machine.
     #[error("cannot listen at {address}: {error}; correct the name, or listen at an address")]
     #[non_exhaustive]
@@ -93,7 +102,7 @@ impl ServerError {
             Self::Config(_) | Self::Tls(_) => 2,
             Self::Directory(_) => 3,
             Self::Storage { error, .. } if error.needs_operator() => 3,
-            Self::Peers(_) | Self::Http { .. } | Self::Name { .. } => 4,
+            Self::Peers(_) | Self::Http { .. } | Self::S3 { .. } | Self::Name { .. } => 4,
             Self::Storage { .. } => 5,
         }
     }

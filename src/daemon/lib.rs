@@ -13,6 +13,7 @@ mod bootstrap;
 mod check;
 pub mod config;
 mod error;
+mod foreign_keys;
 mod founding;
 mod grace_period;
 mod health;

@@ -2,8 +2,8 @@
 //!
 //! | folder | for | has |
 //! |---|---|---|
-//! | `1`, `2`, ... | one machine each | `N.toml`, `ca.pem`, `serverN.pem`, `serverN.key`, `tokens` |
-//! | `client` | clients | `endpoints`, `ca.pem`, `admin.token`, `metrics.token` |
+//! | `1`, `2`, ... | one machine each | `N.toml`, `ca.pem`, `serverN.pem`, `serverN.key`, `tokens`, `s3-secret` |
+//! | `client` | clients | `endpoints`, `ca.pem`, `admin.token`, `metrics.token`, `s3-endpoints` |
 //! | `authority` | whoever makes certificates later | `ca.pem`, `ca.key` |
 //!
 //! None has a data directory, which would be as new in every copy: the setting `founders` lets a
@@ -22,12 +22,16 @@ use jangada::raft::ServerId;
 use uuid::Uuid;
 
 use super::folder::Shape;
-use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, at, joined, own_name, quote_path, say};
+use super::{
+    DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, own_name, quote_path, s3,
+    say,
+};
 use crate::cli::token;
 
 const AUTHORITY: &str = "authority";
 const CLIENT: &str = "client";
 const ENDPOINTS: &str = "endpoints";
+const S3_ENDPOINTS: &str = "s3-endpoints";
 const CA: &str = "ca.pem";
 const TOKENS: &str = "tokens";
 const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
@@ -35,7 +39,7 @@ const MAX_ENDPOINTS_BYTES: u64 = 64 << 10;
 #[derive(Args)]
 pub(super) struct Arguments {
     /// The name or address of each server's machine. With `:PORT`, the server has that port for
-    /// HTTP, and PORT + 1000 for other servers
+    /// HTTP, PORT + 1000 for other servers, and with --s3 PORT + 500 for S3
     #[arg(value_name = "HOST,HOST,...", required = true)]
     hosts: Vec<String>,
     /// A further name in every server's certificate, such as that of a load balancer; may be
@@ -87,10 +91,13 @@ impl Machine {
     }
 
     fn addresses_at(&self, host: &str) -> [String; 2] {
-        [self.http, self.http + PEER_PORT_OFFSET].map(|port| match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        })
+        [0, PEER_PORT_OFFSET].map(|offset| self.address(host, offset))
+    }
+
+    /// Its port that is this far above the one for HTTP, at a host.
+    fn address(&self, host: &str, offset: u16) -> String {
+        let port = self.http + offset;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
     /// Where it listens: at all addresses, because the one that others use may be a router's, and
@@ -105,7 +112,11 @@ impl Machine {
     }
 }
 
-fn machines(lists: &[String], base: u16) -> Result<Vec<Machine>> {
+fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
+    let addresses = |it: &Machine| {
+        let of_s3 = s3.then(|| it.address(&it.host, S3_PORT_OFFSET));
+        Vec::from_iter(it.addresses().into_iter().chain(of_s3))
+    };
     let hosts: Vec<_> = lists.iter().flat_map(|list| jangada_text::list(list)).collect();
     if !(1..=ServerId::MAX_NUMBER).contains(&(hosts.len() as u64)) {
         return Err(format!("name from 1 to {} machines", ServerId::MAX_NUMBER));
@@ -113,8 +124,8 @@ fn machines(lists: &[String], base: u16) -> Result<Vec<Machine>> {
     let mut machines: Vec<Machine> = Vec::new();
     for (number, host) in (1..).zip(hosts) {
         let machine = Machine::parse(host, number, base)?;
-        for address in machine.addresses() {
-            if let Some(other) = machines.iter().find(|it| it.addresses().contains(&address)) {
+        for address in addresses(&machine) {
+            if let Some(other) = machines.iter().find(|it| addresses(it).contains(&address)) {
                 return Err(format!("{} and {} cannot both be at {address}", other.id, machine.id));
             }
         }
@@ -129,18 +140,20 @@ struct Plan<'a> {
     cluster: Uuid,
     machines: Vec<Machine>,
     insecure: bool,
+    s3: bool,
 }
 
 pub(super) fn run(arguments: &Arguments, dir: &Path, shape: Shape) -> Result {
     if shape.servers.is_some() {
         return Err("there is one server for each host: leave out --servers".to_owned());
     }
-    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT))?;
+    let machines = machines(&arguments.hosts, shape.port.unwrap_or(DEFAULT_PORT), shape.s3)?;
     let plan = Plan {
         more_hosts: &arguments.more_hosts,
         cluster: Uuid::new_v4(),
         machines,
         insecure: shape.insecure,
+        s3: shape.s3,
     };
     // A failure leaves nothing that would be in the way of the next attempt.
     fs::create_dir_all(dir).map_err(at(dir))?;
@@ -172,9 +185,17 @@ fn publish(draft: &Path, dir: &Path) -> Result {
 impl Plan<'_> {
     fn write(&self, dir: &Path) -> Result {
         let scheme = if self.insecure { "http" } else { "https" };
-        let url = |machine: &Machine| format!("{scheme}://{}", machine.addresses()[0]);
-        let endpoints = joined(self.machines.iter().map(url), ",");
-        write(&dir.join(CLIENT), ENDPOINTS, &format!("{endpoints}\n"))?;
+        let endpoints = |name, offset| {
+            let url = |it: &Machine| format!("{scheme}://{}", it.address(&it.host, offset));
+            write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
+        };
+        endpoints(ENDPOINTS, 0)?;
+        if self.s3 {
+            endpoints(S3_ENDPOINTS, S3_PORT_OFFSET)?;
+            let secret = s3::draw_secret();
+            let give = |it: &Machine| write(&dir.join(it.folder()), s3::SECRET, &secret);
+            self.machines.iter().try_for_each(give)?;
+        }
         for machine in &self.machines {
             let (folder, name) = (dir.join(machine.folder()), format!("{}.toml", machine.id.0));
             write(&folder, &name, &self.settings(machine))?;
@@ -222,6 +243,11 @@ impl Plan<'_> {
             true => "insecure = true\nhttp-open = true",
             false => "tls = \".\"\nhttps = true\ntokens = \"tokens\"",
         };
+        let s3 = self.s3.then(|| {
+            let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
+            format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", s3::SECRET)
+        });
+        let s3 = s3.unwrap_or_default();
         format!(
             "# `jangada serve --help` describes every setting.\n\
              id = {id}\n\
@@ -233,7 +259,8 @@ impl Plan<'_> {
              http = \"{http}\"\n\
              advertise-http = \"{advertise_http}\"\n\
              peers = [{peers}]\n\
-             {security}\n"
+             {security}\n\
+             {s3}"
         )
     }
 
@@ -271,6 +298,9 @@ impl Plan<'_> {
             format!("  eval \"$({jangada} cluster env --dir {client})\""),
             format!("  {jangada} status"),
         ]);
+        if self.s3 {
+            lines.push(format!("  eval \"$({jangada} key create admin --admin '*')\"    # for S3"));
+        }
         lines.join("\n")
     }
 }
@@ -291,11 +321,19 @@ fn write(folder: &Path, name: &str, text: &str) -> Result {
 pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, String)>>> {
     let mut folders = [dir.to_owned(), dir.join(CLIENT)].into_iter();
     let Some(folder) = folders.find(|it| it.join(ENDPOINTS).is_file()) else { return Ok(None) };
-    let path = folder.join(ENDPOINTS);
-    let endpoints = jangada_text::read(&path, MAX_ENDPOINTS_BYTES);
-    let endpoints = endpoints.map_err(|error| format!("{}: {error}", path.display()))?;
-    let mut variables = vec![("JANGADA_ENDPOINTS", joined(jangada_text::list(&endpoints), ","))];
-    for (variable, name) in [("JANGADA_CACERT", CA), ("JANGADA_TOKEN_FILE", "admin.token")] {
+    let urls = |name| -> Result<Vec<String>> {
+        let path = folder.join(name);
+        let text = jangada_text::read(&path, MAX_ENDPOINTS_BYTES);
+        let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(jangada_text::list(&text).map(String::from).collect())
+    };
+    let mut variables = vec![("JANGADA_ENDPOINTS", urls(ENDPOINTS)?.join(","))];
+    let mut files = vec![("JANGADA_CACERT", CA), ("JANGADA_TOKEN_FILE", "admin.token")];
+    if folder.join(S3_ENDPOINTS).is_file() {
+        variables.extend(s3::addresses(&urls(S3_ENDPOINTS)?));
+        files.push(("AWS_CA_BUNDLE", CA));
+    }
+    for (variable, name) in files {
         let path = Some(folder.join(name)).filter(|path| path.is_file());
         variables.extend(path.map(|path| (variable, path.display().to_string())));
     }
@@ -307,7 +345,7 @@ mod tests {
     use super::*;
 
     fn parse(list: &str) -> Result<Vec<String>> {
-        let machines = machines(&[list.to_owned()], 3000)?;
+        let machines = machines(&[list.to_owned()], 3000, true)?;
         Ok(machines
             .iter()
             .map(|it| format!("{} {}", it.addresses()[0], it.listening_host()))
@@ -331,6 +369,7 @@ mod tests {
             assert!(parse(wrong).unwrap_err().contains("is not a machine"), "{wrong}");
         }
         assert_eq!(parse("a:1,A:1001").unwrap_err(), "S1 and S2 cannot both be at a:1001");
+        assert_eq!(parse("a:1,a:501").unwrap_err(), "S1 and S2 cannot both be at a:501");
         assert!(parse(",").is_err() && parse(&"a,".repeat(100)).is_err());
     }
 }

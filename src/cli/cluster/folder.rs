@@ -6,7 +6,8 @@
 //! | `1`, `2`, ... | a [`ServerFolder`] each |
 //! | `tls` | the authority, and the certificates of the servers and of the console |
 //! | `up` | the process ID of `jangada cluster up`, which has locked it |
-//! | `.lock` | locked by the process that founds the cluster |
+//! | `.lock` | locked by the process that founds the cluster, or sets up S3 |
+//! | `s3-secret`, `s3-key.json` | with S3: the secret of the servers, and the key of `env` |
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,7 +24,7 @@ use jangada::raft::ServerId;
 use jangada_console::fleet::ServerFolder;
 use uuid::Uuid;
 
-use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, at, joined, say};
+use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, s3, say};
 
 const FOUNDED: &str = "cluster";
 const FOUNDING: &str = "founding";
@@ -36,6 +37,8 @@ pub(super) struct Shape {
     pub(super) servers: Option<u16>,
     pub(super) port: Option<u16>,
     pub(super) insecure: bool,
+    /// Unlike the others, this can be added to an existing cluster.
+    pub(super) s3: bool,
 }
 
 impl Shape {
@@ -87,13 +90,17 @@ impl Folder {
     pub(super) fn open_or_found(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
         if !Self::exists(path) {
             fs::create_dir_all(path).map_err(at(path))?;
-            let lock = File::create(path.join(".lock")).map_err(at(path))?;
-            lock.lock().map_err(at(path))?;
+            let _alone = lock(path)?;
             if !Self::exists(path) {
                 found(path, shape, program)?;
             }
         }
-        Self::open(path, shape)
+        let folder = Self::open(path, shape)?;
+        if shape.s3 {
+            let _alone = lock(path)?;
+            s3::turn_on(path, &folder.servers)?;
+        }
+        Ok(folder)
     }
 
     /// A flag that does not describe this cluster, and what does.
@@ -103,7 +110,7 @@ impl Folder {
             let plural = if count == 1 { "" } else { "s" };
             return Some(("--servers", format!("has {count} server{plural}")));
         }
-        let Settings { id, http, tls, .. } = written(self.servers.first()?).ok()?;
+        let Settings { id, http, tls, .. } = written(self.servers.first()?).ok()?.settings;
         if shape.port.is_some_and(|port| !http.ends_with(&format!(":{}", u64::from(port) + id.0))) {
             return Some(("--port", format!("has {id} at {http}")));
         }
@@ -124,7 +131,11 @@ impl Folder {
     /// was founded, but the folder may have been moved or copied since.
     pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
         let mut paths = vec![("data", server.data())];
-        let tls = written(server).ok().and_then(|settings| settings.tls);
+        let (tls, s3) = written(server).map_or((None, None), |it| (it.settings.tls, it.s3));
+        let secret = self.path.join(s3::SECRET);
+        if s3.is_some_and(|s3| s3.secret.ends_with(s3::SECRET)) && secret.exists() {
+            paths.push(("s3-secret", secret));
+        }
         if tls.is_some_and(|files| files.authority.ends_with("tls/ca.pem")) {
             paths.push(("tls", self.path.join(TLS)));
         }
@@ -154,20 +165,28 @@ pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
 
 /// Where a server serves HTTP.
 pub(super) fn url(server: &ServerFolder) -> Result<String> {
-    Ok(format!("http://{}", written(server)?.http))
+    Ok(format!("http://{}", written(server)?.settings.http))
 }
 
 /// The settings in the file of a server.
-fn written(server: &ServerFolder) -> Result<Settings> {
+pub(super) fn written(server: &ServerFolder) -> Result<Config> {
     let layers = Layers::new(&BTreeMap::new(), |_| None, Some(&server.config()));
-    let config = layers.and_then(|layers| layers.config());
-    Ok(config.map_err(|error| error.to_string())?.settings)
+    layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
+}
+
+/// Waits until no other process sets up the cluster, and keeps them out while the file is open.
+pub(super) fn lock(path: &Path) -> Result<File> {
+    let file = File::create(path.join(".lock")).map_err(at(path))?;
+    file.lock().map(|()| file).map_err(at(path))
 }
 
 fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     make_room(path)?;
     // Before anything is written that would contradict another --port.
     shape.numbers().flat_map(|number| shape.ports(number)).try_for_each(ensure_free)?;
+    if shape.s3 {
+        shape.numbers().try_for_each(|it| ensure_free(shape.ports(it)[0] + S3_PORT_OFFSET))?;
+    }
     let (cluster, founding) = (Uuid::new_v4(), path.join(FOUNDING));
     fs::write(&founding, format!("{cluster}\n")).map_err(at(&founding))?;
     let security = if shape.insecure {
@@ -180,8 +199,9 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     let addresses = |number| shape.ports(number).map(|port| format!("127.0.0.1:{port}"));
     let peers: Vec<_> = shape.numbers().map(|it| format!("{it}={}", addresses(it)[1])).collect();
     let voters = joined(shape.numbers(), ",");
+    let server = |number: u16| ServerFolder::new(path, ServerId(number.into()));
     for number in shape.numbers() {
-        let server = ServerFolder::new(path, ServerId(number.into()));
+        let server = server(number);
         init(program, &server, cluster, &voters)?;
         let ([http, listen], config) = (addresses(number), server.config());
         let more = format!("cluster = \"{cluster}\"\n{security}\n");
@@ -190,6 +210,9 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
             .and_then(|()| sync(&config))
             .and_then(|()| sync(server.path()))
             .map_err(at(&config))?;
+    }
+    if shape.s3 {
+        s3::turn_on(path, &shape.numbers().map(server).collect::<Vec<_>>())?;
     }
     // If a power failure undid this, the next start would take the data for an unfinished founding.
     let renamed = sync(&founding).and_then(|()| fs::rename(&founding, path.join(FOUNDED)));
@@ -212,7 +235,7 @@ fn make_room(path: &Path) -> Result {
     Ok(())
 }
 
-fn ensure_free(port: u16) -> Result {
+pub(super) fn ensure_free(port: u16) -> Result {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(drop).map_err(|error| {
         format!(
             "cannot listen on port {port}: {error}. If a cluster runs there already, name its \

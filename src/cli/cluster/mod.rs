@@ -4,6 +4,7 @@ mod create;
 mod folder;
 mod node;
 mod processes;
+mod s3;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -22,7 +23,8 @@ const EXAMPLES: &str = "\
 Examples:
   jangada cluster up                  five servers; HTTP on 127.0.0.1:3001 to 3005
   jangada cluster up --servers 1      one durable server
-  eval \"$(jangada cluster env)\"       tells the client commands where they are
+  jangada cluster up --s3             with S3, on 127.0.0.1:3501 to 3505
+  eval \"$(jangada cluster env)\"       tells clients where they are
   jangada cluster node 3              server 3 of five, in this terminal
   jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --dir prod
                                       a folder for each machine, and one for clients
@@ -33,6 +35,8 @@ const DEFAULT_DIR: &str = "cluster";
 const DEFAULT_PORT: u16 = 3000;
 /// How far a server's port for other servers is above its port for HTTP.
 const PEER_PORT_OFFSET: u16 = 1000;
+/// The same for its port for S3.
+const S3_PORT_OFFSET: u16 = 500;
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -54,6 +58,9 @@ pub(crate) struct Arguments {
     /// Give a new cluster no certificates and no tokens
     #[arg(long, global = true)]
     insecure: bool,
+    /// Serve S3, too, 500 above the port for HTTP; the cluster keeps that for later starts
+    #[arg(long, global = true)]
+    s3: bool,
     /// The name of the script that wraps this command, for messages
     #[arg(long, global = true, hide = true)]
     script: Option<String>,
@@ -110,7 +117,8 @@ impl Arguments {
                 "settings cannot name {dir}, which is not UTF-8: name another --dir"
             ));
         }
-        let shape = Shape { servers: self.count, port: self.port, insecure: self.insecure };
+        let shape =
+            Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
         match &self.verb {
             Verb::Up => processes::up(&dir, shape, &self.program()?, &self.next_steps(&dir)),
@@ -123,7 +131,11 @@ impl Arguments {
             }
             Verb::Env => print_exports(&match create::client_variables(&dir)? {
                 Some(variables) => variables,
-                None => vec![("JANGADA_ENDPOINTS", open()?.endpoints()?)],
+                None => {
+                    let folder = open()?;
+                    let of_s3 = jangada::client::run(s3::variables(&folder))?;
+                    [vec![("JANGADA_ENDPOINTS", folder.endpoints()?)], of_s3].concat()
+                }
             }),
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
             Verb::Create(arguments) => create::run(arguments, &dir, shape),
@@ -142,19 +154,24 @@ impl Arguments {
             return format!(" {script} status --dir {dir}");
         }
         let jangada = own_name();
+        let s3 = if self.s3 { "\n  aws s3 mb s3://notes" } else { "" };
         format!(
             "\n  eval \"$({jangada} cluster env --dir {dir})\"\
              \n  echo hello | {jangada} put - hello.txt\
-             \n  {jangada} cat hello.txt\
+             \n  {jangada} cat hello.txt{s3}\
              \n  {jangada} cluster status --dir {dir}"
         )
     }
 }
 
+/// The lines that set variables in a shell.
+pub(super) fn exports(variables: &[(&str, String)]) -> String {
+    variables.iter().map(|(name, value)| format!("export {name}={}\n", quote(value))).collect()
+}
+
 /// Prints variables for a shell, byte for byte.
 fn print_exports(variables: &[(&str, String)]) -> Result {
-    let line = |(name, value): &(&str, String)| format!("export {name}={}\n", quote(value));
-    let lines: String = variables.iter().map(line).collect();
+    let lines = exports(variables);
     print_result(lines.as_bytes()).map_err(|error| format!("standard output: {error}"))
 }
 

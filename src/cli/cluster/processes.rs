@@ -19,16 +19,16 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::folder::{Folder, Shape, url};
-use super::{Result, at, say};
+use super::{Result, at, s3, say};
 use crate::cli::print_error;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often `up` looks whether `down` has ended the cluster.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-const UP: &str = "up";
+pub(super) const UP: &str = "up";
 
 /// A server, and the process that this command has started for it.
 struct Process<'a> {
@@ -83,7 +83,9 @@ impl<'a> Process<'a> {
                 return Err(format!("{id} did not start; its whole log is in {}", log.display()));
             };
             if self.child.is_none() || self.server.has_announced() {
-                say(format_args!("{id} serves {} (pid {pid})", url(self.server)?));
+                let s3 = s3::url_of(self.server)?.map(|url| format!(" and S3 at {url}"));
+                let (url, s3) = (url(self.server)?, s3.unwrap_or_default());
+                say(format_args!("{id} serves {url}{s3} (pid {pid})"));
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -121,6 +123,11 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             all.iter_mut().try_for_each(|process| process.start(&folder, program))?;
             for process in &mut all {
                 process.wait_until_serving().await?;
+            }
+            // So that `env` has the key at hand, also while servers are down. Without it, the
+            // servers still have to run: the cure may be to raise their feature level.
+            if let Err(why) = s3::variables(&folder).await {
+                print_error(&why);
             }
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
             while is_claimed() {

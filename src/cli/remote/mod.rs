@@ -5,6 +5,7 @@ mod cluster;
 mod failure;
 mod files;
 mod folder;
+pub(super) mod keys;
 pub(super) mod lock;
 mod options;
 mod screen;
@@ -88,6 +89,11 @@ pub(crate) enum Remote {
         #[command(subcommand)]
         command: Member,
     },
+    /// Make, list or revoke access keys for S3.
+    Key {
+        #[command(subcommand)]
+        command: keys::Key,
+    },
     /// Transfer the leadership to another server.
     Transfer(WithOptions<cluster::Transfer>),
     /// Make the servers take snapshots.
@@ -161,6 +167,9 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Member { command: Member::Add(with) } => with.run(),
         Remote::Member { command: Member::Remove(with) } => with.run(),
         Remote::Member { command: Member::Set(with) } => with.run(),
+        Remote::Key { command: keys::Key::Create(with) } => with.run(),
+        Remote::Key { command: keys::Key::List(with) } => with.run(),
+        Remote::Key { command: keys::Key::Revoke(with) } => with.run(),
         Remote::Transfer(with) => with.run(),
         Remote::Snapshot(with) => with.run(),
         Remote::Upgrade(with) => with.run(),

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod files;
+mod keys;
 mod level;
 mod locks;
 
@@ -10,5 +11,6 @@ pub use files::{
     Appended, ChangeEvent, FILES, File, Page, Renamed, Stat, Version, encode, encode_path, etag,
     file_location, file_target, without_verbatim,
 };
+pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW};

@@ -81,6 +81,9 @@ impl Layers {
                 self.0.insert(key, (value, "from `pod`".to_owned()));
             }
         }
+        if let Some((port, _)) = self.0.get_mut("s3").filter(|(it, _)| it.parse::<u16>().is_ok()) {
+            *port = format!("{everywhere}:{port}");
+        }
     }
 }
 

@@ -22,7 +22,7 @@ pub fn toml_string(text: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
-fn is_word(text: &str, word: &str) -> bool {
+pub(super) fn is_word(text: &str, word: &str) -> bool {
     trim(text).eq_ignore_ascii_case(word)
 }
 

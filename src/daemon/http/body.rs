@@ -79,16 +79,21 @@ impl Body {
                           file, or append";
             return Err(Problem::new(Code::BadHeader, detail));
         }
-        let length = content_length(headers);
-        let limits = Limits { body: limits.body.min(limit), ..limits.clone() };
-        if let Some(length) = length
-            && length > limits.body
-        {
-            return Err(too_large(limits.body));
+        let mut body = Self::raw(request, payload, limits);
+        body.limits.body = limits.body.min(limit);
+        match body.length {
+            Some(length) if length > body.limits.body => Err(too_large(body.limits.body)),
+            _ => Ok(body),
         }
+    }
+
+    /// The body of a request, of any size and whatever its headers say. Only its time is limited.
+    pub(super) fn raw(request: &HttpRequest, payload: Payload, limits: &Limits) -> Self {
+        let length = content_length(request.headers());
+        let limits = Limits { body: u64::MAX, ..limits.clone() };
         let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
         let (began, rest) = (Instant::now(), Bytes::new());
-        Ok(Self { payload, length, limits, began, read: 0, rest, requests })
+        Self { payload, length, limits, began, read: 0, rest, requests }
     }
 
     /// The body of a request that writes or appends a content.
@@ -174,7 +179,7 @@ impl Body {
     }
 
     /// Waits for the next piece, of any size; `None` at the end.
-    async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub(super) async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
         // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
         if self.read > 0 && self.length == Some(self.read) {
             return Ok(None);

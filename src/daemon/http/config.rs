@@ -6,6 +6,7 @@ use std::time::Duration;
 use jangada_net::tls::Https;
 use jangada_raft::ServerId;
 
+use super::s3::S3Port;
 use super::tokens::Tokens;
 
 /// The configuration of the HTTP server.
@@ -21,6 +22,8 @@ pub(crate) struct Config {
     pub(crate) origins: Vec<String>,
     /// The tokens of clients. Without them everyone may do everything.
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The S3 port, if there is one.
+    pub(crate) s3: Option<Arc<S3Port>>,
     pub(crate) workers: usize,
     /// Limits on size, number and time.
     pub(crate) limits: Limits,

@@ -51,6 +51,8 @@ pub(super) struct Connection {
     /// The problem that is being sent, in place of a bare response of actix-web or because the
     /// headers are too large.
     replacement: Bytes,
+    /// Writes such a problem for the clients of this port, and for `HEAD` or not.
+    pub(super) word_problem: fn(&Problem, bool) -> Bytes,
     _permit: ConnectionPermit,
 }
 
@@ -154,6 +156,7 @@ impl Connection {
             system_timeout: limits.silence,
             arriving: Arriving::default(),
             replacement: Bytes::new(),
+            word_problem: Problem::to_raw_response,
             _permit: permit,
         }
     }
@@ -440,7 +443,7 @@ impl AsyncRead for Connection {
                         true => Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE),
                         false => Problem::new(Code::UriTooLong, "the URL is too long"),
                     };
-                    this.replacement = problem.to_raw_response(this.arriving.is_head);
+                    this.replacement = (this.word_problem)(&problem, this.arriving.is_head);
                 }
             } else if this.requests.is_watch.get() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
@@ -471,7 +474,7 @@ impl AsyncWrite for Connection {
             && let Some(problem) = problem_for_bare_response(buffer)
         {
             // actix-web only flushes after this. That sends the replacement.
-            this.replacement = problem.to_raw_response(this.arriving.is_head);
+            this.replacement = (this.word_problem)(&problem, this.arriving.is_head);
             return Poll::Ready(Ok(buffer.len()));
         }
         ready!(this.poll_replacement(context))?;

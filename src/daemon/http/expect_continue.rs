@@ -2,9 +2,11 @@
 //!
 //! The request is handled like any other, and `100 Continue` is sent when the handler begins to
 //! read the body. If it responds earlier, for example with an error, that response is sent instead.
+//! A request without a body always gets `100 Continue`: boto3 would otherwise take the status of its
+//! response for that of the next one, too.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -36,9 +38,11 @@ pub(super) fn start<S>(
 where
     S: Service<Request, Future = ResponseFuture>,
 {
-    let wanted = Rc::new(Cell::new(false));
     let payload = request.take_payload();
-    let has_body = !matches!(payload, Payload::None);
+    if matches!(payload, Payload::None) {
+        return Box::pin(ready(Ok(request)));
+    }
+    let wanted = Rc::new(Cell::new(false));
     let lazy = LazyPayload { payload, wanted: Rc::clone(&wanted) };
     *request.payload() = Payload::Stream { payload: Box::pin(lazy) };
     let mut response = app.call(request);
@@ -51,7 +55,7 @@ where
         .await;
         match early {
             Some(Ok(mut answer)) => {
-                if has_body && !wanted.get() {
+                if !wanted.get() {
                     // The client need not send the body any more, but actix-http would take
                     // whatever comes next for it.
                     answer.response_mut().head_mut().set_connection_type(ConnectionType::Close);

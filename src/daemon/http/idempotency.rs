@@ -141,6 +141,8 @@ fn encode_command(command: &Command) -> Option<String> {
             format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
         }
         Command::Release { token } => format!("Release {{ token: {token} }}"),
+        Command::PutAccessKey { key, .. } => format!("PutAccessKey {{ label: {:?} }}", key.label),
+        Command::RevokeAccessKey { id } => format!("RevokeAccessKey {{ id: {id:?} }}"),
         Command::IfVersion { file, versions, is, command } => format!(
             "IfVersion {{ file: {file:?}, versions: {}, is: {is}, command: {} }}",
             encode_versions(versions),

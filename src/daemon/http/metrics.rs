@@ -32,15 +32,14 @@ pub(super) struct HttpMetrics {
     pub(super) sent: Counter,
 }
 
-type Labels<const N: usize> = [(&'static str, &'static str); N];
+pub(super) type Labels<const N: usize> = [(&'static str, &'static str); N];
 type Gauge = gauge::Gauge<u64, AtomicU64>;
 
 impl HttpMetrics {
     pub(super) fn new() -> Self {
-        let histogram: fn() -> Histogram = || Histogram::new(BOUNDS);
         Self {
             requests: Family::default(),
-            durations: Family::new_with_constructor(histogram),
+            durations: durations(),
             connections: Gauge::default(),
             in_flight: Gauge::default(),
             watches: Gauge::default(),
@@ -51,14 +50,7 @@ impl HttpMetrics {
 
     /// Records a response to a request for the route with this label, and how long it took.
     pub(super) fn record(&self, route: &'static str, status: u16, took: Duration) {
-        let class = match status {
-            ..200 => "1xx",
-            200..300 => "2xx",
-            300..400 => "3xx",
-            400..500 => "4xx",
-            500.. => "5xx",
-        };
-        self.requests.get_or_create(&[("route", route), ("status", class)]).inc();
+        self.requests.get_or_create(&[("route", route), ("status", status_class(status))]).inc();
         self.durations.get_or_create(&[("route", route)]).observe(took.as_secs_f64());
     }
 
@@ -87,6 +79,21 @@ impl HttpMetrics {
         registry.register("sent_bytes", "Bytes of file contents sent", self.sent.clone());
         // Writing to memory does not fail.
         let _ = encode_registry(text, &registry).and_then(|()| encode_eof(text));
+    }
+}
+
+/// Histograms of how long requests take.
+pub(super) fn durations() -> Family<Labels<1>, Histogram> {
+    Family::new_with_constructor(|| Histogram::new(BOUNDS))
+}
+
+pub(super) fn status_class(status: u16) -> &'static str {
+    match status {
+        ..200 => "1xx",
+        200..300 => "2xx",
+        300..400 => "3xx",
+        400..500 => "4xx",
+        500.. => "5xx",
     }
 }
 

@@ -28,6 +28,7 @@ mod files;
 mod fuzzing;
 mod home;
 mod idempotency;
+mod keys;
 mod locks;
 mod metrics;
 mod openapi;
@@ -37,6 +38,7 @@ mod prefer;
 mod problem;
 mod read_pace;
 mod route;
+mod s3;
 mod server;
 #[cfg(test)]
 mod testing;
@@ -51,5 +53,6 @@ pub use config::Limits;
 #[doc(hidden)]
 pub use fuzzing::{http_body, http_path};
 pub(crate) use problem::{Code, Problem};
-pub(crate) use server::{Http, listen, start};
+pub(crate) use s3::S3Port;
+pub(crate) use server::{Http, Listeners, listen, start};
 pub use tokens::{Tokens, hash_token};

@@ -1,7 +1,6 @@
 //! Errors, as problem details (RFC 9457).
 
 use std::fmt;
-use std::io::Write;
 use std::ops::Deref;
 
 use actix_web::HttpResponse;
@@ -172,6 +171,22 @@ const MEDIA_TYPE: &str = "application/problem+json";
 /// needs no token for that, and need not read the response.
 const MAX_DETAIL: usize = 4096;
 
+/// A response as it is sent, after which the connection is closed. That to `HEAD` has no body.
+pub(super) fn raw_response(status: StatusCode, kind: &str, body: &[u8], is_head: bool) -> Bytes {
+    #[expect(
+        clippy::disallowed_types,
+        clippy::disallowed_methods,
+        reason = "HTTP demands the date (RFC 9110, section 6.6.1), and nothing depends on it"
+    )]
+    let date = HttpDate::from(std::time::SystemTime::now());
+    let head = format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {}\r\ncontent-type: {kind}\r\n\
+         x-content-type-options: nosniff\r\ndate: {date}\r\nconnection: close\r\n\r\n",
+        body.len()
+    );
+    [head.as_bytes(), if is_head { &[] } else { body }].concat().into()
+}
+
 impl Code {
     /// After how many seconds to retry, if that may help.
     fn retry_after(self) -> Option<u64> {
@@ -300,28 +315,10 @@ impl Problem {
         StatusCode::from_u16(self.status).unwrap_or(self.code.status())
     }
 
-    /// The raw response, after which the connection is closed. That to `HEAD` has no body.
+    /// The problem as a [`raw_response`].
     pub(super) fn to_raw_response(&self, is_head: bool) -> Bytes {
-        #[expect(
-            clippy::disallowed_types,
-            clippy::disallowed_methods,
-            reason = "HTTP demands the date (RFC 9110, section 6.6.1), and nothing depends on it"
-        )]
-        let date = HttpDate::from(std::time::SystemTime::now());
-        let mut response = Vec::new();
-        let status = self.status();
         let body = serde_json::to_vec(self).expect("invariant: problems serialize");
-        // Writing to a vector does not fail.
-        let _ = write!(
-            response,
-            "HTTP/1.1 {status}\r\ncontent-length: {}\r\ncontent-type: {MEDIA_TYPE}\r\n\
-             x-content-type-options: nosniff\r\ndate: {date}\r\nconnection: close\r\n\r\n",
-            body.len()
-        );
-        if !is_head {
-            response.extend(body);
-        }
-        response.into()
+        raw_response(self.status(), MEDIA_TYPE, &body, is_head)
     }
 
     pub(super) fn response(&self) -> HttpResponse {

@@ -2,7 +2,7 @@
 
 use actix_web::http::Method;
 use actix_web::http::header::ALLOW;
-use jangada_client::api::{FILES, LOCKS, RELEASE, RENEW};
+use jangada_client::api::{FILES, KEYS, LOCKS, RELEASE, RENEW};
 use jangada_files::FileName;
 
 use super::parameters;
@@ -30,6 +30,9 @@ pub(crate) enum Route {
     Snapshot,
     Level,
     Upgrade,
+    Keys,
+    CreateKey,
+    RevokeKey(String),
     Why,
     Chaos,
     Live,
@@ -55,6 +58,11 @@ impl Route {
                 Method::GET | Method::HEAD => Ok(Route::Holder(decode_name(name)?)),
                 _ => Err(Problem::method_not_allowed("GET, HEAD, PUT")),
             };
+        }
+        if let Some(tail) = path.strip_prefix(KEYS)
+            && (tail.is_empty() || tail.starts_with('/'))
+        {
+            return Self::of_key(method, tail.strip_prefix('/'));
         }
         let (route, allowed) = match path {
             RENEW => (Route::Renew, Method::POST),
@@ -104,6 +112,20 @@ impl Route {
         }
     }
 
+    /// Parses a request about all access keys, or the one with this id.
+    fn of_key(method: &Method, id: Option<&str>) -> Result<Self, Problem> {
+        match (method, id) {
+            (&(Method::GET | Method::HEAD), None) => Ok(Route::Keys),
+            (&Method::POST, None) => Ok(Route::CreateKey),
+            (_, None) => Err(Problem::method_not_allowed("GET, HEAD, POST")),
+            (&Method::DELETE, Some(id)) => {
+                let id = percent_decode(id).map_err(|why| Problem::new(Code::BadName, why))?;
+                Ok(Route::RevokeKey(id))
+            }
+            (_, Some(_)) => Err(Problem::method_not_allowed("DELETE")),
+        }
+    }
+
     /// The role that it requires; `None` if anyone may use it.
     pub(super) fn role(&self) -> Option<Role> {
         match self {
@@ -124,9 +146,13 @@ impl Route {
             | Route::Lock(_)
             | Route::Renew
             | Route::Release => Some(Role::Write),
-            Route::Members | Route::Transfer | Route::Snapshot | Route::Upgrade => {
-                Some(Role::Admin)
-            }
+            Route::Keys
+            | Route::CreateKey
+            | Route::RevokeKey(_)
+            | Route::Members
+            | Route::Transfer
+            | Route::Snapshot
+            | Route::Upgrade => Some(Role::Admin),
             Route::Chaos => Some(Role::Chaos),
         }
     }
@@ -168,6 +194,9 @@ impl Route {
             Route::Snapshot => "snapshot",
             Route::Level => "level",
             Route::Upgrade => "upgrade",
+            Route::Keys => "keys",
+            Route::CreateKey => "create_key",
+            Route::RevokeKey(_) => "revoke_key",
             Route::Why => "why",
             Route::Chaos => "chaos",
             Route::Live => "livez",

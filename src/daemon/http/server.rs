@@ -22,13 +22,18 @@ use super::config::Config;
 use super::connection::{Connection, LINGER, MaybeTlsStream, limit_unacknowledged};
 use super::connection_permit::ConnectionPermit;
 use super::expect_continue;
+use super::s3::{self, Gateway};
 use super::worker::{Shared, Worker};
 
 /// A running HTTP server.
 pub(crate) struct Http {
     handle: ServerHandle,
     addresses: Vec<SocketAddr>,
+    s3_addresses: Vec<SocketAddr>,
 }
+
+/// The sockets of one port, with their addresses.
+pub(crate) type Listeners = Vec<(SocketAddr, TcpListener)>;
 
 /// How far the clock that actix-web uses for the header timeout may lag. It is added to the
 /// timeout, so that no client has less time than configured.
@@ -37,21 +42,21 @@ const HEADER_TIMER_RESOLUTION: Duration = Duration::from_millis(500);
 const BACKLOG: i32 = 1024;
 
 /// Starts an HTTP server in the actor system of the current thread, on sockets that [`listen`]
-/// opened. Its workers have their own threads, and `client` is called on each of them.
+/// opened: for its own API, and for S3. Its workers have their own threads, and `client` is called
+/// on each of them.
 /// [`daemon::Server`](crate::Server) is a complete file server that includes one.
 ///
 /// # Errors
 /// If the system refuses to use a socket.
 pub(crate) fn start(
     mut config: Config,
-    listeners: Vec<(SocketAddr, TcpListener)>,
+    [listeners, s3_listeners]: [Listeners; 2],
     client: impl Fn() -> Client + Send + Sync + 'static,
     admin: Arc<dyn Admin>,
     shutdown_timeout: Duration,
 ) -> io::Result<Http> {
     config.limits.header_timeout += HEADER_TIMER_RESOLUTION;
     let (limits, workers) = (config.limits.clone(), config.workers.max(1));
-    let tls = config.tls.as_ref().map(acceptor);
     let shared = Arc::new(Shared::new(config, admin));
     let client = Arc::new(client);
     let mut server = Server::build()
@@ -60,15 +65,27 @@ pub(crate) fn start(
         .shutdown_timeout(shutdown_timeout.as_secs().max(1))
         .disable_signals();
     let stopping = server.graceful_shutdown_signal();
-    let addresses = listeners.iter().map(|(address, _)| *address).collect();
-    for (_, listener) in listeners {
-        let (limits, tls, stopping) = (limits.clone(), tls.clone(), stopping.clone());
+    let [addresses, s3_addresses] =
+        [&listeners, &s3_listeners].map(|port| port.iter().map(|(address, _)| *address).collect());
+    let for_s3 = s3_listeners.into_iter().map(|(_, listener)| (listener, shared.config.s3.clone()));
+    for (listener, s3) in listeners.into_iter().map(|(_, listener)| (listener, None)).chain(for_s3)
+    {
+        let tls = s3.as_ref().map_or(&shared.config.tls, |s3| &s3.tls).as_ref().map(acceptor);
+        let (limits, stopping) = (limits.clone(), stopping.clone());
         let (shared, client) = (Arc::clone(&shared), Arc::clone(&client));
         let service = move || {
             let worker = Rc::new(Worker::new(Arc::clone(&shared), client()));
+            let gateway = s3.clone().map(|port| Rc::new(Gateway::new(Rc::clone(&worker), port)));
             let answer = move |request: HttpRequest, payload: web::Payload| {
+                let (worker, gateway) = (Rc::clone(&worker), gateway.clone());
                 let payload: Payload = payload.into_inner();
-                Rc::clone(&worker).answer(request, payload)
+                async move {
+                    match gateway {
+                        None => worker.answer(request, payload).await,
+                        // Boxed, so that other requests do not pay for its size.
+                        Some(gateway) => Box::pin(gateway.answer(request, payload)).await,
+                    }
+                }
             };
             let app = || {
                 let app = App::new().default_service(web::to(answer.clone()));
@@ -88,8 +105,8 @@ pub(crate) fn start(
                 })
                 .expect(apply_fn_factory(app(), expect_continue::start))
                 .finish(apply_fn_factory(app(), expect_continue::resume));
-            let (tls, shared) = (tls.clone(), Arc::clone(&shared));
-            let begin = move |socket| connect(socket, tls.clone(), Arc::clone(&shared));
+            let (tls, shared, is_s3) = (tls.clone(), Arc::clone(&shared), s3.is_some());
+            let begin = move |socket| connect(socket, tls.clone(), Arc::clone(&shared), is_s3);
             fn_service(begin).and_then(http)
         };
         server = server.listen("http", listener, service)?;
@@ -101,12 +118,16 @@ pub(crate) fn start(
             log::error!("the HTTP server ended: {error}");
         }
     });
-    Ok(Http { handle, addresses })
+    Ok(Http { handle, addresses, s3_addresses })
 }
 
 impl Http {
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    pub(crate) fn s3_addresses(&self) -> &[SocketAddr] {
+        &self.s3_addresses
     }
 
     /// Stops accepting connections, and waits for the requests in flight, up to the shutdown
@@ -129,6 +150,7 @@ async fn connect(
     socket: TcpStream,
     tls: Option<TlsAcceptor>,
     shared: Arc<Shared>,
+    is_s3: bool,
 ) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
     let peer = socket.peer_addr()?;
     let permit = ConnectionPermit::acquire(shared, peer.ip())?;
@@ -143,7 +165,11 @@ async fn connect(
             MaybeTlsStream::Right(Box::new(stream))
         }
     };
-    Ok((Connection::new(stream, permit), Protocol::Http1, Some(peer)))
+    let mut connection = Connection::new(stream, permit);
+    if is_s3 {
+        connection.word_problem = s3::raw_refusal;
+    }
+    Ok((connection, Protocol::Http1, Some(peer)))
 }
 
 /// Opens a socket for [`start`], and returns it with its actual address: port 0 is any free one.

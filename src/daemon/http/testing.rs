@@ -42,6 +42,7 @@ fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
         hosts: Vec::new(),
         origins: Vec::new(),
         tokens: None,
+        s3: None,
         workers: 1,
         limits,
     };

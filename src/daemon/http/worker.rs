@@ -1,5 +1,6 @@
 //! A worker of the HTTP server, which takes a request from its arrival to its route and back.
 
+mod exchange;
 mod redirect;
 mod shared;
 
@@ -8,11 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
+use actix_web::http::Method;
 use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, HeaderMap,
-    HeaderValue, TRANSFER_ENCODING, VARY, X_CONTENT_TYPE_OPTIONS,
+    HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use actix_web::http::{ConnectionType, Method};
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, Consistency};
 use tokio::time::Instant;
@@ -20,8 +21,6 @@ use tokio::time::Instant;
 pub(super) use shared::{MEMORY_UNIT, MemoryPermits, Shared, Wait, WatchPermits};
 
 use super::auth::AuthContext;
-use super::body;
-use super::connection::RequestTracker;
 use super::content::without_body;
 use super::fence;
 use super::preconditions::Preconditions;
@@ -56,12 +55,8 @@ impl Worker {
         payload: Payload,
     ) -> HttpResponse {
         let began = Instant::now();
-        let metrics = &self.shared.metrics;
-        metrics.in_flight.inc();
         // If the client disconnects, this future is dropped.
-        let in_flight = InFlightGuard(&self.shared);
-        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
-        let _connection = requests.clone().map(RequestTracker::begin);
+        let _in_flight = self.shared.begin(&request);
         let route = Route::parse(request.method(), request.uri().path(), request.query_string());
         let label = route.as_ref().map_or("none", Route::label);
         let auth = AuthContext::from_request(&request, route.as_ref().ok(), &self.shared);
@@ -74,25 +69,8 @@ impl Worker {
         let mut response =
             answer.unwrap_or_else(|problem| self.with_known_leader(problem).response());
         insert_common_headers(response.headers_mut(), origin);
-        // After the response to an `Upgrade` request, actix-web closes the connection. Without this
-        // header, the client would try to use it again.
-        if request.head().upgrade() || self.shared.is_crowded() {
-            response.head_mut().set_connection_type(ConnectionType::Close);
-        }
-        drop(in_flight);
-        let status = response.status();
-        if let Some(requests) = requests
-            && !status.is_success()
-            && body::is_large(&request)
-        {
-            requests.refuse();
-            if request.headers().contains_key(TRANSFER_ENCODING) {
-                // actix-web would go on with the request behind the body, whose headers are not
-                // limited.
-                response.head_mut().set_connection_type(ConnectionType::Close);
-            }
-        }
-        metrics.record(label, status.as_u16(), began.elapsed());
+        self.shared.conclude(&request, &mut response);
+        self.shared.metrics.record(label, response.status().as_u16(), began.elapsed());
         match *request.method() {
             Method::HEAD => without_body(response),
             _ => response,
@@ -139,6 +117,9 @@ impl Worker {
             Route::Snapshot => self.snapshot(request).await,
             Route::Level => self.level(request).await,
             Route::Upgrade => self.upgrade(request, payload).await,
+            Route::Keys => self.keys(request).await,
+            Route::CreateKey => self.create_key(request, payload, auth).await,
+            Route::RevokeKey(id) => self.revoke_key(request, auth, id).await,
             Route::Why => self.why(request).await,
             Route::Chaos => self.chaos(request, payload).await,
             Route::OpenApi => Ok(super::openapi::response()),
@@ -190,15 +171,6 @@ fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         headers.insert(VARY, HeaderValue::from_static("origin"));
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
-    }
-}
-
-/// Decrements the number of requests in flight when it is dropped.
-struct InFlightGuard<'a>(&'a Shared);
-
-impl Drop for InFlightGuard<'_> {
-    fn drop(&mut self) {
-        self.0.metrics.in_flight.dec();
     }
 }
 

@@ -191,6 +191,20 @@ impl<'a> Surroundings<'a> {
     }
 }
 
+/// Why a server with these settings could not listen for S3 clients at this address.
+pub(super) fn unusable_for_s3(settings: &Settings, address: &str) -> Option<String> {
+    let own = match resolve_here(address) {
+        Ok(own) => own,
+        Err(error) => return Some(format!("nobody reaches {address} (`s3`): {error}")),
+    };
+    let is_taken = |other: &str| {
+        resolve(other).unwrap_or_default().iter().any(|one| own.iter().any(|it| overlap(one, it)))
+    };
+    let others = [("listen", &settings.listen), ("http", &settings.http)];
+    let (setting, _) = others.into_iter().find(|(_, other)| is_taken(other))?;
+    Some(format!("`{setting}` and `s3` need different ports, and both are {address}"))
+}
+
 /// The addresses of `HOST:PORT`, to which others are to connect.
 fn resolve_target(address: &str) -> io::Result<Vec<SocketAddr>> {
     let mut found = resolve(address)?;

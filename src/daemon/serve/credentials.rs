@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::addresses::Surroundings;
 use crate::config::{Config, ConfigError, Settings, read_text};
 use crate::error::ServerError;
-use crate::http::Tokens;
+use crate::http::{S3Port, Tokens};
 
 /// What proves who a server is, and who its clients are. Clones share what is reloaded.
 #[derive(Clone)]
@@ -18,6 +18,7 @@ pub(crate) struct Credentials {
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) https: Option<Arc<Https>>,
     pub(super) tokens: Option<Arc<Tokens>>,
+    pub(super) s3: Option<Arc<S3Port>>,
 }
 
 impl Credentials {
@@ -31,13 +32,19 @@ impl Credentials {
             return Err(ConfigError::https_without_certificate().into());
         }
         let tokens = tokens.as_deref().map(read_tokens).transpose()?.map(Arc::new);
-        Ok(Self { tls, https, tokens })
+        let s3 = config.s3.as_ref().map(|s3| S3Port::load(s3, https.clone()));
+        Ok(Self { tls, https, tokens, s3: s3.transpose()?.map(Arc::new) })
     }
 
     /// When the first certificate that this server depends on expires, in seconds of Unix time.
     pub(crate) fn valid_until(&self) -> Option<i64> {
-        let of_https = self.https.as_deref().and_then(Https::valid_until);
+        let of_https = self.https.iter().chain(self.of_s3()).filter_map(|it| it.valid_until());
         self.tls.as_deref().and_then(Tls::valid_until).into_iter().chain(of_https).min()
+    }
+
+    /// The certificate of the S3 port, which may be that for HTTPS.
+    pub(super) fn of_s3(&self) -> Option<&Arc<Https>> {
+        self.s3.as_ref()?.tls.as_ref()
     }
 
     /// Everything that would make a peer or a client refuse this server or fail to reach it, now or
@@ -48,6 +55,11 @@ impl Credentials {
         warnings.extend(self.tls.iter().flat_map(|tls| tls.warnings()));
         let hosts = around.client_hosts(advertised);
         warnings.extend(self.https.iter().flat_map(|https| https.warnings(&hosts)));
+        for warning in self.s3.iter().flat_map(|s3| s3.warnings()) {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
         if let (Some(tokens), Some(path)) = (&self.tokens, &settings.tokens)
             && tokens.is_empty()
         {

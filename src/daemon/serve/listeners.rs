@@ -2,19 +2,19 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use jangada_net::{PeersConfig, Role, Security, TokenCheck};
 use jangada_storage::DataDir;
 use rustix::process::{Resource, getrlimit};
 
-use super::addresses::{host, is_named, resolve};
+use super::addresses::{host, is_named, resolve, unusable_for_s3};
 use super::credentials::Credentials;
 use crate::admin::AdminService;
-use crate::config::{ConfigError, HttpSettings, Settings};
+use crate::config::{Config, ConfigError, HttpSettings, Settings};
 use crate::error::ServerError;
-use crate::http::{self, Http};
+use crate::http::{self, Http, Listeners};
 
 /// The configuration of the connections to other servers, without the HTTP address.
 pub(super) fn peers_config(
@@ -38,11 +38,11 @@ pub(super) fn peers_config(
 
 pub(super) fn start_http(
     settings: &Settings,
-    listeners: Vec<(SocketAddr, TcpListener)>,
+    listeners: [Listeners; 2],
     credentials: &Credentials,
     control: AdminService,
 ) -> io::Result<Http> {
-    let Credentials { https: tls, tokens, .. } = credentials.clone();
+    let Credentials { https: tls, tokens, s3, .. } = credentials.clone();
     let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
     let files = getrlimit(Resource::Nofile).current;
     limits.connections = limit_connections(limits.connections, files);
@@ -56,6 +56,7 @@ pub(super) fn start_http(
         hosts: hosts.into_iter().chain(own).chain(certified).collect(),
         origins,
         tokens,
+        s3,
         workers,
         limits,
     };
@@ -106,16 +107,32 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
 /// Listens for HTTP clients at these addresses, of which there is at least one.
 pub(super) fn listen_for_http(
     settings: &Settings,
+    addresses: Vec<SocketAddr>,
+) -> Result<Listeners, ServerError> {
+    check_access(settings, &addresses)?;
+    listen(settings, addresses, listen_error)
+}
+
+/// Listens for S3 clients at these addresses, if any. They need no guard: nothing is anonymous.
+pub(super) fn listen_for_s3(
+    settings: &Settings,
+    addresses: Vec<SocketAddr>,
+) -> Result<Listeners, ServerError> {
+    listen(settings, addresses, |at, error| ServerError::S3 { address: at.to_string(), error })
+}
+
+fn listen(
+    settings: &Settings,
     mut addresses: Vec<SocketAddr>,
-) -> Result<Vec<(SocketAddr, TcpListener)>, ServerError> {
-    if addresses[0].port() == 0 {
+    failure: fn(SocketAddr, io::Error) -> ServerError,
+) -> Result<Listeners, ServerError> {
+    if addresses.first().is_some_and(|first| first.port() == 0) {
         // It would be a different port for each address.
         addresses.truncate(1);
     }
-    check_access(settings, &addresses)?;
     let listen = |address| {
         let listener = http::listen(address, settings.http_settings.limits.silence);
-        listener.map_err(|error| listen_error(address, error))
+        listener.map_err(|error| failure(address, error))
     };
     addresses.into_iter().map(listen).collect()
 }
@@ -135,14 +152,16 @@ fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), Con
 
 /// Checks that HTTP would not be open to everyone, and logs the warnings of a server that starts.
 pub(crate) fn check_listeners(
-    settings: &Settings,
+    Config { settings, s3, .. }: &Config,
     credentials: &Credentials,
 ) -> Result<(), ServerError> {
     let addresses = resolve(&settings.http)
         .map_err(|error| ServerError::Name { address: settings.http.clone(), error })?;
     check_access(settings, &addresses)?;
     let advertised = advertised_http(settings, credentials, addresses[0]);
-    credentials.warnings(settings, &advertised).iter().for_each(|it| log::warn!("{it}"));
+    let mut warnings = credentials.warnings(settings, &advertised);
+    warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(settings, &s3.address)));
+    warnings.iter().for_each(|it| log::warn!("{it}"));
     Ok(())
 }
 

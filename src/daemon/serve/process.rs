@@ -15,7 +15,9 @@ use uuid::Uuid;
 
 use super::addresses::to_listen_at;
 use super::credentials::Credentials;
-use super::listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
+use super::listeners::{
+    advertised_http, listen_error, listen_for_http, listen_for_s3, peers_config, start_http,
+};
 use super::reload::{Files, Reloader};
 use super::replica::{open_directory, start_server, watch_failures};
 use super::system::notify;
@@ -25,11 +27,11 @@ use crate::config::{Config, ConfigError, Settings};
 use crate::error::ServerError;
 use crate::founding::{self, Unanimity};
 use crate::health::HealthMonitor;
-use crate::http::Http;
+use crate::http::{Http, S3Port};
 use crate::jobs::{self, Job, run_jobs};
 use crate::metrics::StateCollector;
 use crate::why::initial_members;
-use crate::{idle_uploads, level, logging, replicas, stale_peers};
+use crate::{foreign_keys, idle_uploads, level, logging, replicas, stale_peers};
 
 /// A running server, with everything that belongs to it.
 pub(crate) struct Process {
@@ -38,6 +40,7 @@ pub(crate) struct Process {
     pub(crate) server: Replica,
     pub(crate) links: Links,
     http: Http,
+    s3: Option<Arc<S3Port>>,
     /// What it was started with.
     config: Config,
     reloader: Reloader,
@@ -70,6 +73,10 @@ impl Process {
         let credentials = Credentials::load(&config, cluster)?;
         to_listen_at(&settings.listen).await?;
         let http_addresses = to_listen_at(&settings.http).await?;
+        let s3_addresses = match &config.s3 {
+            Some(s3) => to_listen_at(&s3.address).await?,
+            None => Vec::new(),
+        };
         let mut registry = Registry::with_prefix("jangada");
         let server = start_server(&settings, &directory, seed, &mut registry)?;
         let levels = level::track(&server, &directory);
@@ -79,6 +86,7 @@ impl Process {
         let initial = server.handle().observe().await;
 
         let listeners = listen_for_http(&settings, http_addresses)?;
+        let s3_listeners = listen_for_s3(&settings, s3_addresses)?;
         let own_http = advertised_http(&settings, &credentials, listeners[0].0);
         let mut of_peers = peers_config(&settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
@@ -100,6 +108,8 @@ impl Process {
         registry.register("setup_warnings", help, warnings.clone());
         let own = (settings.clone(), links.http.clone());
         let reloader = Reloader::start(files, credentials.clone(), own, warnings)?;
+        let s3 = credentials.s3.clone();
+        s3.iter().for_each(|s3| s3.metrics.register(&mut registry));
         let health = HealthMonitor::default();
         registry.register_collector(Box::new(StateCollector {
             health: health.clone(),
@@ -120,10 +130,20 @@ impl Process {
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
         };
-        let http = start_http(&settings, listeners, &credentials, control);
+        let http = start_http(&settings, [listeners, s3_listeners], &credentials, control);
         let http = http.map_err(|error| listen_error(&settings.http, error))?;
-        let process =
-            Self { settings, directory, server, links, http, config, reloader, health, stopping };
+        let process = Self {
+            settings,
+            directory,
+            server,
+            links,
+            http,
+            s3,
+            config,
+            reloader,
+            health,
+            stopping,
+        };
         Ok((process, Receivers { failed, jobs }))
     }
 
@@ -132,7 +152,7 @@ impl Process {
         let id = self.settings.id;
         let (peers, http) = (&self.links.peer, &self.links.http);
         log::info!(server = id.0, peers, http; "{id} serves");
-        let line = serde_json::json!({
+        let mut line = serde_json::json!({
             "event": "serving",
             "id": id.0,
             "cluster": self.directory.identity().cluster.to_string(),
@@ -140,6 +160,9 @@ impl Process {
             "http": self.http.addresses().iter().map(ToString::to_string).collect::<Vec<_>>(),
             "pid": std::process::id(),
         });
+        if self.s3.is_some() {
+            line["s3"] = self.http.s3_addresses().iter().map(ToString::to_string).collect();
+        }
         // Standard output may be closed.
         let mut out = io::stdout().lock();
         let _ = writeln!(out, "{line}").and_then(|()| out.flush());
@@ -163,6 +186,7 @@ impl Process {
             () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
             () = run_jobs(&self.server, jobs) => None,
             () = idle_uploads::drop_abandoned(handle.clone()) => None,
+            () = foreign_keys::report(self.s3.as_deref(), handle.clone()) => None,
             () = replicas::follow(replicas_file, handle.clone(), peers) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };

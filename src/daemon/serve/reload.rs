@@ -28,6 +28,7 @@ pub(super) struct Reloader(SyncSender<()>);
 pub(super) struct Files {
     tls: Watched,
     https: Watched,
+    s3: Watched,
     tokens: Watched,
 }
 
@@ -51,24 +52,30 @@ fn stamp(path: &Path) -> Stamp {
 }
 
 impl Files {
-    pub(super) fn of(Config { settings, https, .. }: &Config) -> Self {
+    pub(super) fn of(Config { settings, https, s3, .. }: &Config) -> Self {
         let authority = settings.tls.iter().map(|tls| &tls.authority);
         let own = settings.tls.iter().flat_map(|tls| &tls.identity);
         let of_tls = authority.chain(own.flat_map(|it| [&it.certificate, &it.key]));
         let of_https = https.iter().flat_map(|it| [&it.certificate, &it.key]);
+        let of_s3 = s3.iter().flat_map(|s3| &s3.certificate);
         Self {
             tls: Watched::new("certificates", of_tls),
             https: Watched::new("certificates for HTTPS", of_https),
+            s3: Watched::new(
+                "certificates for S3",
+                of_s3.flat_map(|it| [&it.certificate, &it.key]),
+            ),
             tokens: Watched::new("tokens", &settings.tokens),
         }
     }
 
     /// Reloads what has changed, or everything if `asked`. Returns whether there is news.
     fn poll(&mut self, credentials: &Credentials, asked: bool) -> bool {
-        let Credentials { tls, https, tokens } = credentials;
+        let Credentials { tls, https, tokens, .. } = credentials;
         let news = [
             self.tls.poll(asked, |_| tls.iter().try_for_each(|it| it.reload_quietly())),
             self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
+            self.s3.poll(asked, |_| credentials.of_s3().map_or(Ok(()), |it| it.reload())),
             self.tokens.poll(asked, |path| {
                 read_tokens(path).map(|read| tokens.iter().for_each(|it| it.replace(&read)))
             }),
@@ -77,7 +84,8 @@ impl Files {
     }
 
     fn failures(&self) -> usize {
-        [&self.tls, &self.https, &self.tokens].iter().filter(|it| it.error.is_some()).count()
+        let all = [&self.tls, &self.https, &self.s3, &self.tokens];
+        all.iter().filter(|it| it.error.is_some()).count()
     }
 }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 
 use actix_web::body::MessageBody;
 use actix_web::http::{Method, StatusCode};
-use jangada_client::api::ChangeEvent;
+use jangada_client::api::{AccessKey, AccessKeys, ChangeEvent, KEYS, KeyRequest};
 use jangada_client::api::{Appended, File, Holder, Page, Renamed};
 use jangada_client::api::{ChangeMembers, ClusterLevel, NewLevel, RELEASE, RENEW, Status};
 use jangada_files::MAX_PAGE;
@@ -88,6 +88,8 @@ const NAME: Parameter = Parameter {
                   empty, `.` or `..`, and there are no control characters.",
     kind: Kind::Short(1024),
 };
+const KEY_ID: Parameter =
+    Parameter { description: "The id of the access key.", kind: Kind::Short(128), ..NAME };
 const VERBATIM: Parameter = query(
     "verbatim",
     "Whether `/append`, `/rename` or `/stat` at the end of the path is part of the name.",
@@ -232,6 +234,18 @@ const BODIES: &[Code] = &[
 ];
 const UPLOADS: &[Code] = &[Code::LengthRequired, Code::UploadLost];
 /// Errors of operations that the leader alone can carry out.
+const KEY_CHANGES: &[Code] = &[
+    Code::BadName,
+    Code::NoSuchFile,
+    Code::NameExists,
+    Code::NeedsUpgrade,
+    Code::Refused,
+    Code::NoLeader,
+    Code::NoQuorum,
+    Code::Unavailable,
+    Code::OutcomeUnknown,
+    Code::StoreFull,
+];
 const LEADING: &[Code] =
     &[Code::Unavailable, Code::NotLeader, Code::NoLeader, Code::Refused, Code::OutcomeUnknown];
 /// Errors of operations that require a role.
@@ -450,6 +464,31 @@ const OPERATIONS: &[Operation] = &[
         codes: LEADING,
     },
     Operation {
+        path: KEYS,
+        summary: "Lists the access keys for S3, without their secrets",
+        answers: &[("200", "The keys", Some(Media::Json("AccessKeys")))],
+        codes: FILES,
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: KEYS,
+        summary: "Makes an access key for S3",
+        parameters: &[&KEY],
+        body: Some(Media::Json("KeyRequest")),
+        answers: &[("201", "The key, with its secret", Some(Media::Json("AccessKey")))],
+        codes: KEY_CHANGES,
+    },
+    Operation {
+        method: HttpMethod::Delete,
+        path: "/v1/keys/{name}",
+        summary: "Revokes an access key",
+        parameters: &[&KEY_ID, &KEY],
+        answers: &[("204", "The key was revoked", None)],
+        codes: KEY_CHANGES,
+        ..DEFAULT
+    },
+    Operation {
         path: "/v1/cluster/why",
         summary: "Explains a state of the cluster",
         parameters: &[&QUESTION],
@@ -525,6 +564,9 @@ fn document() -> String {
     add::<HandOver>(&mut schemas);
     add::<ClusterLevel>(&mut schemas);
     add::<NewLevel>(&mut schemas);
+    add::<KeyRequest>(&mut schemas);
+    add::<AccessKey>(&mut schemas);
+    add::<AccessKeys>(&mut schemas);
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
     add::<Details>(&mut schemas);

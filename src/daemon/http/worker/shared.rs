@@ -210,7 +210,7 @@ impl Shared {
         self.metrics.connections.get() > most * 3 / 4
     }
 
-    pub(super) fn acquire_request(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(in crate::http) fn acquire_request(&self) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.requests).try_acquire_owned().map_err(|_| {
             let limit = self.config.limits.requests;
             let detail = format!("{limit} requests are being answered, which is the limit");

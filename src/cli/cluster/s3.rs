@@ -1,0 +1,138 @@
+//! S3 for a cluster: its secret and, on this machine, its ports and a first access key.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use jangada::client::{AccessKey, Client, Error, KeyRequest, Options};
+use jangada::daemon::config::toml_string;
+use jangada_console::fleet::ServerFolder;
+use tempfile::NamedTempFile;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::folder::{Folder, ensure_free, lock, url, written};
+use super::processes::{POLL_INTERVAL, UP};
+use super::{Result, S3_PORT_OFFSET, at};
+use crate::cli::remote::keys;
+
+pub(super) const SECRET: &str = "s3-secret";
+/// The file with the first access key, as JSON.
+const KEY: &str = "s3-key.json";
+const KEY_NAME: &str = "cluster-env";
+/// How long to wait for servers that have just been started.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The text of a new file for `s3-secret`.
+pub(super) fn draw_secret() -> String {
+    format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple())
+}
+
+/// The variables that lead S3 clients to servers at these URLs.
+pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
+    let Some(first) = urls.first() else { return Vec::new() };
+    vec![
+        ("AWS_ENDPOINT_URL", first.clone()),
+        ("AWS_REGION", "us-east-1".to_owned()),
+        ("JANGADA_S3_ENDPOINTS", urls.join(",")),
+    ]
+}
+
+/// Gives each of these servers an S3 port that has none yet, from its next start on.
+pub(super) fn turn_on(dir: &Path, servers: &[ServerFolder]) -> Result {
+    let mut lacking = Vec::new();
+    for server in servers {
+        let config = written(server)?;
+        if config.s3.is_none() {
+            lacking.push((server, port_beside(&config.settings.http)?));
+        }
+    }
+    lacking.iter().try_for_each(|(_, port)| ensure_free(*port))?;
+    let secret = dir.join(SECRET);
+    if !lacking.is_empty() && !secret.exists() {
+        replace(&secret, &draw_secret())?;
+    }
+    let secret = toml_string(&secret.to_string_lossy());
+    lacking.into_iter().try_for_each(|(server, port)| {
+        let path = server.config();
+        let before = fs::read_to_string(&path).map_err(at(&path))?;
+        // In front, because the file may end with a table.
+        replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))
+    })
+}
+
+fn port_beside(http: &str) -> Result<u16> {
+    let port = http.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let port = port.and_then(|port| port.checked_add(S3_PORT_OFFSET));
+    port.ok_or_else(|| format!("there is no port {S3_PORT_OFFSET} above {http}"))
+}
+
+/// Where a server serves S3, if it does.
+pub(super) fn url_of(server: &ServerFolder) -> Result<Option<String>> {
+    Ok(written(server)?.s3.map(|s3| format!("http://{}", s3.address)))
+}
+
+/// The variables for S3 clients; none if the cluster has no S3. Their key may do everything. It is
+/// made at the first call, for which a majority must run.
+pub(super) async fn variables(folder: &Folder) -> Result<Vec<(&'static str, String)>> {
+    let urls = folder.servers.iter().filter_map(|server| url_of(server).transpose());
+    let mut variables = addresses(&urls.collect::<Result<Vec<_>>>()?);
+    if !variables.is_empty() {
+        variables.splice(1..1, keys::variables(&first_key(folder).await?));
+    }
+    Ok(variables)
+}
+
+async fn first_key(folder: &Folder) -> Result<AccessKey> {
+    let path = folder.path().join(KEY);
+    let _alone = lock(folder.path())?;
+    if path.exists() {
+        let text = fs::read(&path).map_err(at(&path))?;
+        let unreadable = |why| format!("{}: {why}; remove it to get a new key", path.display());
+        return serde_json::from_slice(&text).map_err(unreadable);
+    }
+    let key = create_key(folder).await.map_err(|why| format!("no key for S3 was made: {why}"))?;
+    replace(&path, &serde_json::to_string(&key).expect("invariant: keys serialize"))?;
+    Ok(key)
+}
+
+async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn std::error::Error>> {
+    let mut endpoints = Vec::new();
+    for server in &folder.servers {
+        endpoints.push(url(server)?.parse()?);
+    }
+    let client = Client::new(Options { endpoints, timeout: PATIENCE, ..Options::default() })?;
+    let deadline = Instant::now() + PATIENCE;
+    let existing = loop {
+        match client.keys().await {
+            // The servers are being started.
+            Err(Error::Unavailable(_))
+                if folder.path().join(UP).exists() && Instant::now() < deadline =>
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+            keys => break keys?,
+        }
+    };
+    // Nobody has its secret any more.
+    for lost in existing.iter().filter(|key| key.name == KEY_NAME) {
+        client.revoke_key(&lost.id).await?;
+    }
+    let mut wanted = KeyRequest::new(KEY_NAME);
+    wanted.admin.push("*".to_owned());
+    Ok(client.create_key(&wanted).await?)
+}
+
+/// Durably replaces a file: all of it, or nothing.
+fn replace(path: &Path, text: &str) -> Result {
+    let folder = path.parent().unwrap_or(path);
+    let write = || {
+        let mut file = NamedTempFile::new_in(folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(at(path))
+}

@@ -1,0 +1,116 @@
+//! `jangada key`: the access keys of S3.
+
+use clap::{ArgGroup, Args, Subcommand};
+use jangada::client::{AccessKey, Client, KeyRequest};
+use serde_json::json;
+
+use super::failure::{Failure, NOT_FOUND};
+use super::{ClientCommand, Screen, WithOptions, print_error, print_result};
+use crate::cli::cluster::exports;
+
+const EXAMPLES: &str = "\
+Examples:
+  jangada key create ci --write state --read backups,logs > ci.env
+  eval \"$(jangada key create ada --admin '*')\"
+
+'*' stands for all buckets, also later ones. The secret is printed only this once.";
+
+#[derive(Subcommand)]
+pub(crate) enum Key {
+    /// Make an access key, and print its id and its secret as variables for a shell.
+    #[command(after_help = EXAMPLES)]
+    Create(WithOptions<Create>),
+    /// List the access keys, with their rights.
+    List(WithOptions<List>),
+    /// Revoke an access key, on all servers at once.
+    Revoke(WithOptions<Revoke>),
+}
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("rights").required(true).multiple(true))]
+pub(crate) struct Create {
+    /// A name for the key, such as that of its user
+    name: String,
+    /// Buckets that it may list and read
+    #[arg(long, value_name = "BUCKET,...", group = "rights")]
+    read: Vec<String>,
+    /// Buckets whose objects it may change, too
+    #[arg(long, value_name = "BUCKET,...", group = "rights")]
+    write: Vec<String>,
+    /// Buckets that it may create and delete, too
+    #[arg(long, value_name = "BUCKET,...", group = "rights")]
+    admin: Vec<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct List {}
+
+#[derive(Args)]
+pub(crate) struct Revoke {
+    /// The name of the key, or its id
+    key: String,
+}
+
+impl ClientCommand for Create {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let mut wanted = KeyRequest::new(&self.name);
+        [wanted.read, wanted.write, wanted.admin] =
+            [&self.read, &self.write, &self.admin].map(|all| {
+                all.iter().flat_map(|it| jangada_text::list(it)).map(String::from).collect()
+            });
+        wanted.check().map_err(Failure::Usage)?;
+        let key = client.create_key(&wanted).await?;
+        let printed = match screen.is_json() {
+            true => screen.print_json(&key),
+            false => print_result(exports(&variables(&key)).as_bytes()),
+        };
+        if printed.is_err() {
+            print_error(&format!("jangada: the secret is lost: revoke the key `{}`", key.name));
+        }
+        Ok(printed?)
+    }
+}
+
+/// The variables in which S3 clients look for a key that has just been made.
+pub(in crate::cli) fn variables(key: &AccessKey) -> [(&'static str, String); 2] {
+    let secret = key.secret.clone().unwrap_or_default();
+    [("AWS_ACCESS_KEY_ID", key.id.clone()), ("AWS_SECRET_ACCESS_KEY", secret)]
+}
+
+impl ClientCommand for List {
+    fn only_prints(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let keys = client.keys().await?;
+        if screen.is_json() {
+            return Ok(keys.iter().try_for_each(|key| screen.print_json(key))?);
+        }
+        let row = |key: AccessKey| {
+            let rights = [key.read, key.write, key.admin];
+            let rights = rights.map(|it| if it.is_empty() { "-".into() } else { it.join(",") });
+            [key.name, key.id].into_iter().chain(rights).collect()
+        };
+        let rows = keys.into_iter().map(row).collect();
+        Ok(screen.print_table(&["NAME", "ID", "READ", "WRITE", "ADMIN"], rows)?)
+    }
+}
+
+impl ClientCommand for Revoke {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let mut keys = client.keys().await?;
+        // Two keys have one name if they were made at the same moment.
+        keys.retain(|key| key.id == self.key || key.name == self.key);
+        if keys.is_empty() {
+            let key = self.key.escape_debug();
+            print_error(&format!("jangada: there is no key `{key}`; see `jangada key list`"));
+            return Err(Failure::AlreadyReported(NOT_FOUND));
+        }
+        for AccessKey { id, name, .. } in keys {
+            client.revoke_key(&id).await?;
+            screen.show(&json!({ "id": id, "name": name }), format!("revoked {name} ({id})"))?;
+        }
+        Ok(())
+    }
+}

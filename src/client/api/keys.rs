@@ -1,0 +1,133 @@
+//! The access keys of S3, as the API has them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jangada_files::{Access, Timestamp};
+use serde::{Deserialize, Serialize};
+
+pub const KEYS: &str = "/v1/keys";
+const MAX_NAME_BYTES: usize = 64;
+
+/// An access key that is to be made. Its rights name buckets, or `*` for all of them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct KeyRequest {
+    /// Its name for people: up to 64 letters, digits and `-._@`.
+    #[cfg_attr(feature = "openapi", schema(pattern = "^[A-Za-z0-9._@-]{1,64}$"))]
+    pub name: String,
+    /// The buckets that it may list and read.
+    #[serde(default)]
+    pub read: Vec<String>,
+    /// The buckets whose objects it may change, too.
+    #[serde(default)]
+    pub write: Vec<String>,
+    /// The buckets that it may create and delete, too.
+    #[serde(default)]
+    pub admin: Vec<String>,
+}
+
+/// An access key for S3. Each bucket is listed under the highest right that the key has for it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct AccessKey {
+    /// What clients take as `AWS_ACCESS_KEY_ID`.
+    pub id: String,
+    /// Its name for people.
+    pub name: String,
+    /// What clients take as `AWS_SECRET_ACCESS_KEY`. It is told only when the key is made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// When it was made, in seconds of Unix time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<i64>,
+    /// The buckets that it may list and read.
+    pub read: Vec<String>,
+    /// The buckets whose objects it may change, too.
+    pub write: Vec<String>,
+    /// The buckets that it may create and delete, too.
+    pub admin: Vec<String>,
+}
+
+/// All access keys.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AccessKeys {
+    /// Sorted by name.
+    pub keys: Vec<AccessKey>,
+}
+
+impl KeyRequest {
+    /// A key with this name, which has no rights yet.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), read: Vec::new(), write: Vec::new(), admin: Vec::new() }
+    }
+
+    /// The highest right for each bucket.
+    #[doc(hidden)]
+    pub fn grants(&self) -> BTreeMap<String, Access> {
+        let lists = [
+            (&self.read, Access::Read),
+            (&self.write, Access::Write),
+            (&self.admin, Access::Admin),
+        ];
+        let mut grants = BTreeMap::new();
+        for (buckets, access) in lists {
+            grants.extend(buckets.iter().map(|bucket| (bucket.clone(), access)));
+        }
+        grants
+    }
+
+    /// Says why no such key can be made. A right that no bucket can match is a mistake, too.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), String> {
+        let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
+        if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(fits) {
+            return Err(format!(
+                "`{}` cannot be the name of a key: use up to {MAX_NAME_BYTES} letters, digits and \
+                 `-._@`",
+                self.name.escape_debug()
+            ));
+        }
+        let grants = self.grants();
+        match grants.keys().find(|it| *it != "*" && !is_bucket(it)) {
+            Some(wrong) => Err(format!(
+                "`{}` cannot be the name of a bucket: use 3 to 63 small letters, digits, `-` and \
+                 `.`, or '*' for all buckets",
+                wrong.escape_debug()
+            )),
+            None if grants.is_empty() => {
+                Err("the key would have no rights: name buckets for read, write or admin".into())
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+fn is_bucket(name: &str) -> bool {
+    let fits = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+    (3..=63).contains(&name.len()) && name.bytes().all(fits)
+}
+
+impl AccessKey {
+    #[doc(hidden)]
+    pub fn new(key: &jangada_files::AccessKey, secret: Option<String>) -> Self {
+        let [read, write, admin] = [Access::Read, Access::Write, Access::Admin].map(|access| {
+            let granted = key.grants.iter().filter(|(_, it)| **it == access);
+            granted.map(|(bucket, _)| bucket.clone()).collect()
+        });
+        let created = key.created.map(Timestamp::seconds);
+        Self { id: key.id.clone(), name: key.label.clone(), secret, created, read, write, admin }
+    }
+}
+
+/// Leaves out the secret.
+impl fmt::Debug for AccessKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("AccessKey");
+        fields.field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
+    }
+}

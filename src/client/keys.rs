@@ -1,0 +1,28 @@
+//! The access keys of S3. All of this needs the role `admin`.
+
+use awc::http::Method;
+
+use super::api::{AccessKey, AccessKeys, KEYS, KeyRequest, encode};
+use super::call::{Client, Request};
+use super::error::Error;
+
+impl Client {
+    /// Makes an access key, which every server takes from then on. Only this answer has its secret.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if a key has this name, or the server has no S3 port.
+    pub async fn create_key(&self, key: &KeyRequest) -> Result<AccessKey, Error> {
+        self.call(Request::keyed(Method::POST, KEYS).json(key)).await?.json()
+    }
+
+    /// All access keys, sorted by name.
+    pub async fn keys(&self) -> Result<Vec<AccessKey>, Error> {
+        Ok(self.call(Request::get(KEYS)).await?.json::<AccessKeys>()?.keys)
+    }
+
+    /// Revokes the access key with this id. No server takes it for a request that begins later.
+    pub async fn revoke_key(&self, id: &str) -> Result<(), Error> {
+        let target = format!("{KEYS}/{}", encode(id));
+        self.call(Request::keyed(Method::DELETE, target)).await?.without_content()
+    }
+}

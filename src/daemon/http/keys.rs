@@ -1,0 +1,92 @@
+//! The API for the access keys of S3: create, list and revoke.
+
+use actix_web::dev::Payload;
+use actix_web::http::header::CACHE_CONTROL;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::{ClientError, Consistency};
+use jangada_client::api::{AccessKey, AccessKeys, KeyRequest};
+use jangada_files::Command;
+use uuid::Uuid;
+
+use super::auth::AuthContext;
+use super::files::{Sender, json};
+use super::parameters::{self, NoParameters};
+use super::problem::{Code, Problem};
+use super::worker::Worker;
+
+impl Worker {
+    pub(super) async fn create_key(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let sender = Sender::of(request, auth, None)?;
+        let body = self.small_body(request, payload).await?;
+        let wanted: KeyRequest = parameters::json(&body)?;
+        wanted.check().map_err(|why| Problem::new(Code::BadBody, why))?;
+        let Some(port) = &self.shared.config.s3 else {
+            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
+            return Err(Problem::new(Code::Refused, detail));
+        };
+        let reader = self.reader(Consistency::Linearizable);
+        let mut keys = reader.access_keys().await?;
+        // Otherwise no server would take all keys.
+        if let Some(mismatch) = port.secret.mismatch(&port.secret.foreign(&keys)) {
+            let detail = format!("{}: {mismatch}", self.shared.config.server);
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        // A retry knows the key of an earlier attempt by the front of its id. The rest is drawn
+        // anew, so that no request can bring back a key that was revoked.
+        let of_request =
+            sender.request_id.map_or_else(Uuid::new_v4, |id| id.uuid_for_lock("", &body));
+        let front = format!("JG{}", letters(of_request));
+        let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
+        if !keys.iter().any(is_own) {
+            if keys.iter().any(|other| other.label == wanted.name) {
+                let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
+                return Err(Problem::new(Code::NameExists, detail));
+            }
+            let mut key = port.secret.new_key(&format!("{front}{}", letters(Uuid::new_v4())));
+            (key.grants, key.label) = (wanted.grants(), wanted.name);
+            self.change(request, sender, Command::PutAccessKey { key, replace: false }).await?;
+            let unknown =
+                |error: ClientError| Problem::new(Code::OutcomeUnknown, error.to_string());
+            keys = reader.access_keys().await.map_err(unknown)?;
+        }
+        let key = keys.into_iter().find(is_own).ok_or_else(|| {
+            Problem::new(Code::Refused, "the key that this request made has been revoked since")
+        })?;
+        let mut response = HttpResponse::Created();
+        response.insert_header((CACHE_CONTROL, "no-store"));
+        Ok(json(response, &AccessKey::new(&key, Some(port.secret.of_key(&key.id)))))
+    }
+
+    pub(super) async fn keys(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let keys = self.reader(Consistency::Linearizable).access_keys().await?;
+        let mut keys: Vec<_> = keys.iter().map(|key| AccessKey::new(key, None)).collect();
+        keys.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(json(HttpResponse::Ok(), &AccessKeys { keys }))
+    }
+
+    pub(super) async fn revoke_key(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        id: String,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let revoke = Command::RevokeAccessKey { id };
+        self.change(request, Sender::of(request, auth, None)?, revoke).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+}
+
+/// Nine capital letters and digits. An id has twenty, like those of Amazon.
+fn letters(seed: Uuid) -> String {
+    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+    let letter = |byte: &u8| char::from(ALPHABET[usize::from(byte % 32)]);
+    blake3::hash(seed.as_bytes()).as_bytes()[..9].iter().map(letter).collect()
+}

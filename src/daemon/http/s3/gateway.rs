@@ -1,0 +1,233 @@
+//! Passes requests from actix-web to `jangada-s3`, and its answers back.
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use actix_web::body::{self, BodySize, MessageBody};
+use actix_web::dev::Payload;
+use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use futures_core::Stream;
+use jangada_actors::{Client, Consistency};
+pub(super) use jangada_s3::RootKey;
+use jangada_s3::{Answer, Direction, Host, RequestBody, Reservation, Service, slow_down};
+use prometheus_client::metrics::counter::Counter;
+use tokio::time::Instant;
+
+use super::{S3Port, XML, error_document};
+use crate::http::body::Body;
+use crate::http::connection::{InFlight, RequestTracker};
+use crate::http::content::{HeadBody, without_body};
+use crate::http::problem::{Code, Problem};
+use crate::http::worker::Worker;
+
+/// The operation of a request that is refused before it is routed.
+const UNKNOWN: &str = "Unknown";
+
+/// The S3 port of one worker.
+pub(in crate::http) struct Gateway {
+    worker: Rc<Worker>,
+    port: Arc<S3Port>,
+    service: Service,
+}
+
+/// The body of a request, in the pieces in which it arrives.
+struct Incoming {
+    next: Option<NextPiece>,
+    received: Counter,
+}
+
+type NextPiece = Pin<Box<dyn Future<Output = (Box<Body>, Result<Option<Bytes>, Problem>)>>>;
+
+/// The body of a response.
+struct Outgoing {
+    size: u64,
+    pieces: RequestBody,
+    sent: Counter,
+    /// Keeps requests behind it in the socket.
+    _in_flight: Option<InFlight>,
+}
+
+pub(super) fn root_key(material: &[u8]) -> Option<RootKey> {
+    Some(RootKey::new(material))
+}
+
+impl Gateway {
+    pub(in crate::http) fn new(worker: Rc<Worker>, port: Arc<S3Port>) -> Self {
+        let service = Service::new(worker.clone(), port.secret.root.clone(), &port.domains);
+        Self { worker, port, service }
+    }
+
+    pub(in crate::http) async fn answer(
+        &self,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> HttpResponse {
+        let (began, shared) = (Instant::now(), &self.worker.shared);
+        let _in_flight = shared.begin(&request);
+        let (operation, mut response) = self.dispatch(&request, payload).await;
+        shared.conclude(&request, &mut response);
+        self.port.metrics.record(operation, response.status().as_u16(), began.elapsed());
+        match *request.method() {
+            Method::HEAD => without_body(response),
+            _ => response,
+        }
+    }
+
+    async fn dispatch(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> (&'static str, HttpResponse) {
+        let _permit = match self.worker.shared.acquire_request() {
+            Ok(permit) => permit,
+            Err(problem) => return (UNKNOWN, self.response(request, slow_down(&problem.detail))),
+        };
+        let Ok(converted) = self.request(request, payload) else {
+            let why = "the target or a header of the request is malformed";
+            let document = error_document("BadRequest", why);
+            return (UNKNOWN, HttpResponse::BadRequest().content_type(XML).body(document));
+        };
+        let Answer { operation, response } = self.service.answer(converted).await;
+        (operation, self.response(request, response))
+    }
+
+    /// Converts a request. Signatures cover its target as it was sent.
+    fn request(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> http::Result<http::Request<RequestBody>> {
+        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+        let mut converted = http::Request::builder().method(request.method().as_str()).uri(target);
+        for (name, value) in request.headers() {
+            converted = converted.header(name.as_str(), value.as_bytes());
+        }
+        let body = Body::raw(request, payload, &self.worker.shared.config.limits);
+        let (next, received) = (next_piece(Box::new(body)), self.port.metrics.received.clone());
+        converted.body(Box::pin(Incoming { next: Some(next), received }))
+    }
+
+    fn response(
+        &self,
+        request: &HttpRequest,
+        response: http::Response<jangada_s3::Body>,
+    ) -> HttpResponse {
+        const ALIKE: &str = "invariant: both versions of `http` take the same statuses and headers";
+        let (head, body) = response.into_parts();
+        let mut response =
+            HttpResponse::new(StatusCode::from_u16(head.status.as_u16()).expect(ALIKE));
+        for (name, value) in &head.headers {
+            let name = HeaderName::from_bytes(name.as_ref()).expect(ALIKE);
+            let value = HeaderValue::from_bytes(value.as_bytes()).expect(ALIKE);
+            response.headers_mut().append(name, value);
+        }
+        let sent = &self.port.metrics.sent;
+        response.set_body(match body {
+            jangada_s3::Body::None => body::None::new().boxed(),
+            jangada_s3::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
+            jangada_s3::Body::Full(bytes) => {
+                sent.inc_by(bytes.len() as u64);
+                bytes.boxed()
+            }
+            jangada_s3::Body::Stream(size, pieces) => {
+                let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+                let _in_flight = requests.map(RequestTracker::begin);
+                Outgoing { size, pieces, sent: sent.clone(), _in_flight }.boxed()
+            }
+        })
+    }
+}
+
+impl Host for Worker {
+    fn reader(&self) -> Client {
+        Worker::reader(self, Consistency::Linearizable)
+    }
+
+    fn local(&self) -> Client {
+        Worker::reader(self, Consistency::Stale)
+    }
+
+    fn writer(&self) -> Option<Client> {
+        Worker::writer(self).ok()
+    }
+
+    fn reserve(
+        &self,
+        direction: Direction,
+        bytes: usize,
+    ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
+        Box::pin(async move {
+            let permits = match direction {
+                Direction::Request => self.shared.reserve_for_request(None, bytes).await,
+                Direction::Response => self.shared.reserve_for_response(None, bytes),
+            };
+            Some(Box::new(permits.ok()?) as Reservation)
+        })
+    }
+
+    #[expect(
+        clippy::disallowed_types,
+        clippy::disallowed_methods,
+        reason = "signatures expire, and objects are dated, by the wall clock"
+    )]
+    fn now(&self) -> Duration {
+        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
+    }
+}
+
+fn next_piece(mut body: Box<Body>) -> NextPiece {
+    Box::pin(async move {
+        let piece = body.next_part().await;
+        (body, piece)
+    })
+}
+
+impl Stream for Incoming {
+    type Item = io::Result<Bytes>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        let Some(next) = &mut this.next else { return Poll::Ready(None) };
+        let (body, piece) = ready!(next.as_mut().poll(context));
+        this.next = None;
+        if let Ok(Some(piece)) = &piece {
+            this.received.inc_by(piece.len() as u64);
+            this.next = Some(next_piece(body));
+        }
+        let failure = |problem: Problem| match problem.code {
+            Code::TooSlow => io::Error::new(io::ErrorKind::TimedOut, problem.detail.clone()),
+            _ => io::Error::other(problem.detail.clone()),
+        };
+        Poll::Ready(piece.map_err(failure).transpose())
+    }
+}
+
+impl MessageBody for Outgoing {
+    /// After it, the connection is closed, before all of the body was sent.
+    type Error = io::Error;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.size)
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Bytes>>> {
+        let this = self.get_mut();
+        let piece = ready!(this.pieces.as_mut().poll_next(context));
+        match &piece {
+            Some(Ok(bytes)) => _ = this.sent.inc_by(bytes.len() as u64),
+            Some(Err(error)) => log::warn!("a download over S3 breaks off: {error}"),
+            None => {}
+        }
+        Poll::Ready(piece)
+    }
+}
