@@ -54,7 +54,7 @@ service() {
     unit=$(systemd-analyze verify jangada@1.service 2>&1) && [[ $unit != *jangada* ]] ||
         fail "systemd-analyze says: $unit"
 
-    rm -rf machines && jangada cluster create 127.0.0.1,127.0.0.2,127.0.0.3 --dir machines >/dev/null
+    rm -rf machines && jangada cluster create 127.0.0.1,127.0.0.2,127.0.0.3 --s3 --dir machines >/dev/null
     install -d -o jangada -g jangada -m 700 /var/lib/jangada
     for n in 1 2 3; do
         install -D -o jangada -g jangada -m 600 -t /etc/jangada "machines/$n"/*
@@ -64,6 +64,10 @@ service() {
     done
     eval "$(jangada cluster env --dir machines/client)"
     await "the services are a cluster" jangada status
+    eval "$(jangada key create admin --admin '*')"
+    curl -fsS --noproxy '*' --retry 5 --cacert "$AWS_CA_BUNDLE" -X PUT "${JANGADA_S3_ENDPOINTS##*,}/notes" \
+        --aws-sigv4 "aws:amz:$AWS_REGION:s3" --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
+        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
     jobs -p | xargs kill && wait
     jangada log verify /var/lib/jangada/1 >/dev/null
 }

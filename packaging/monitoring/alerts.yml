@@ -81,3 +81,20 @@ groups:
         annotations:
           summary: "Others may refuse {{ $labels.instance }} or fail to reach it, or it did not load a changed file."
           description: Its log says why, and so does `jangada serve --check`.
+
+      - alert: JangadaS3SecretDiffers
+        expr: jangada_s3_foreign_keys > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $value }} access keys, which were made with another `s3-secret`."
+          description: Give all servers the same file, and restart them. Revoke the keys of a secret that was replaced.
+
+      - alert: JangadaS3Errors
+        expr: >-
+          sum by (job) (rate(jangada_s3_requests_total{status="5xx"}[5m]))
+          / sum by (job) (rate(jangada_s3_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} fails {{ $value | humanizePercentage }} of its S3 requests."
+          description: It is overloaded or full, or a server that is cut off still gets requests.

@@ -21,6 +21,7 @@ from pathlib import Path
 from threading import Event
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
 from control_plane import NAMESPACE, ControlPlane, Json  # noqa: E402
 from node import Image, Node, Pod  # noqa: E402
@@ -45,6 +46,7 @@ settings: {snapshot-entries: 2000000, leases: true, http-origins: ["https://exam
 env: [{name: MIMALLOC_PURGE_DELAY, value: "0"}]
 tls: {https: false, hosts: [files.example.org]}
 tokens: {generate: {admin: null, app: [read]}}
+s3: {enabled: true, port: 9000, domains: [s3.example.org]}
 persistence: {storageClass: fast}
 service: {type: LoadBalancer, port: 80, annotations: {a: b}}
 antiAffinity: {mode: required}
@@ -151,6 +153,7 @@ def wrong_values_are_refused(_: Node) -> None:
         ("replicas: 2", "replicas"),
         ("replicaCount: 3", "replicaCount"),
         ("settings: {insecure: true}", "decided by the chart"),
+        ("settings: {s3: '[::]:1'}", "decided by the chart"),
         ("{replicas: 1, founders: 3}", "need as many replicas"),
     ]:
         refused(f"helm template {CHART} -f -", reason, values)
@@ -265,6 +268,23 @@ def one_server_from_a_template_grows_and_survives_the_loss_of_its_volume(node: N
     shell("kubectl delete statefulset files-jangada")
 
 
+def s3_is_turned_on_and_its_secret_is_kept(node: Node) -> None:
+    release = Release(node)
+    turn_on, wait, create_key = block("s3.enabled").splitlines()
+    shell(f"{turn_on}\n{wait}")
+    release.serves(3)
+    before = release.secrets()
+    shell(UPGRADE)
+    assert release.secrets() == before and "jangada-s3" in before
+    client = "export JANGADA_ENDPOINTS=https://jangada:3000 JANGADA_CACERT=ca.pem JANGADA_TOKEN_FILE=admin.token"
+    shell(f"""{client}
+        {create_key}
+        source app.env
+        nsenter --net={node.network.path} curl -fsS --retry 5 --cacert ca.pem -X PUT https://jangada:3500/notes \\
+            --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \\
+            -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'""")
+
+
 def founders_without_volumes_wait_for_a_slow_replica_that_has_data(node: Node) -> None:
     release = Release(node, "four-jangada", "four.pem", "four.token")
     shell(f"""helm install four {CHART} {FOR_TESTS},replicas=4
@@ -287,6 +307,7 @@ SEQUENCES: list[list[Test]] = [
         all_pods_restart_at_new_addresses,
         the_first_pod_recovers_from_a_lost_volume,
         an_update_restarts_one_pod_at_a_time_and_writes_go_on,
+        s3_is_turned_on_and_its_secret_is_kept,
         more_replicas_become_voters_and_nothing_else_changes,
         fewer_replicas_are_removed_and_new_secrets_need_no_restart,
         only_one_pod_is_evicted_at_a_time,

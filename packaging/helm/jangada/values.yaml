@@ -49,6 +49,17 @@ tokens:
     admin: [read, write, admin]
     metrics: [metrics]
 
+s3:
+  # An S3 port, with HTTPS if `tls.https` is on. See docs/s3.md.
+  enabled: false
+  # Its port in the service.
+  port: 3500
+  # A secret with the key `s3-secret`, from which the secrets of access keys derive. Without one, the
+  # chart makes it, and keeps it. `helm template` cannot keep it: set this there.
+  existingSecret: ""
+  # Domains below which a host name is a bucket. The chart's certificate covers them.
+  domains: []
+
 persistence:
   # Twice the bytes of all files, plus 1 GiB. Kubernetes refuses to change these in a StatefulSet.
   size: 10Gi

@@ -81,6 +81,12 @@ tests:
       - {series: 'jangada_certificate_valid_until_seconds{job="well"}', values: 2592400x6}
       - {series: 'jangada_setup_warnings{job="ill"}', values: 1x6}
       - {series: 'jangada_setup_warnings{job="well"}', values: 0 0 1x4}
+      - {series: 'jangada_s3_foreign_keys{job="ill"}', values: 1x6}
+      - {series: 'jangada_s3_foreign_keys{job="well"}', values: 0x6}
+      - {series: 'jangada_s3_requests_total{job="ill", status="5xx"}', values: 0+6x6}
+      - {series: 'jangada_s3_requests_total{job="ill", status="2xx"}', values: 0+94x6}
+      - {series: 'jangada_s3_requests_total{job="well", status="5xx"}', values: 0+4x6}
+      - {series: 'jangada_s3_requests_total{job="well", status="4xx"}', values: 0+96x6}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 6m
@@ -92,3 +98,5 @@ tests:
           - {labels: '{alertname="JangadaStoreNearlyFull", job="crowded"}', value: 1}
           - {labels: '{alertname="JangadaCertificateExpires", job="ill"}', value: 1}
           - {labels: '{alertname="JangadaSetupWarning", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaS3SecretDiffers", job="ill"}', value: 1}
+          - {labels: '{alertname="JangadaS3Errors", job="ill"}', value: 1}

@@ -38,6 +38,13 @@ labels:
 {{- concat $own .Values.tls.hosts | join "," -}}
 {{- end }}
 
+{{/* The values of `s3` as YAML; none while it is off. `--reuse-values` brings no defaults to an older release. */}}
+{{- define "jangada.s3" -}}
+{{- if dig "s3" "enabled" false .Values.AsMap -}}
+{{- merge (deepCopy .Values.s3) (dict "port" 3500 "domains" list) | toYaml -}}
+{{- end -}}
+{{- end }}
+
 {{/* How many servers found the cluster. That is on their disks, so scaling must not change it. */}}
 {{- define "jangada.founders" -}}
 {{- $present := lookup "v1" "ConfigMap" .Release.Namespace (include "jangada.name" .) -}}
@@ -68,7 +75,10 @@ labels:
 {{- with include "jangada.founders" . | int -}}
   {{- $_ := set $own "founders" (seq . | replace " " ",") -}}
 {{- end -}}
-{{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure") -}}
+{{- with include "jangada.s3" . | fromYaml -}}
+  {{- $_ := merge $own (dict "s3" "3500" "s3-secret" "/etc/jangada/s3/s3-secret" "s3-domains" (join "," .domains)) -}}
+{{- end -}}
+{{- range concat (keys $own) (splitList " " "pod founders id cluster listen http advertise advertise-http peers tls insecure s3 s3-secret s3-domains") -}}
   {{- if hasKey $.Values.settings . -}}
     {{- fail (printf "settings.%s is decided by the chart: remove it, and see values.yaml for what can be set" .) -}}
   {{- end -}}

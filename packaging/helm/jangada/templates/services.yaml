@@ -29,3 +29,6 @@ spec:
     - name: {{ ternary "https" "http" .Values.tls.https }}
       port: {{ .Values.service.port }}
       targetPort: http
+    {{- with include "jangada.s3" . | fromYaml }}
+    - {name: s3, port: {{ .port }}, targetPort: s3}
+    {{- end }}

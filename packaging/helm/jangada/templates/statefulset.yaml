@@ -1,6 +1,7 @@
 {{- include "jangada.checkScale" . }}
 {{- $name := include "jangada.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.https }}
+{{- $s3 := include "jangada.s3" . | fromYaml }}
 {{- $others := dict "matchLabels" (include "jangada.selector" . | fromYaml) }}
 {{- $apart := dict "labelSelector" $others "topologyKey" .Values.antiAffinity.topologyKey -}}
 apiVersion: apps/v1
@@ -71,6 +72,9 @@ spec:
           ports:
             - {name: http, containerPort: 3000}
             - {name: peers, containerPort: 4000}
+            {{- if $s3 }}
+            - {name: s3, containerPort: 3500}
+            {{- end }}
           startupProbe:
             httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
             {{- toYaml .Values.probes.startup | nindent 12 }}
@@ -96,6 +100,9 @@ spec:
             - {name: config, mountPath: /etc/jangada/config, readOnly: true}
             - {name: tls, mountPath: /etc/jangada/tls, readOnly: true}
             - {name: tokens, mountPath: /etc/jangada/tokens, readOnly: true}
+            {{- if $s3 }}
+            - {name: s3, mountPath: /etc/jangada/s3, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           configMap:
@@ -108,6 +115,12 @@ spec:
           secret:
             secretName: {{ .Values.tokens.existingSecret | default (printf "%s-tokens" $name) | quote }}
             defaultMode: 0440
+        {{- with $s3 }}
+        - name: s3
+          secret:
+            secretName: {{ .existingSecret | default (printf "%s-s3" $name) | quote }}
+            defaultMode: 0440
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

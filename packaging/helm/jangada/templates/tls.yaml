@@ -10,6 +10,9 @@
 {{- $servers := printf "*.%s.jangada" (b64dec $authority.cluster) }}
 {{- $pods := printf "*.%s" (include "jangada.domain" .) }}
 {{- $names := concat (list $servers $pods "localhost") (include "jangada.hosts" . | splitList ",") }}
+{{- range (include "jangada.s3" . | fromYaml).domains }}
+  {{- $names = concat $names (list . (printf "*.%s" .)) }}
+{{- end }}
 {{- $inputs := list $names .Values.tls.days .Values.tls.generation (get $authority "ca.crt") | toJson | sha256sum }}
 {{- $present := lookup "v1" "Secret" .Release.Namespace (printf "%s-tls" $name) }}
 {{- $data := $present.data }}
