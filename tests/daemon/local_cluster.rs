@@ -8,6 +8,7 @@ use std::process::{Child, Command};
 use tempfile::TempDir;
 
 use crate::process::{output_of, send_signal, shell, until};
+use crate::s3::signer::Key;
 use crate::script::free_ports;
 
 /// A command that keeps running, with everything that it prints in a file.
@@ -220,4 +221,25 @@ fn five_terminals_show_elections_crashes_and_a_lost_majority() {
     until("it has caught up", || (desk.run(&read) == "missed\n").then_some(()));
     desk.cluster("down");
     assert_eq!(nodes[first - 1].exit_code(), Some(0));
+}
+
+#[test]
+fn s3_is_added_to_a_cluster_and_stays_with_its_key_when_the_folder_moves() {
+    let mut desk = Desk::new("before");
+    let mut up = desk.up("--servers 1");
+    assert!(!desk.cluster("env").contains("AWS"));
+    up.end("TERM");
+    desk.up("--s3").end("TERM");
+    let variables = desk.cluster("env");
+    let names: Vec<_> = variables.lines().filter_map(|it| it.split([' ', '=']).nth(1)).collect();
+    let of_aws = ["AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION"];
+    assert_eq!(names, [&["JANGADA_ENDPOINTS"], &of_aws[..], &["JANGADA_S3_ENDPOINTS"]].concat());
+
+    desk.run("mv before after");
+    desk.dir = "after";
+    let _up = desk.up("");
+    assert_eq!(desk.cluster("env"), variables);
+    let key = Key::parse(&desk.run("cat after/s3-key.json"));
+    let address = desk.client("printf %s \"${AWS_ENDPOINT_URL#http://}\"");
+    assert_eq!(key.ask(&address, "PUT", "/notes", "").status, 200);
 }

@@ -9,7 +9,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use socket2::Socket;
 
-use crate::process::{Cluster, PATIENCE, output_of, request, reserve_port, shell, until};
+use crate::process::{
+    Cluster, ClusterOptions, PATIENCE, output_of, request, reserve_port, shell, until,
+};
+use crate::s3::signer::Key;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");
@@ -109,13 +112,22 @@ fn dashboard_queries() -> Vec<String> {
     filled.collect()
 }
 
+/// A cluster that has every metric, and whose leader stays if the machine pauses for a moment.
+fn with_s3(servers: u64) -> (Cluster, Key) {
+    let flags = &["--election-timeout", "2s..3s"];
+    let options = ClusterOptions { servers, tls: true, s3: true, flags, ..Default::default() };
+    let cluster = Cluster::with_options(options);
+    let key = Key::create(&cluster, cluster.leader(), "all --read *");
+    (cluster, key)
+}
+
 #[test]
 fn promtool_accepts_the_metrics() {
     if !has_prometheus() {
         return;
     }
-    let cluster = Cluster::start(2);
-    cluster.leader();
+    let (cluster, key) = with_s3(2);
+    key.ask(&cluster.s3(1), "GET", "/", "");
     for id in [1, 2] {
         let curl = format!("curl -fsS --noproxy '*' http://{}", cluster.http(id));
         let script = format!("{curl}/v1/files; {curl}/metrics | promtool check metrics 2>&1");
@@ -139,7 +151,7 @@ fn dashboard_and_alerts_have_their_data_from_a_cluster() {
     if !has_prometheus() {
         return;
     }
-    let mut cluster = Cluster::steady(3);
+    let (mut cluster, key) = with_s3(3);
     let leader = cluster.leader();
     let prometheus = Prometheus::scraping(&cluster);
     prometheus.await_value("sum(up) == 3 and count(jangada_peer_round_trip_seconds) == 6");
@@ -147,6 +159,11 @@ fn dashboard_and_alerts_have_their_data_from_a_cluster() {
         request(&cluster.http(leader), "PUT", "/v1/files/a", "text/plain", "text", PATIENCE)
     };
     assert_eq!(write(&cluster).unwrap().0, 201);
+    // A rate needs a series to grow between two scrapes.
+    let list_buckets = || assert_eq!(key.ask(&cluster.s3(leader), "GET", "/", "").status, 200);
+    list_buckets();
+    prometheus.await_value("jangada_s3_requests_total");
+    list_buckets();
 
     // Some series begin with a failure.
     for id in cluster.running().into_iter().filter(|id| *id != leader) {

@@ -23,6 +23,9 @@ pub(crate) use small_disk::SmallDisk;
 /// The time limit of every wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The text of the file `s3-secret`.
+pub(crate) const S3_SECRET: &str = "made-up-and-the-same-on-all-servers";
+
 /// Servers of one cluster, in a temporary folder. They are killed when this is dropped.
 pub(crate) struct Cluster {
     /// Declared before `folder`, so that they are unmounted before it is removed.
@@ -30,6 +33,7 @@ pub(crate) struct Cluster {
     folder: TempDir,
     pub(crate) uuid: String,
     tls: bool,
+    s3: bool,
     /// Flags for every server.
     flags: &'static [&'static str],
     servers: BTreeMap<u64, Server>,
@@ -44,6 +48,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) servers: u64,
     /// Whether to use TLS.
     pub(crate) tls: bool,
+    /// Whether the servers have S3 ports.
+    pub(crate) s3: bool,
     /// Flags for every server.
     pub(crate) flags: &'static [&'static str],
     /// The servers that get a small disk each, and its size in MiB. Only root can mount them.
@@ -55,18 +61,19 @@ struct Server {
     /// The address for peers and native clients. Restarts do not change it.
     peers: String,
     http: String,
-    /// Reserve both addresses while the server is not running.
-    _held: [Socket; 2],
+    s3: String,
+    /// Reserve the addresses while the server is not running.
+    _held: [Socket; 3],
 }
 
 impl Server {
     /// A server that has not been started yet, with its own addresses.
     fn new() -> Self {
-        let held = [0; 2].map(|port| reserve_port(port).expect("a free port"));
+        let held = [0; 3].map(|port| reserve_port(port).expect("a free port"));
         let address = |socket: &Socket| socket.local_addr().ok()?.as_socket();
-        let [peers, http] =
+        let [peers, http, s3] =
             held.each_ref().map(|socket| address(socket).expect("it is bound").to_string());
-        Self { running: None, peers, http, _held: held }
+        Self { running: None, peers, http, s3, _held: held }
     }
 }
 
@@ -166,12 +173,15 @@ impl Cluster {
 
     /// Sets up a cluster and starts it.
     pub(crate) fn with_options(options: ClusterOptions) -> Self {
-        let ClusterOptions { servers: count, tls, flags, small_disks: (small, mebibytes) } =
+        let ClusterOptions { servers: count, tls, s3, flags, small_disks: (small, mebibytes) } =
             options;
         let uuid = uuid::Uuid::new_v4().to_string();
         let folder = tempfile::tempdir().expect("a folder");
         let (small_disks, servers, programs) = Default::default();
-        let mut cluster = Self { small_disks, folder, uuid, tls, flags, servers, programs };
+        let mut cluster = Self { small_disks, folder, uuid, tls, s3, flags, servers, programs };
+        if s3 {
+            fs::write(cluster.path("s3-secret"), S3_SECRET).expect("it can be written");
+        }
         let mounted = small.iter().filter_map(|id| SmallDisk::mount(cluster.data(*id), mebibytes));
         cluster.small_disks = mounted.collect();
         if tls {
@@ -283,12 +293,15 @@ impl Cluster {
         let known = if more.contains(&"--peers") { &[][..] } else { &["--peers", &peers] };
         let security = if self.tls { &["--tls", certs][..] } else { &["--insecure"] };
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_path(id));
-        let Server { peers: listen, http, .. } = &self.servers[&id];
+        let Server { peers: listen, http, s3, .. } = &self.servers[&id];
+        let s3 =
+            [format!("--s3={s3}"), format!("--s3-secret={}", self.path("s3-secret").display())];
         let child = command_of(self.programs.get(&id), &["serve", "--id", &number])
             .args(security)
             .arg("--data")
             .arg(self.data(id))
             .args(["--listen", listen, "--http", http])
+            .args(s3.iter().filter(|_| self.s3))
             .args(known)
             .args(self.flags)
             .args(more)
@@ -314,6 +327,11 @@ impl Cluster {
     /// The HTTP address of a server.
     pub(crate) fn http(&self, id: u64) -> String {
         self.servers[&id].http.clone()
+    }
+
+    /// The S3 address of a server.
+    pub(crate) fn s3(&self, id: u64) -> String {
+        self.servers[&id].s3.clone()
     }
 
     /// The addresses for peers and native clients.

@@ -13,12 +13,12 @@ const JANGADA: &str = env!("CARGO_BIN_EXE_jangada");
 /// above those, are free and stay reserved.
 pub(crate) fn free_ports() -> u16 {
     let all = |base: &u16| {
-        let ports = (1..=5).flat_map(|n| [base + n, base + 1000 + n]);
+        let ports = (1..=5).flat_map(|n| [base + n, base + 500 + n, base + 1000 + n]);
         let held: Option<Vec<_>> = ports.map(reserve_port).collect();
         // Until the test process ends.
         held.map(std::mem::forget).is_some()
     };
-    (10_000..30_000).step_by(10).find(all).expect("ten free ports")
+    (10_000..30_000).step_by(10).find(all).expect("free ports")
 }
 
 /// `cluster up`, which is stopped at the end of the test.

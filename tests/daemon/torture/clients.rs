@@ -13,11 +13,12 @@ use jangada::invariants::{self, History, Operation, Outcome, check_linearizable}
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{CLIENTS, SMALL_DISK};
+use super::s3::{KINDS, S3};
+use super::{CLIENTS, S3_CLIENTS, SMALL_DISK};
 use crate::process::{Cluster, until};
 
 /// The timeout of a call.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause between two calls of a client, in milliseconds. It keeps histories small
 /// enough to check.
 const REST: u64 = 25;
@@ -26,7 +27,9 @@ const REST: u64 = 25;
 const BURDEN: usize = 3 << 20;
 const BURDENS: u64 = 12;
 /// The number of files in each round that clients replace, rename and delete.
-const FILES: u64 = 4;
+pub(super) const FILES: u64 = 4;
+/// The folder of all rounds.
+pub(super) const BUCKET: &str = "rounds";
 
 /// All running clients.
 pub(super) struct Clients {
@@ -38,7 +41,7 @@ pub(super) struct Clients {
 }
 
 /// What the clients have called, and the answers.
-struct Shared {
+pub(super) struct Shared {
     began: Instant,
     records: Mutex<Records>,
     answered: AtomicU64,
@@ -47,12 +50,12 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct Records {
+pub(super) struct Records {
     round: u64,
-    /// The histories of the rounds that have not been checked yet, each with its number of open
-    /// calls.
+    /// The histories of the rounds that have not been checked yet, each with its number of
+    /// clients that are in the middle of a command.
     rounds: BTreeMap<u64, (History, u64)>,
-    ledgers: Ledgers,
+    pub(super) ledgers: Ledgers,
 }
 
 /// Files that are only appended to, and the outcome of each line.
@@ -62,6 +65,8 @@ pub(super) struct Ledgers {
     /// unknown.
     pub(super) lines: BTreeMap<String, (String, bool)>,
     pub(super) tally: Tally,
+    /// The number of acknowledged writes of each kind.
+    pub(super) over_s3: BTreeMap<&'static str, u64>,
 }
 
 /// The number of calls by outcome.
@@ -77,8 +82,8 @@ pub(super) struct Tally {
 }
 
 impl Clients {
-    /// Starts all clients.
-    pub(super) fn start(cluster: &Cluster, seed: u64) -> Self {
+    /// Starts all clients, and those for `s3`.
+    pub(super) fn start(cluster: &Cluster, s3: Option<&S3>, seed: u64) -> Self {
         let endpoints: Vec<Endpoint> =
             cluster.running().into_iter().map(|id| endpoint(cluster, id)).collect();
         let shared = Arc::new(Shared {
@@ -88,7 +93,8 @@ impl Clients {
             written: AtomicU64::new(0),
             ends: AtomicBool::new(false),
         });
-        let clients = (0..CLIENTS).map(|number| {
+        let clients = (0..CLIENTS + s3.map_or(0, |_| S3_CLIENTS)).map(|number| {
+            let s3 = s3.filter(|_| number >= CLIENTS).cloned();
             let (shared, mut endpoints) = (Arc::clone(&shared), endpoints.clone());
             let first = number as usize % endpoints.len();
             endpoints.rotate_left(first);
@@ -97,7 +103,7 @@ impl Clients {
             std::thread::spawn(move || {
                 client::run(async {
                     let client = client_of(endpoints);
-                    Worker { number, client, rng, shared, turn: 0 }.work().await;
+                    Worker { number, client, s3, rng, shared, turn: 0 }.work().await;
                 });
             })
         });
@@ -132,6 +138,12 @@ impl Clients {
         });
     }
 
+    pub(super) fn wait_for_all_kinds_over_s3(&self) {
+        for kind in KINDS {
+            until(kind, || self.shared.records().ledgers.over_s3.get(kind).copied());
+        }
+    }
+
     /// Makes the clients use new files, and checks the history of the old ones.
     pub(super) fn next_round(&self) {
         let round = {
@@ -147,8 +159,9 @@ impl Clients {
         let history = client::run(async {
             let client = client_of(self.endpoints.clone());
             let mut worker = Worker {
-                number: CLIENTS,
+                number: CLIENTS + S3_CLIENTS,
                 client,
+                s3: None,
                 rng: ChaCha8Rng::seed_from_u64(round),
                 shared: Arc::clone(&self.shared),
                 turn: 0,
@@ -200,20 +213,30 @@ impl Clients {
 }
 
 /// One client.
-struct Worker {
-    number: u64,
+pub(super) struct Worker {
+    pub(super) number: u64,
     client: Client,
+    /// What it uses instead, if it speaks S3.
+    pub(super) s3: Option<S3>,
     rng: ChaCha8Rng,
-    shared: Arc<Shared>,
-    turn: u64,
+    pub(super) shared: Arc<Shared>,
+    pub(super) turn: u64,
 }
 
 impl Worker {
     async fn work(mut self) {
         while !self.shared.ends.load(Ordering::Relaxed) {
             self.turn += 1;
-            let round = self.shared.records().round;
-            self.command(round).await;
+            let round = {
+                let records = &mut *self.shared.records();
+                records.rounds.entry(records.round).or_default().1 += 1;
+                records.round
+            };
+            match self.s3 {
+                Some(_) => self.s3_command(round),
+                None => self.command(round).await,
+            }
+            self.shared.records().rounds.get_mut(&round).expect("the round is open").1 -= 1;
             let rest = self.below(REST);
             tokio::time::sleep(Duration::from_millis(rest)).await;
         }
@@ -267,21 +290,22 @@ impl Worker {
         let call = self.begin(round, Operation::Append { name: name.clone(), content: kept });
         let done = self.client.append(&name, &content, Precondition::Always, |_| {}).await;
         let outcome = self.end(call, done.map(|_| Outcome::Done));
-        match outcome {
-            Outcome::Done | Outcome::Unknown => {
-                let acknowledged = outcome == Outcome::Done;
-                self.shared.records().ledgers.lines.insert(line, (name, acknowledged));
-            }
-            Outcome::NoSuchFile => {
-                let empty = invariants::Content::default();
-                let operation =
-                    Operation::Create { name: name.clone(), content: empty, replace: false };
-                let call = self.begin(round, operation);
-                let nothing = Content::from_bytes("");
-                let done = self.client.put(&name, &nothing, Precondition::Absent, |_| {}).await;
-                self.end(call, done.map(|_| Outcome::Done));
-            }
-            _ => {}
+        self.note_line(name.clone(), line, &outcome);
+        if outcome == Outcome::NoSuchFile {
+            let empty = invariants::Content::default();
+            let operation =
+                Operation::Create { name: name.clone(), content: empty, replace: false };
+            let call = self.begin(round, operation);
+            let nothing = Content::from_bytes("");
+            let done = self.client.put(&name, &nothing, Precondition::Absent, |_| {}).await;
+            self.end(call, done.map(|_| Outcome::Done));
+        }
+    }
+
+    /// Remembers a line that is in a ledger, or may be.
+    pub(super) fn note_line(&self, ledger: String, line: String, outcome: &Outcome) {
+        if matches!(outcome, Outcome::Done | Outcome::Unknown) {
+            self.shared.records().ledgers.lines.insert(line, (ledger, *outcome == Outcome::Done));
         }
     }
 
@@ -291,23 +315,21 @@ impl Worker {
         self.end(call, seen.map(|bytes| Outcome::Observed(invariants::Content(bytes.into()))));
     }
 
-    fn begin(&self, round: u64, operation: Operation) -> (u64, invariants::PendingCall) {
+    pub(super) fn begin(&self, round: u64, operation: Operation) -> (u64, invariants::PendingCall) {
         let records = &mut *self.shared.records();
-        let (history, open) = records.rounds.entry(round).or_default();
-        *open += 1;
+        let (history, _) = records.rounds.entry(round).or_default();
         records.ledgers.tally.calls += 1;
         (round, history.invoke(self.number, operation, self.shared.now()))
     }
 
-    fn end(
+    pub(super) fn end(
         &self,
         (round, call): (u64, invariants::PendingCall),
         done: Result<Outcome, Error>,
     ) -> Outcome {
         let outcome = done.unwrap_or_else(|error| outcome_of(&error));
         let records = &mut *self.shared.records();
-        let (history, open) = records.rounds.get_mut(&round).expect("the round is open");
-        *open -= 1;
+        let (history, _) = records.rounds.get_mut(&round).expect("the round is open");
         history.answer(call, outcome.clone(), self.shared.now());
         let tally = &mut records.ledgers.tally;
         match outcome {
@@ -326,13 +348,13 @@ impl Worker {
         outcome
     }
 
-    fn below(&mut self, limit: u64) -> u64 {
+    pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.rng.next_u64() % limit
     }
 }
 
 impl Shared {
-    fn records(&self) -> MutexGuard<'_, Records> {
+    pub(super) fn records(&self) -> MutexGuard<'_, Records> {
         self.records.lock().expect("no client panicked")
     }
 
@@ -368,13 +390,13 @@ pub(super) async fn content(
 }
 
 /// The name of a file in a round.
-fn name(round: u64, file: u64) -> String {
-    format!("{round}/{file}")
+pub(super) fn name(round: u64, file: u64) -> String {
+    format!("{BUCKET}/{round}/{file}")
 }
 
 /// The name of the file in a round that is only appended to.
-fn ledger(round: u64) -> String {
-    format!("{round}/ledger")
+pub(super) fn ledger(round: u64) -> String {
+    format!("{BUCKET}/{round}/ledger")
 }
 
 /// Returns the outcome of a call that has failed.

@@ -1,5 +1,5 @@
 //! Torture test: processes are killed with -9, again and again, while clients use the files over
-//! HTTP. The history of all calls must be linearizable, all servers must end up with the same
+//! HTTP and S3. The history of all calls must be linearizable, all servers must end up with the same
 //! files, and each acknowledged write must be there exactly once.
 //!
 //! `JANGADA_TORTURE_CYCLES` sets the number of cycles (default: 12), and `JANGADA_TORTURE_SEED` the
@@ -10,17 +10,20 @@ mod clients;
 mod counter;
 mod cycle;
 mod rolling_upgrade;
+mod s3;
 mod verdict;
 
 use std::time::Instant;
 
 use self::clients::Clients;
 use self::cycle::FaultInjector;
+use self::s3::S3;
 use crate::process::{Cluster, ClusterOptions};
 
-/// The number of servers, and of clients.
+/// The number of servers, of clients over HTTP, and of those over S3.
 const SERVERS: u64 = 5;
 const CLIENTS: u64 = 6;
+const S3_CLIENTS: u64 = 3;
 /// After so many cycles the clients use new files, and the history of the old ones is checked.
 const ROUND: u64 = 10;
 /// The server with a small disk, and the size of the disk in MiB. The log may fill it even without
@@ -37,16 +40,20 @@ fn servers_that_are_killed_again_and_again_keep_what_they_acknowledged() {
     let flags = &["--chaos", "--snapshot-entries", "1500", "--scrub", "5s"];
     let options = ClusterOptions {
         servers: SERVERS,
+        s3: true,
         flags: &flags[..],
         small_disks: (&[SMALL_DISK.0], SMALL_DISK.1),
         ..Default::default()
     };
     let mut cluster = Cluster::with_options(options);
     cluster.leader();
-    let clients = Clients::start(&cluster, seed);
+    let clients = Clients::start(&cluster, Some(&S3::prepare(&cluster)), seed);
     let mut injector = FaultInjector::new(seed);
     for cycle in 1..=cycles {
         injector.run_cycle(&mut cluster, &clients);
+        if cycle == cycles {
+            clients.wait_for_all_kinds_over_s3();
+        }
         if cycle % ROUND == 0 || cycle == cycles {
             clients.next_round();
         }
@@ -57,10 +64,11 @@ fn servers_that_are_killed_again_and_again_keep_what_they_acknowledged() {
     let ledgers = clients.stop();
     let kept = verdict::verify(&mut cluster, &ledgers);
     println!(
-        "{cycles} cycles in {:.0?}: {}\n{}\n{kept}\nno violation",
+        "{cycles} cycles in {:.0?}: {}\n{}\nwrites over S3: {:?}\n{kept}\nno violation",
         began.elapsed(),
         injector.tally(),
-        ledgers.tally
+        ledgers.tally,
+        ledgers.over_s3
     );
 }
 

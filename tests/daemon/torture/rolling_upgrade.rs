@@ -27,7 +27,7 @@ fn a_cluster_is_upgraded_without_a_stop() {
     let mut cluster = founders(&[1, 2, 3], &["--snapshot-entries", "200", "--snapshot-keep", "20"]);
     (1..=3).for_each(|id| cluster.serve(id, &[]));
     cluster.leader();
-    let clients = Clients::start(&cluster, 1);
+    let clients = Clients::start(&cluster, None, 1);
     let mut run = Run { cluster, clients };
     run.use_old_clients("before");
 

@@ -1,0 +1,117 @@
+//! What the port shares with that for HTTP: limits, metrics, checks and the graceful stop.
+
+use std::fs;
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+
+use super::signer::{Key, Request, Response, connect};
+use super::{OK, start};
+use crate::process::{Cluster, PATIENCE, S3_SECRET, output_of, run, shell, until};
+
+/// Sends the headers of an upload with `Expect`, and waits for `100 Continue`.
+fn begin_upload(cluster: &Cluster, key: &Key, body: &[u8]) -> TcpStream {
+    let (address, headers) = (cluster.s3(1), &[("expect", "100-continue")]);
+    let head = key.head(&address, Request { method: "PUT", target: "/notes/a", headers, body });
+    let mut stream = connect(&address, PATIENCE).unwrap();
+    stream.write_all(head.as_bytes()).unwrap();
+    assert_eq!(Response::read(&stream, false).unwrap().status, 100);
+    stream
+}
+
+#[test]
+fn continue_is_sent_for_an_empty_body_but_not_to_a_stranger() {
+    let (cluster, key) = start(1, &[]);
+    assert_eq!(Response::read(begin_upload(&cluster, &key, b""), false).unwrap().outcome(), OK);
+
+    let (address, headers) = (cluster.s3(1), &[("expect", "100-continue")]);
+    let stranger = Key { secret: "wrong".to_owned(), ..key };
+    let upload = Request { method: "PUT", target: "/notes/a", headers, body: b"never sent" };
+    let mut stream = connect(&address, PATIENCE).unwrap();
+    stream.write_all(stranger.head(&address, upload).as_bytes()).unwrap();
+    assert_eq!(Response::read(stream, false).unwrap().outcome(), (403, "SignatureDoesNotMatch"));
+}
+
+#[test]
+fn slow_and_oversized_requests_get_the_errors_of_s3() {
+    let (cluster, key) = start(1, &["--http-silence", "2s", "--http-headers-timeout", "2s"]);
+    let sent = |bytes: &[u8]| {
+        let mut stream = connect(&cluster.s3(1), PATIENCE).unwrap();
+        stream.write_all(bytes).unwrap();
+        stream
+    };
+    let large = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(32 << 10));
+    for (stream, code) in [
+        (begin_upload(&cluster, &key, b"never sent"), "RequestTimeout"),
+        (sent(b"GET / HTTP/1.1\r\n"), "RequestTimeout"),
+        (sent(large.as_bytes()), "RequestHeaderSectionTooLarge"),
+    ] {
+        assert_eq!(Response::read(stream, false).unwrap().outcome(), (400, code));
+    }
+    assert_eq!(key.ask(&cluster.s3(1), "GET", "/notes/a", "").outcome(), (404, "NoSuchKey"));
+}
+
+#[test]
+fn both_ports_have_one_limit_of_connections() {
+    let (cluster, _) = start(1, &["--http-connections", "8", "--http-headers-timeout", "1m"]);
+    let open = || cluster.metric(1, "jangada_http_connections");
+    let held: Vec<_> = (0..6).map(|_| connect(&cluster.s3(1), PATIENCE).unwrap()).collect();
+    until("they count, beside the one that asks", || open().filter(|it| *it == 7));
+    let last = connect(&cluster.s3(1), PATIENCE).unwrap();
+    until("this host has had its share", || open().is_none().then_some(()));
+    drop((held, last));
+    until("they are free again", || open().filter(|it| *it == 1));
+}
+
+#[test]
+fn requests_and_bytes_are_counted() {
+    let (cluster, key) = start(1, &[]);
+    let large = "x".repeat(300_000);
+    assert_eq!(key.ask(&cluster.s3(1), "PUT", "/notes/a", &large).outcome(), OK);
+    assert!(key.ask(&cluster.s3(1), "GET", "/notes/a", "").body == large);
+    for (name, value) in [
+        (r#"requests_total{operation="PutObject",status="2xx"}"#, 1),
+        (r#"request_duration_seconds_count{operation="GetObject"}"#, 1),
+        ("received_bytes_total", 300_000),
+        ("sent_bytes_total", 300_000),
+    ] {
+        assert_eq!(cluster.metric(1, &format!("jangada_s3_{name}")), Some(value), "{name}");
+    }
+}
+
+#[test]
+fn an_upload_is_finished_before_the_server_stops() {
+    let (mut cluster, key) = start(1, &["--shutdown-timeout", "25s"]);
+    let mut upload = begin_upload(&cluster, &key, b"late");
+    cluster.signal(1, "TERM");
+    until("it takes no more connections", || TcpStream::connect(cluster.s3(1)).err());
+    upload.write_all(b"late").unwrap();
+    assert_eq!(Response::read(upload, false).unwrap().outcome(), OK);
+    assert_eq!(cluster.wait(1).0.code(), Some(0));
+}
+
+#[test]
+fn a_check_finds_what_is_wrong_with_the_port() {
+    let folder = tempfile::tempdir().unwrap();
+    let (data, secret) = (folder.path().join("data"), folder.path().join("secret"));
+    output_of(shell("jangada init --id 1 --data data --voters 1", folder.path()));
+    let serve = |more: &str| {
+        let (data, secret) = (data.display(), secret.display());
+        let line = format!("serve --insecure --data {data} --s3-secret {secret} {more}");
+        let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>());
+        (code, error)
+    };
+    let says = |more: &str, code: i32, part: &str| {
+        let said = serve(more);
+        assert!(said.0 == code && said.1.contains(part), "{more}: {said:?}");
+    };
+    says("--check --s3 127.0.0.1:3501", 2, "cannot read");
+    fs::write(&secret, "short").unwrap();
+    says("--check --s3 127.0.0.1:3501", 2, "at least 32 characters");
+    output_of(shell(&format!("echo {S3_SECRET} > secret; chmod 644 secret"), folder.path()));
+    says("--check --s3 127.0.0.1:3501", 0, "(`s3-secret`): restrict it");
+    says("--check --s3 127.0.0.1:3001", 0, "`http` and `s3` need different ports");
+    says("--check --s3 127.0.0.1:3501 --s3-cert none.pem --s3-key none.key", 2, "none.");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = taken.local_addr().unwrap();
+    says(&format!("--s3 {taken} --http 127.0.0.1:0 --listen 127.0.0.1:0"), 4, "cannot serve S3 at");
+}
