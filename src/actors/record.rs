@@ -6,8 +6,10 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use jangada_files::FileStore;
 use jangada_invariants::{Fact, LockFact, Monitor, Property, Violation};
-use jangada_raft::{Message, RequestVoteReply, RoleKind, ServerId, Time};
+use jangada_raft::{Index, Message, RequestVoteReply, RoleKind, ServerId, Time};
 
 use super::chronicle::Chronicle;
 use super::clock::Clock;
@@ -23,6 +25,7 @@ pub struct Recorder {
 }
 
 type Watcher<T> = Box<dyn FnMut(&T)>;
+type CommandWatcher = Box<dyn FnMut(Index, &Bytes, &[u8], &FileStore)>;
 type FactWatcher = Box<dyn FnMut(Time, &Fact<'_>)>;
 
 struct Record {
@@ -32,6 +35,7 @@ struct Record {
     trace: Option<Box<dyn Write>>,
     trace_watchers: Vec<Watcher<TraceEvent>>,
     fact_watcher: Option<FactWatcher>,
+    command_watcher: Option<CommandWatcher>,
     /// Whether applied commands are recorded, and votes.
     commands: bool,
     /// The latest votes and refusals.
@@ -65,6 +69,7 @@ impl Recorder {
             trace,
             trace_watchers: Vec::new(),
             fact_watcher: None,
+            command_watcher: None,
             commands,
             votes: VecDeque::new(),
             violations: Vec::new(),
@@ -118,6 +123,22 @@ impl Recorder {
     #[doc(hidden)]
     pub fn watch_facts(&self, watcher: impl FnMut(Time, &Fact<'_>) + 'static) {
         self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
+    }
+
+    /// Calls `watcher` with every command that a monitored server applies from now on, its answer,
+    /// and the store after it, in place of an earlier one.
+    ///
+    /// # Panics
+    /// As [`watch`](Self::watch).
+    #[doc(hidden)]
+    pub fn watch_commands(&self, watcher: impl FnMut(Index, &Bytes, &[u8], &FileStore) + 'static) {
+        self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
+    }
+
+    pub(crate) fn report_command(&self, at: Index, command: &Bytes, answer: &[u8], to: &FileStore) {
+        if let Some(watcher) = &mut self.record.borrow_mut().command_watcher {
+            watcher(at, command, answer, to);
+        }
     }
 
     /// Returns the clock that times the events.
@@ -324,7 +345,7 @@ impl Drop for PanicGuard {
 
 #[cfg(test)]
 mod tests {
-    use jangada_raft::{Index, Position, RoleChangeReason, Term};
+    use jangada_raft::{Position, RoleChangeReason, Term};
     use jangada_storage::StorageError;
 
     use super::*;

@@ -225,6 +225,13 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
         none if none.is_empty() => none,
         locks => format!("locks: {locks}\n"),
     };
+    let commands = report.commands.iter();
+    let commands =
+        commands.map(|(kind, run)| format!("{kind} {}/{run}", report.commands_done[kind]));
+    let commands = match commands.collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => none,
+        commands => format!("commands, done/run: {commands}\n"),
+    };
     let unchecked = match tally.unchecked {
         0 => String::new(),
         worlds => format!("; {worlds} worlds have calls that were not checked"),
@@ -244,8 +251,9 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
         more => format!("{more} VIOLATIONS"),
     };
     format!(
-        "faults: {faults}\nmessages: {messages}\n{locks}{} seeds in {:.1} s on {jobs} threads: {}; \
-         {} reads, {} calls of unknown outcome{unchecked}; digest {:016x}\n{undecided}{verdict}\n",
+        "faults: {faults}\nmessages: {messages}\n{locks}{commands}{} seeds in {:.1} s on {jobs} \
+         threads: {}; {} reads, {} calls of unknown outcome{unchecked}; digest \
+         {:016x}\n{undecided}{verdict}\n",
         tally.seeds,
         wall.as_secs_f64(),
         line(report, wall),
@@ -312,6 +320,7 @@ fn as_json(report: &Report, shrunk: Option<&Shrunk>, wall: Duration) -> serde_js
         "faults": tally.faults,
         "messages": tally.messages,
         "locks": report.locks,
+        "commands": { "run": report.commands, "done": report.commands_done },
         "elections": tally.elections,
         "writes": tally.writes,
         "reads": tally.reads,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -199,6 +200,9 @@ impl PackedAttributes {
 
     /// Restores them from what [`encoded`](Self::encoded) has returned.
     pub(super) fn restored(modified: Option<Timestamp>, attributes: &[u8], layout: &[u8]) -> Self {
+        if enabled(Bug::SnapshotWithoutAttributes) {
+            return Self { modified, others: None };
+        }
         let layout = (!layout.is_empty()).then(|| layout.into());
         let others = (!attributes.is_empty()).then(|| Encoded::new(attributes.into(), layout));
         Self { modified, others }

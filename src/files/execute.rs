@@ -116,6 +116,9 @@ impl Files {
                 self.set_attributes(entry, &file, *attributes)
             }
             Command::When { conditions, command } => {
+                if enabled(Bug::ConditionBeforeCommit) && !command.uploads().is_empty() {
+                    return self.execute(entry, *command);
+                }
                 let is_done = self.completed_before(command.innermost()).is_some();
                 self.check_conditions(&conditions, is_done)?;
                 self.execute(entry, *command)
@@ -305,6 +308,14 @@ impl Files {
 
     pub(super) fn remove(&mut self, index: u64, uuid: Uuid) -> Reply {
         let file = self.catalogue.remove(uuid).ok_or(Refusal::Gone { uuid })?;
+        if enabled(Bug::CopyDiesWithSource) {
+            let shares = |other: &File| other.content().hash() == file.content().hash();
+            let copy = self.catalogue.after(None).find(|(_, other)| shares(other));
+            if let Some((copy, _)) = copy {
+                let lose = |content: &mut Content| *content = Content::default();
+                self.catalogue.change(copy, |it| it.grow(index, None, &self.cache, lose))?;
+            }
+        }
         let (name, size) = (file.name.clone(), file.size());
         let kind = ChangeKind::Deleted { size };
         let mut record =

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -246,6 +247,9 @@ impl History {
         let mut changes: Vec<Change> = Vec::new();
         let mut next = after;
         for ChangeRecord { change, .. } in self.records.range(first..) {
+            if enabled(Bug::WatchSplitsEntry) && changes.len() >= limit {
+                return Ok((changes, next));
+            }
             if changes.len() >= limit && change.index != next {
                 return Ok((changes, next));
             }

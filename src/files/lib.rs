@@ -74,6 +74,7 @@ mod limits;
 mod listing;
 mod lock_token;
 mod locks;
+mod logged;
 mod multipart;
 mod name;
 mod nested;
@@ -138,6 +139,7 @@ pub use versions::VersionInfo;
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};
+pub use logged::{LoggedRequest, expiry_of, request_of};
 pub use operation::{
     command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
     raised_level, renews, report_ages, reports_ages, stamp, timed,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use blake3::Hasher;
 use bytes::Bytes;
+use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 use super::active_reads::ActiveReads;
@@ -373,7 +374,7 @@ impl FileStore {
     fn apply_request(
         &mut self,
         index: u64,
-        key: Option<IdempotencyKey>,
+        mut key: Option<IdempotencyKey>,
         request: Request,
         cluster: Uuid,
         time: Option<Timestamp>,
@@ -385,6 +386,9 @@ impl FileStore {
             Err(refusal) => return encode_inline(&Err(refusal)),
         }
         let Request { session, serial, command, .. } = request;
+        if enabled(Bug::KeyEndsWithSession) {
+            key = key.map(|key| IdempotencyKey { client: key.client ^ session << 8, ..key });
+        }
         let known = key.and_then(|key| self.keys.admit(index, key, &self.files.limits));
         let answer = if let Some(answer) = known {
             for upload in command.uploads() {

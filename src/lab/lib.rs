@@ -11,6 +11,7 @@ pub mod diagram;
 pub mod explore;
 #[doc(hidden)]
 pub mod lesson;
+mod model;
 pub mod replay;
 pub mod run;
 pub mod sim;

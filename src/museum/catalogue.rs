@@ -240,4 +240,21 @@ catalogue! {
     ElectionRestartsTtl: "actors", "etcd #13294, #17132; TRAPS 78", "liveness";
     /// A holder believes in its lock until the cluster says that it is lost.
     HolderWaitsForRefusal: "actors", "consul #9788, CURATOR-460; TRAPS 79", "never_early";
+
+    // Attributes, copies, parts, keys and watches.
+
+    /// Each server gives a file the time at which it applies the entry, not the time in it.
+    TimeTakenAtApply: "actors", "Raft 2, deterministic state machines", "state_hash";
+    /// A copy only refers to the content of its source, and is empty once that is deleted.
+    CopyDiesWithSource: "files", "shared contents need a count", "linearizable";
+    /// A part that is sent again is acknowledged, but the earlier one stays.
+    KeepsReplacedPart: "files", "S3, UploadPart", "linearizable";
+    /// A snapshot has the time of each file, but not its other attributes.
+    SnapshotWithoutAttributes: "files", "Raft 7", "state_hash";
+    /// The conditions of an upload are not tested at its commit, as if its beginning sufficed.
+    ConditionBeforeCommit: "files", "S3, conditional writes", "linearizable";
+    /// An idempotency key is only known in its session, so a retry in another is applied again.
+    KeyEndsWithSession: "files", "thesis 6.3; TRAPS 64", "linearizable";
+    /// A page of changes ends amid those of one entry, so a watcher misses the others.
+    WatchSplitsEntry: "files", "a watch has no gaps", "linearizable";
 }

@@ -14,7 +14,7 @@ use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
     Inquiry, Load, OneServer, Question, Role, Setting, Snapshots, Statement, TimeTravel, Wait,
-    WatchFiles,
+    WatchFiles, Workload,
 };
 
 impl Display for OneServer {
@@ -167,14 +167,24 @@ impl Display for FileCommand {
             Self::Delete { file, revision } => {
                 write!(f, "delete {}{}", MaybeQuoted(file), Condition(*revision))
             }
-            Self::Rename { file, name, revision } => {
-                write!(
-                    f,
-                    "rename {} {}{}",
-                    MaybeQuoted(file),
-                    MaybeQuoted(name),
-                    Condition(*revision)
-                )
+            Self::Rename { file, name, replace, revision } => {
+                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
+                let replace = if *replace { " replace" } else { "" };
+                write!(f, "rename {file} {name}{replace}{}", Condition(*revision))
+            }
+            Self::Copy { file, name, revision } => {
+                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
+                write!(f, "copy {file} {name}{}", Condition(*revision))
+            }
+            Self::Attribute { file, key, value } => {
+                let [file, key, value] = [file, key, value].map(|text| MaybeQuoted(text));
+                write!(f, "attribute {file} {key} {value}")
+            }
+            Self::Limits { file_bytes, store_bytes, files } => {
+                f.write_str("limits")?;
+                file_bytes.map_or(Ok(()), |bytes| write!(f, " file {bytes}B"))?;
+                store_bytes.map_or(Ok(()), |bytes| write!(f, " store {bytes}B"))?;
+                files.map_or(Ok(()), |files| write!(f, " files {files}"))
             }
             Self::Stat { file, at, consistency } => {
                 write!(f, "stat {}", MaybeQuoted(file))?;
@@ -371,7 +381,7 @@ impl Display for Statement {
             Self::Messages(Some(number)) => write!(f, "messages {number}"),
             Self::TryFor { time, line } => write!(f, "try for {} {line}", Time(*time)),
             Self::AsTyped => f.write_str("as-typed"),
-            Self::Clients(Clients { count, time, every, at, reading, locking }) => {
+            Self::Clients(Clients { count, time, every, at, reading, workload }) => {
                 write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
                 if let Some(server) = at {
                     write!(f, " at {server}")?;
@@ -379,7 +389,11 @@ impl Display for Statement {
                 if *reading != Consistency::Linearizable {
                     write!(f, " reading{}", Reading(*reading))?;
                 }
-                locking.map_or(Ok(()), |ttl| write!(f, " locking {}", Time(ttl)))
+                match workload {
+                    Workload::Files => Ok(()),
+                    Workload::Locks(ttl) => write!(f, " locking {}", Time(*ttl)),
+                    Workload::All => f.write_str(" using all"),
+                }
             }
             Self::File { call, background: false } => call.fmt(f),
             Self::File { call, background: true } => write!(f, "& {call}"),

@@ -74,7 +74,29 @@ pub(super) fn delete(c: &mut Cursor<'_>) -> Result<FileCommand> {
 }
 
 pub(super) fn rename(c: &mut Cursor<'_>) -> Result<FileCommand> {
-    Ok(FileCommand::Rename { file: file(c)?, name: name(c)?, revision: condition(c)? })
+    let (file, name) = (file(c)?, name(c)?);
+    let replace = !file.ends_with('/') && c.eat_keyword("replace");
+    Ok(FileCommand::Rename { file, name, replace, revision: condition(c)? })
+}
+
+pub(super) fn copy(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    Ok(FileCommand::Copy { file: file(c)?, name: name(c)?, revision: condition(c)? })
+}
+
+pub(super) fn attribute(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    let file = file(c)?;
+    let key = not_empty(c.next_word("`type`, `mode`, or a key of your own")?, "a key")?;
+    let value = c.next_word("a value, or \"\" to remove it")?.text;
+    Ok(FileCommand::Attribute { file, key: key.to_ascii_lowercase(), value })
+}
+
+pub(super) fn limits(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    let size = |c: &mut Cursor<'_>| -> Result<u64> {
+        Ok(c.value("a size, such as 1MiB", jangada_text::size)?.0)
+    };
+    let (file_bytes, store_bytes) = (c.optional("file", size)?, c.optional("store", size)?);
+    let files = c.optional("files", |c| value::number(c, "a number of files", 1, u64::MAX))?;
+    Ok(FileCommand::Limits { file_bytes, store_bytes, files })
 }
 
 pub(super) fn stat(c: &mut Cursor<'_>) -> Result<FileCommand> {
@@ -106,9 +128,12 @@ pub(super) fn change(c: &mut Cursor<'_>, rule: &str) -> Result<FileCommand> {
     let token = c.next_word(CHANGE)?;
     let word = keywords::find(keywords::all(), &token.text);
     match word.map(|word| (word.name(), word.grammar)) {
-        Some(("load" | "write" | "append" | "delete" | "rename", Grammar::File(parse))) => parse(c),
+        Some((
+            "load" | "write" | "append" | "copy" | "delete" | "rename",
+            Grammar::File(parse),
+        )) => parse(c),
         _ => Err(token.error(format!(
-            "{rule} `load`, `write`, `append`, `delete` and `rename`, but not {}",
+            "{rule} `load`, `write`, `append`, `copy`, `delete` and `rename`, but not {}",
             quoted(&token.text)
         ))),
     }

@@ -157,16 +157,40 @@ const FILES: &[Keyword] = &[
     },
     Keyword {
         names: &["rename", "mv"],
-        usage: "rename FILE NAME [if revision NUMBER]",
+        usage: "rename FILE NAME [replace] [if revision NUMBER]",
         help: "Renames a file, or all files of a folder, as in `rename old/ new/`",
         example: "rename notes.txt diary",
-        arguments: "FILE _ if revision",
+        arguments: "FILE _ replace/if",
         grammar: Grammar::File(files::rename),
+    },
+    Keyword {
+        names: &["copy", "cp"],
+        usage: "copy FILE NAME [if revision NUMBER]",
+        help: "Creates or replaces NAME as a copy of a file; no content travels",
+        example: "copy notes.txt backup.txt",
+        arguments: "FILE _ if revision",
+        grammar: Grammar::File(files::copy),
+    },
+    Keyword {
+        names: &["attribute"],
+        usage: "attribute FILE type|mode|KEY VALUE",
+        help: "Sets the content type of a file, its mode, or metadata of your own",
+        example: "attribute notes.txt type text/plain",
+        arguments: "FILE type/mode",
+        grammar: Grammar::File(files::attribute),
+    },
+    Keyword {
+        names: &["limits"],
+        usage: "limits [file SIZE] [store SIZE] [files NUMBER]",
+        help: "Shows or changes the limits of a file, of the store, and of the number of files",
+        example: "limits file 1MiB files 100",
+        arguments: "file/store/files _ store/files _ files",
+        grammar: Grammar::File(files::limits),
     },
     Keyword {
         names: &["stat"],
         usage: "stat FILE [at INDEX] [lease|stale]",
-        help: "Shows uuid, name, size, hash and revision of a file",
+        help: "Shows uuid, name, size, hash, revision and attributes of a file",
         example: "stat notes.txt",
         arguments: "FILE at/lease/stale lease/stale lease/stale",
         grammar: Grammar::File(files::stat),
@@ -174,7 +198,7 @@ const FILES: &[Keyword] = &[
     Keyword {
         names: &["batch"],
         usage: "batch CHANGE; CHANGE ...",
-        help: "Applies several loads, appends, deletes and renames atomically: all or none",
+        help: "Applies several loads, appends, copies, deletes and renames atomically: all or none",
         example: "batch append notes.txt \"moved\\n\"; rename notes.txt diary if revision 2",
         arguments: "",
         grammar: Grammar::File(files::batch),
@@ -205,12 +229,13 @@ const FILES: &[Keyword] = &[
     },
     Keyword {
         names: &["clients"],
-        usage: "clients NUMBER for DURATION [every DURATION] [at SERVER] [reading lease|stale] \
-                [locking TTL]",
+        usage: "clients NUMBER for DURATION [every TIME] [at SERVER] [reading lease|stale] \
+                [locking TTL|using all]",
         help: "Starts clients in the background, which use files, or locks, at random",
         example: "clients 4 for 10s",
-        arguments: "_ for _ every/at/reading/locking lease/stale at/reading/locking lease/stale \
-                    reading/locking lease/stale locking",
+        arguments: "_ for _ every/at/reading/locking/using lease/stale/all \
+                    at/reading/locking/using lease/stale/all reading/locking/using lease/stale/all \
+                    locking/using all",
         grammar: Grammar::Statement(parse::clients),
     },
     locks::LOCK,

@@ -81,5 +81,6 @@ pub use scenario::MAX_BYTES;
 pub use statement::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
     Load, OneServer, Role, Setting, Statement, TimeTravel, Value, Variables, Wait, WatchFiles,
+    Workload,
 };
 pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};

@@ -10,7 +10,7 @@ use super::expect::EXPECTATIONS;
 use super::keywords::{self, Grammar, Keyword};
 use super::{
     Binding, Clients, Expectation, FileCall, OneServer, ParseError, Setting, Snapshots, Statement,
-    Variables, Wait, files, value,
+    Variables, Wait, Workload, files, value,
 };
 
 /// Parses one line; `None` if it is blank or only a comment.
@@ -250,9 +250,13 @@ pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
         let reading = c.eat_one_of(&value::CONSISTENCIES);
         reading.ok_or_else(|| c.expected("linearizable, lease or stale"))
     })?;
-    let locking = c.optional("locking", super::locks::time_to_live)?;
+    let workload = match c.optional("locking", super::locks::time_to_live)? {
+        Some(ttl) => Workload::Locks(ttl),
+        None if c.eat_keyword("using") => c.expect_keyword("all").map(|()| Workload::All)?,
+        None => Workload::Files,
+    };
     let (every, reading) = (every.unwrap_or(DEFAULT_THINK_TIME), reading.unwrap_or_default());
-    Ok(Statement::Clients(Clients { count, time, every, at, reading, locking }))
+    Ok(Statement::Clients(Clients { count, time, every, at, reading, workload }))
 }
 
 pub(super) fn log(c: &mut Cursor<'_>) -> Result<Statement> {

@@ -97,8 +97,19 @@ pub struct Clients {
     /// return is compared with the files at the index that they report, and `expect linearizable`
     /// fails on a mismatch.
     pub reading: Consistency,
+    pub workload: Workload,
+}
+
+/// What clients do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Workload {
+    /// They write, read, rename and delete a few files.
+    Files,
     /// They take locks with this time to live, and use only the files that these guard.
-    pub locking: Option<Duration>,
+    Locks(Duration),
+    /// They use every command and query on files of their own, and a model predicts each answer.
+    All,
 }
 
 /// Which file changes are shown: each once, in the order of the log.
@@ -206,7 +217,27 @@ pub enum FileCommand {
     Rename {
         file: String,
         name: String,
+        /// Whether a file that has the name is replaced; otherwise the command is refused.
+        replace: bool,
         revision: Option<u64>,
+    },
+    /// Creates or replaces a file, with the content and the attributes of another.
+    Copy {
+        file: String,
+        name: String,
+        revision: Option<u64>,
+    },
+    /// Sets one attribute, and keeps the others. An empty value removes it.
+    Attribute {
+        file: String,
+        key: String,
+        value: String,
+    },
+    /// Changes the limits of the store that are given, and shows all.
+    Limits {
+        file_bytes: Option<u64>,
+        store_bytes: Option<u64>,
+        files: Option<u64>,
     },
     Stat {
         file: String,
@@ -237,7 +268,14 @@ pub enum FileView {
 impl FileCommand {
     /// Whether it only reads, and prints the result.
     pub fn prints_result(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Cat { .. } | Self::Stat { .. } | Self::Locks)
+        matches!(
+            self,
+            Self::List(_)
+                | Self::Cat { .. }
+                | Self::Stat { .. }
+                | Self::Locks
+                | Self::Limits { file_bytes: None, store_bytes: None, files: None }
+        )
     }
 
     /// Whether it changes files.
@@ -416,6 +454,7 @@ impl Statement {
         use Expectation::{Lasting, RefusedOrder, State};
         match self {
             Self::Intervene(_) | Self::TryIntervene(_) | Self::Messages(_) => true,
+            Self::Clients(clients) => clients.workload == Workload::All,
             Self::Expect(RefusedOrder { order, .. }) => order.needs_sandbox(),
             Self::Expect(State { state, .. } | Lasting { state, .. }) => state.needs_monitor(),
             _ => false,

@@ -307,6 +307,11 @@ fn lines_have_one_canonical_form() {
         ("at 3 cat a at 17 stale", "at 3 cat a at 17 stale"),
         ("get a b bytes 0..10 revision 2", "get a b bytes 0..10 revision 2"),
         ("stat a at 3", "stat a at 3"),
+        ("mv a b REPLACE", "rename a b replace"),
+        ("batch cp a b; rm a", "batch copy a b; delete a"),
+        ("attribute a Author ''", "attribute a author \"\""),
+        ("limits store 1 KiB files 3", "limits store 1024B files 3"),
+        ("clients 2 for 5s using all", "clients 2 for 5s every 50ms using all"),
         ("append a \"x\" IF revision 3 # why", "append a \"x\" if revision 3"),
         ("append a @p if revision 0", "append a @p if revision 0"),
         ("append a x if revision 3 helps", "append a \"x if revision 3 helps\""),
@@ -555,13 +560,13 @@ fn wrong_arguments_report_what_was_expected() {
         ("delete a if 3", "expected `revision` and a number, found `3`".into(), "3"),
         (
             "batch cat a",
-            "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not `cat`"
+            "a batch can have `load`, `write`, `append`, `copy`, `delete` and `rename`, but not `cat`"
                 .into(),
             "cat",
         ),
         (
             "batch delete a; batch delete b",
-            "a batch can have `load`, `write`, `append`, `delete` and `rename`, but not `batch`"
+            "a batch can have `load`, `write`, `append`, `copy`, `delete` and `rename`, but not `batch`"
                 .into(),
             "batch",
         ),

@@ -13,6 +13,7 @@ mod types;
 use std::ops::Range;
 use std::rc::Rc;
 
+use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 pub(super) use joining::Joining;
@@ -127,6 +128,9 @@ impl Files {
         let info = PartInfo { label, size: content.size(), modified: entry.time };
         self.multiparts.change(id, |upload| {
             upload.touched = entry.time;
+            if enabled(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
+                return;
+            }
             upload.put(Part { info: info.clone(), content });
         });
         Answer::Part(info)

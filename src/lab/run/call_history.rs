@@ -1,6 +1,8 @@
 //! Every file command and its answer, as a history that can be checked for linearizability.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_actors::ClientError;
@@ -15,6 +17,7 @@ use uuid::Uuid;
 
 use super::known_names::{KnownNames, is_uuid};
 use super::stale_reads::StaleReads;
+use crate::model::Model;
 
 /// The longest content that is kept, in bytes. A file that had a longer one is not checked.
 pub(super) const MAX_CONTENT: usize = 1 << 20;
@@ -48,6 +51,8 @@ pub(super) struct CallHistory {
     /// The first read whose result proved false.
     false_read: Option<String>,
     pub(super) stale_reads: StaleReads,
+    /// What checks the clients that use all commands, instead of this history.
+    pub(super) model: Option<Rc<RefCell<Model>>>,
 }
 
 /// A call that waits for its answer. `None` if it is not recorded.
@@ -217,6 +222,9 @@ impl CallHistory {
         match answer {
             jangada_files::Answer::Created { file, .. } => {
                 self.record_name(file.uuid, file.name.as_str());
+            }
+            jangada_files::Answer::Written(written) => {
+                self.record_name(written.file.uuid, written.file.name.as_str());
             }
             jangada_files::Answer::Appended { uuid, name, .. }
             | jangada_files::Answer::Renamed { uuid, name, .. } => {

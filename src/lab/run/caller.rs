@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_actors::{Client, ClientError, ClientResponse, Clock, ClockKind, Consistency};
-use jangada_files::{Answer, ByteSize, Command, FileInfo, MAX_DATA, Query, Refusal, VersionInfo};
+use jangada_files::{
+    Answer, ByteSize, Command, FileInfo, MAX_DATA, Query, Refusal, VersionInfo, Written,
+};
 use jangada_invariants::{Operation, Outcome};
 use jangada_raft::{Index, ServerId};
 use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
@@ -17,7 +19,7 @@ use super::failure::Failure;
 use super::holders::Holders;
 use super::host::{self, AtomicFile, Chunks, HostError, Input};
 use super::references::NOWHERE;
-use super::screen::{Progress, Screen, Table};
+use super::screen::{Progress, Screen};
 use super::shown_calls::ShownCalls;
 
 /// Runs file commands, in the foreground or in the background.
@@ -87,12 +89,7 @@ impl Caller {
                 self.warn_of_twin(&answer).await;
                 describe_change(&answer)
             }
-            FileCommand::List(consistency) => {
-                let (index, files) = self.client.with(*consistency).list_with_index().await?;
-                let count = pluralize(files.len(), "file");
-                self.screen.table(&Table::Files(files));
-                Ok(count + &as_of(*consistency, index))
-            }
+            FileCommand::List(consistency) => self.show_files(*consistency).await,
             FileCommand::Get { file, path, view, consistency } => {
                 self.get(file, path, view, *consistency).await
             }
@@ -111,25 +108,29 @@ impl Caller {
                 let done = self.conditional(file, *revision).delete(file).await?;
                 describe_change(&done.answer)
             }
-            FileCommand::Rename { file, name, revision } if file.ends_with('/') => {
+            FileCommand::Rename { file, name, revision, .. } if file.ends_with('/') => {
                 self.conditional(file, *revision).rename_folder(file, name).await
             }
-            FileCommand::Rename { file, name, revision } => {
+            FileCommand::Rename { name, replace: true, .. } | FileCommand::Copy { name, .. } => {
+                let (command, _, file) = self.part(command)?;
+                let done = self.unmodelled_change(command, &[], vec![file, name.clone()]).await?;
+                self.warn_of_twin(&done.answer).await;
+                self.calls.borrow_mut().record_names(&done.answer);
+                describe_change(&done.answer)
+            }
+            FileCommand::Rename { file, name, revision, .. } => {
                 let done = self.conditional(file, *revision).rename(file, name).await?;
                 self.warn_of_twin(&done.answer).await;
                 describe_change(&done.answer)
             }
+            FileCommand::Attribute { file, key, value } => {
+                self.set_attribute(file, key, value).await
+            }
+            FileCommand::Limits { file_bytes, store_bytes, files } => {
+                self.limits(*file_bytes, *store_bytes, *files).await
+            }
             FileCommand::Stat { file, at: None, consistency } => {
-                let (file, index) = self.stat(file, *consistency).await?;
-                self.screen.print(&format!(
-                    "name      {}\nuuid      {}\nsize      {}\nblake3    {}\nrevision  {}",
-                    file.name,
-                    file.uuid,
-                    pluralize(file.size as usize, "byte"),
-                    file.hash,
-                    file.revision
-                ));
-                Ok(format!("that was `{}`{}", file.name, as_of(*consistency, index)))
+                self.show_file(file, *consistency).await
             }
             FileCommand::Stat { file, at: Some(at), consistency } => {
                 let version = self.version(file, *at, *consistency).await?;
@@ -219,7 +220,7 @@ impl Caller {
         let commands = changes.iter().map(|(command, data, _)| (command.clone(), &data[..]));
         let (command, data) = Command::batch(commands);
         let new_names = parts.iter().filter_map(|part| match part {
-            FileCommand::Rename { name, .. } => Some(name.clone()),
+            FileCommand::Rename { name, .. } | FileCommand::Copy { name, .. } => Some(name.clone()),
             _ => None,
         });
         let files = changes.iter().map(|(.., file)| file.clone()).chain(new_names).collect();
@@ -299,8 +300,17 @@ impl Caller {
             FileCommand::Delete { file, revision } => {
                 (Command::Delete { file: file.clone() }, Bytes::new(), file.clone(), *revision)
             }
-            FileCommand::Rename { file, name, revision } if !file.ends_with('/') => {
-                let command = Command::Rename { file: file.clone(), name: name.clone() };
+            FileCommand::Rename { file, name, replace, revision } if !file.ends_with('/') => {
+                let command = match replace {
+                    true => Command::Move { file: file.clone(), name: name.clone(), replace: true },
+                    false => Command::Rename { file: file.clone(), name: name.clone() },
+                };
+                (command, Bytes::new(), file.clone(), *revision)
+            }
+            FileCommand::Copy { file, name, revision } => {
+                let (uuid, name, attributes) = (self.client.new_uuid(), name.clone(), None);
+                let command =
+                    Command::Copy { file: file.clone(), uuid, name, replace: true, attributes };
                 (command, Bytes::new(), file.clone(), *revision)
             }
             _ => return Err(Failure::Other(format!("`{part}` cannot be part of a batch"))),
@@ -691,6 +701,9 @@ fn describe_change(answer: &Answer) -> Result<String, Failure> {
         Answer::Appended { name, size, added, .. } => {
             format!("appended {} to `{name}`: {} now", ByteSize(*added), ByteSize(*size))
         }
+        Answer::Written(Written { file, .. }) => {
+            format!("copied to `{}`: {}, uuid {}", file.name, ByteSize(file.size), file.uuid)
+        }
         Answer::Deleted { uuid, name, .. } => format!("deleted `{name}`, uuid {uuid}"),
         Answer::Renamed { from, name, .. } => format!("`{from}` is `{name}` now"),
         _ => return Err(unknown_answer().into()),
@@ -698,7 +711,7 @@ fn describe_change(answer: &Answer) -> Result<String, Failure> {
 }
 
 /// Says which index a stale answer reflects; empty for other answers.
-fn as_of(consistency: Consistency, index: Index) -> String {
+pub(super) fn as_of(consistency: Consistency, index: Index) -> String {
     if consistency == Consistency::Stale { format!(", as of entry {index}") } else { String::new() }
 }
 
@@ -712,6 +725,6 @@ fn name_of(load: &Load, path: &Path) -> Result<String, HostError> {
 }
 
 /// The error for an answer of the wrong kind.
-fn unknown_answer() -> ClientError {
+pub(super) fn unknown_answer() -> ClientError {
     Refusal::UnknownAnswer { bytes: 0 }.into()
 }

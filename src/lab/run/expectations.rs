@@ -193,6 +193,13 @@ impl<C: Cluster> Runner<C> {
         if let Some(false_read) = calls.false_read() {
             return Ok(Err(false_read.to_owned()));
         }
+        if let Some(model) = &calls.model {
+            let model = model.borrow();
+            match model.violation() {
+                Some(violation) => return Ok(Err(violation.to_owned())),
+                None => self.screen.info("the clients that use all commands agree with the model"),
+            }
+        }
         match calls.check() {
             Ok(checked) => {
                 // Say what the check does not cover, so that its result is not trusted too far.

@@ -5,7 +5,9 @@
 //! Commands in the background report their outcome when they end; `wait jobs` and the end of a
 //! scenario wait for them, and fail if one of them failed.
 
+mod all_commands;
 mod as_typed;
+mod attributes;
 mod call_history;
 mod caller;
 mod cluster;

@@ -91,6 +91,7 @@ fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
         FileCommand::List(_)
         | FileCommand::Take(_)
         | FileCommand::Unlock(_)
+        | FileCommand::Limits { .. }
         | FileCommand::Locks => {}
         FileCommand::IfLock(_, change) => of_command(change, visit),
         FileCommand::Get { file, path, .. } => {
@@ -104,6 +105,8 @@ fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
         FileCommand::Cat { file, .. }
         | FileCommand::Delete { file, .. }
         | FileCommand::Rename { file, .. }
+        | FileCommand::Copy { file, .. }
+        | FileCommand::Attribute { file, .. }
         | FileCommand::Stat { file, .. } => visit(Reference::File(file)),
         FileCommand::Batch(parts) => parts.iter_mut().for_each(|part| of_command(part, visit)),
     }

@@ -33,6 +33,7 @@ impl StaleReads {
         self.latest = self.latest.max(index);
         let name = match answer {
             Answer::Created { file, .. } => &file.name,
+            Answer::Written(written) => &written.file.name,
             Answer::Appended { name, .. } | Answer::Deleted { name, .. } => name,
             Answer::Batch(parts) => return parts.iter().for_each(|it| self.acknowledge(it, index)),
             _ => return,

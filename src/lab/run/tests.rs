@@ -1,5 +1,6 @@
 //! Statements, carried out in virtual time.
 
+mod attributes;
 mod goals;
 mod interventions;
 mod locks;

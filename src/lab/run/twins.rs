@@ -12,6 +12,7 @@ impl Caller {
     pub(super) async fn warn_of_twin(&self, answer: &Answer) {
         let name = match answer {
             Answer::Created { file, .. } => &file.name,
+            Answer::Written(written) => &written.file.name,
             Answer::Renamed { name, .. } => name,
             _ => return,
         };

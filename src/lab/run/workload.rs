@@ -11,10 +11,11 @@ use bytes::Bytes;
 use jangada_actors::{Consistency, Recorder};
 use jangada_files::CHUNK_BYTES;
 use jangada_raft::{ServerId, Time};
-use jangada_script::Clients;
+use jangada_script::{Clients, Workload};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::all_commands::AllCommands;
 use super::caller::Caller;
 use super::contenders::Contender;
 use super::failure::Failure;
@@ -45,6 +46,7 @@ impl<C: Cluster> Runner<C> {
     pub(super) fn start_clients(&mut self, clients: &Clients) -> Result<(), Failure> {
         let (clock, servers) = (self.cluster.clock(), self.founders);
         let at = self.resolve_one(clients.at)?;
+        let model = (clients.workload == Workload::All).then(|| self.model()).transpose()?;
         self.jobs.extend_clients_end(clock.now() + clients.time);
         for _ in 0..clients.count {
             let number = self.jobs.register()?;
@@ -66,9 +68,10 @@ impl<C: Cluster> Runner<C> {
                 every: clients.every,
                 reading: clients.reading,
             };
-            match clients.locking {
-                Some(ttl) => self.jobs.spawn(Contender::new(client, ttl).run()),
-                None => self.jobs.spawn(client.run()),
+            match (clients.workload, model.clone()) {
+                (_, Some(model)) => self.jobs.spawn(AllCommands::new(client, model).run()),
+                (Workload::Locks(ttl), _) => self.jobs.spawn(Contender::new(client, ttl).run()),
+                _ => self.jobs.spawn(client.run()),
             }
         }
         Ok(())

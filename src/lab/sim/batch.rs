@@ -1,13 +1,19 @@
 //! Runs many worlds, several at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
-use super::run::run_counting_locks;
-use super::{Fault, Tally, Violation, World, WorldOptions, tally};
+use super::run::run_counting_calls;
+use super::tally::CallCounts;
+use super::{Fault, Outcome, Tally, Violation, World, WorldOptions, tally};
+
+/// How long even the shortest world may take, in real time.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The worlds to run.
 #[derive(Clone, Debug)]
@@ -36,6 +42,10 @@ pub struct Report {
     pub undecided: Vec<u64>,
     /// How often locks were taken, renewed or lost, their holders stalled or died, and so on.
     pub locks: BTreeMap<&'static str, u64>,
+    /// How often the clients that use all commands and queries have run each kind.
+    pub commands: BTreeMap<&'static str, u64>,
+    /// How many of these were not refused.
+    pub commands_done: BTreeMap<&'static str, u64>,
     /// How many worlds of each thousand seeds were run, and the faults in them.
     thousands: BTreeMap<u64, (u64, BTreeMap<&'static str, u64>)>,
 }
@@ -50,6 +60,38 @@ pub struct FailedWorld {
 }
 
 impl Report {
+    fn new() -> Self {
+        Self {
+            tally: Tally::new(),
+            failed: Vec::new(),
+            violations: 0,
+            undecided: Vec::new(),
+            locks: BTreeMap::new(),
+            commands: BTreeMap::new(),
+            commands_done: BTreeMap::new(),
+            thousands: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, seed: u64, options: WorldOptions, outcome: Outcome, calls: &CallCounts) {
+        tally::add(&mut self.locks, &calls.locks);
+        tally::add(&mut self.commands, &calls.commands);
+        tally::add(&mut self.commands_done, &calls.commands_done);
+        self.tally.add(&outcome.tally);
+        let (seeds, faults) = self.thousands.entry(seed / 1000).or_default();
+        *seeds += 1;
+        tally::add(faults, &outcome.tally.faults);
+        if outcome.tally.undecided > 0 && self.undecided.len() < Batch::MAX_FAILED {
+            self.undecided.push(seed);
+        }
+        if let Some(violation) = outcome.violation {
+            self.violations += 1;
+            if self.failed.len() < Batch::MAX_FAILED {
+                self.failed.push(FailedWorld { world: World::expand(seed, options), violation });
+            }
+        }
+    }
+
     /// Returns the faults that never happened in a thousand seeds, with the first seed of the
     /// thousand. Only complete thousands count, and only faults that are possible with this many
     /// servers.
@@ -77,66 +119,75 @@ impl Batch {
     /// Runs every seed, or up to the first violation. `progress` is called with the report after
     /// each world.
     ///
+    /// A world that loops without letting virtual time pass cannot be stopped. Once nothing else is
+    /// left to do, and it has taken hundreds of times as long as any should, it counts as a violation
+    /// of `termination`, and its thread is left behind.
+    ///
     /// # Errors
     /// If a runtime or a thread cannot be created.
-    pub fn run(&self, mut progress: impl FnMut(&Report)) -> io::Result<Report> {
-        let next = AtomicU64::new(self.seeds.start);
-        let mut report = Report {
-            tally: Tally::new(),
-            failed: Vec::new(),
-            violations: 0,
-            undecided: Vec::new(),
-            locks: BTreeMap::new(),
-            thousands: BTreeMap::new(),
-        };
-        std::thread::scope(|scope| {
-            // At most one result per thread is queued, so that a slow receiver holds the threads
-            // up.
-            let (sender, results) = mpsc::sync_channel(self.jobs);
-            for _ in 0..self.jobs {
-                let (sender, next) = (sender.clone(), &next);
-                let work = move || {
-                    loop {
-                        let seed = next.fetch_add(1, Ordering::Relaxed);
-                        if seed >= self.seeds.end {
-                            return;
-                        }
-                        let world = World::expand(seed, self.options);
-                        let outcome = run_counting_locks(&world);
-                        if sender.send((world, outcome)).is_err() {
-                            return;
-                        }
+    pub fn run(&self, progress: impl FnMut(&Report)) -> io::Result<Report> {
+        let duration = self.options.fault_duration.unwrap_or(World::FAULT_DURATION);
+        self.run_with(run_counting_calls, PATIENCE + 4 * duration, progress)
+    }
+
+    pub(super) fn run_with(
+        &self,
+        run: fn(&World) -> io::Result<(Outcome, CallCounts)>,
+        patience: Duration,
+        mut progress: impl FnMut(&Report),
+    ) -> io::Result<Report> {
+        let (end, options) = (self.seeds.end, self.options);
+        let next = Arc::new(AtomicU64::new(self.seeds.start));
+        // Few results are queued, so that a slow receiver holds the threads up.
+        let (sender, news) = mpsc::sync_channel(2 * self.jobs);
+        let mut threads = Vec::new();
+        for _ in 0..self.jobs {
+            let (sender, next) = (sender.clone(), next.clone());
+            let work = move || {
+                loop {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    if seed >= end || sender.send((seed, None)).is_err() {
+                        return;
                     }
-                };
-                std::thread::Builder::new().name("world".to_owned()).spawn_scoped(scope, work)?;
+                    let outcome = run(&World::expand(seed, options));
+                    if sender.send((seed, Some(outcome))).is_err() {
+                        return;
+                    }
+                }
+            };
+            threads.push(std::thread::Builder::new().name("world".to_owned()).spawn(work)?);
+        }
+        drop(sender);
+        let (mut report, mut running) = (Report::new(), BTreeSet::new());
+        loop {
+            match news.recv_timeout(patience) {
+                Ok((seed, None)) => drop(running.insert(seed)),
+                Ok((seed, Some(outcome))) => {
+                    running.remove(&seed);
+                    let (outcome, calls) = outcome?;
+                    report.add(seed, options, outcome, &calls);
+                    if report.violations > 0 && !self.keep_going {
+                        next.store(end, Ordering::Relaxed);
+                    }
+                    progress(&report);
+                }
+                Err(RecvTimeoutError::Timeout) if running.is_empty() => {}
+                Err(RecvTimeoutError::Timeout) => break,
+                Err(RecvTimeoutError::Disconnected) => {
+                    for thread in threads {
+                        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                    }
+                    break;
+                }
             }
-            drop(sender);
-            for (world, outcome) in results {
-                let (outcome, locks) = outcome?;
-                tally::add(&mut report.locks, &locks);
-                report.tally.add(&outcome.tally);
-                let (seeds, faults) = report.thousands.entry(world.seed / 1000).or_default();
-                *seeds += 1;
-                for (fault, count) in outcome.tally.faults {
-                    *faults.entry(fault).or_default() += count;
-                }
-                if outcome.tally.undecided > 0 && report.undecided.len() < Self::MAX_FAILED {
-                    report.undecided.push(world.seed);
-                }
-                if let Some(violation) = outcome.violation {
-                    report.violations += 1;
-                    if report.failed.len() < Self::MAX_FAILED {
-                        report.failed.push(FailedWorld { world, violation });
-                    }
-                    if !self.keep_going {
-                        next.store(self.seeds.end, Ordering::Relaxed);
-                    }
-                }
-                progress(&report);
-            }
-            report.failed.sort_by_key(|failed| failed.world.seed);
-            report.undecided.sort_unstable();
-            Ok(report)
-        })
+        }
+        for seed in running {
+            let tally = Tally { seeds: 1, ..Tally::default() };
+            let outcome = Outcome { tally, violation: Some(Violation::endless(patience)) };
+            report.add(seed, options, outcome, &CallCounts::default());
+        }
+        report.failed.sort_by_key(|failed| failed.world.seed);
+        report.undecided.sort_unstable();
+        Ok(report)
     }
 }

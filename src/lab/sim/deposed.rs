@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, OneServer, Statement};
+use jangada_script::{Clients, OneServer, Statement, Workload};
 use jangada_storage::DiskFault;
 
 use super::Fault;
@@ -36,7 +36,14 @@ impl FaultInjector<'_> {
         let at = at.map(OneServer::Number);
         self.script.add(
             from,
-            Statement::Clients(Clients { count, time, every, at, reading, locking: None }),
+            Statement::Clients(Clients {
+                count,
+                time,
+                every,
+                at,
+                reading,
+                workload: Workload::Files,
+            }),
         );
     }
 

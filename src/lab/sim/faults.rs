@@ -7,6 +7,7 @@ use jangada_actors::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Order, Rate,
     Servers,
 };
+use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 use jangada_script::{Statement, Wait};
 use jangada_storage::DiskFault;
@@ -54,6 +55,22 @@ impl ScenarioBuilder {
 
     pub(super) fn order(&mut self, at: Duration, order: Order) {
         self.add(at, Statement::Try(order));
+    }
+
+    /// Begins an empty script at one feature level, and tries to raise it within `time`.
+    pub(super) fn raise_level(
+        &mut self,
+        from: FeatureLevel,
+        to: FeatureLevel,
+        time: Duration,
+        rng: &mut SimRng,
+    ) {
+        self.add(Duration::ZERO, Statement::Level(from));
+        // An attempt may fail, or take effect much later.
+        for _ in 0..3 {
+            let (at, line) = (rng.duration_around(time / 3), Box::new(Statement::Level(to)));
+            self.add(at, Statement::TryFor { time: rng.millis(1, 50), line });
+        }
     }
 
     /// Returns the time of the last statement so far.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Intervention, LinkSet, Order, Rate, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait};
+use jangada_script::{Clients, ClusterState, Expectation, Statement, Wait, Workload};
 use jangada_storage::DiskFault;
 
 use super::world::{SimRng, ms};
@@ -145,8 +145,14 @@ impl LivenessCheck<'_> {
         let narrow = Intervention::Rate { links: LinkSet::ALL, rate: Rate::new(64_000) };
         self.statements.push(Statement::Intervene(narrow));
         let reading = Consistency::Linearizable;
-        let clients =
-            Clients { count: 32, time: ms(1500), every: ms(1), at: None, reading, locking: None };
+        let clients = Clients {
+            count: 32,
+            time: ms(1500),
+            every: ms(1),
+            at: None,
+            reading,
+            workload: Workload::Files,
+        };
         self.statements.push(Statement::Clients(clients));
         for _ in 0..3 {
             self.wait(ms(500));
@@ -177,8 +183,14 @@ impl LivenessCheck<'_> {
         let (side, latency, jitter) = (|| Servers::All, ms(5), Duration::ZERO);
         self.order(Order::Delay { from: side(), to: side(), latency, jitter });
         let reading = Consistency::Linearizable;
-        let clients =
-            Clients { count: 4, time: ms(800), every: ms(1), at: None, reading, locking: None };
+        let clients = Clients {
+            count: 4,
+            time: ms(800),
+            every: ms(1),
+            at: None,
+            reading,
+            workload: Workload::Files,
+        };
         self.statements.push(Statement::Clients(clients));
         for server in [from, to] {
             // By then the leader has heard from everyone who answers.

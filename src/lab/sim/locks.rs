@@ -6,7 +6,7 @@ use std::time::Duration;
 use jangada_actors::{Consistency, Order};
 use jangada_files::FeatureLevel;
 use jangada_script::{
-    Claim, Clients, ClusterState, FileCall, FileCommand, Manner, Statement, Take, Wait,
+    Claim, Clients, ClusterState, FileCall, FileCommand, Manner, Statement, Take, Wait, Workload,
 };
 
 use super::Fault;
@@ -30,19 +30,14 @@ pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Dura
     if seed % EVERY != REMAINDER {
         return false;
     }
-    let rng = &mut SimRng::for_locks(seed);
+    let rng = &mut SimRng::for_extra_clients(seed);
     if rng.below(4) == 0 {
-        script.add(Duration::ZERO, Statement::Level(FeatureLevel::FIRST));
-        // An attempt may fail, or take effect much later.
-        for _ in 0..3 {
-            let (at, line) = (rng.duration_around(time / 3), Box::new(RAISE));
-            script.add(at, Statement::TryFor { time: rng.millis(1, 50), line });
-        }
+        script.raise_level(FeatureLevel::FIRST, FeatureLevel::LOCKS, time, rng);
     }
     let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[50, 100, 200])));
-    let locking = Some(ms(*rng.choose(&[1000, 1000, 1500, 2500])));
+    let workload = Workload::Locks(ms(*rng.choose(&[1000, 1000, 1500, 2500])));
     let reading = Consistency::Linearizable;
-    let clients = Clients { count, time, every, at: None, reading, locking };
+    let clients = Clients { count, time, every, at: None, reading, workload };
     script.add(Duration::ZERO, Statement::Clients(clients));
     true
 }

@@ -14,12 +14,14 @@
 //! | `deposed.rs` | faults around deposed leaders that clients still use |
 //! | `operator.rs` | orders of operators |
 //! | `locks.rs` | clients that contend for locks, and what must expire |
+//! | `all_commands.rs` | clients that use every command of the store |
 //! | `liveness.rs` | what a cluster must be able to do once everything is repaired |
 //! | `run.rs` | runs a world |
 //! | `shrink.rs` | searches for a short scenario that fails in the same way |
 //! | `batch.rs` | runs many seeds on several threads |
 //! | `tally.rs` | counts what happened |
 
+mod all_commands;
 mod batch;
 mod deposed;
 mod faults;

@@ -13,7 +13,7 @@ use jangada_raft::RoleKind;
 use jangada_script::{Scenario, Step};
 use serde::Serialize;
 
-use super::tally::LockTally;
+use super::tally::CallCounts;
 use super::{Fault, Tally, World};
 use crate::run::{Failure, Runner, Screen};
 
@@ -42,11 +42,11 @@ pub struct Violation {
 /// # Errors
 /// If a runtime cannot be created.
 pub fn run(world: &World) -> io::Result<Outcome> {
-    run_counting_locks(world).map(|(outcome, _)| outcome)
+    run_counting_calls(world).map(|(outcome, _)| outcome)
 }
 
-/// As [`run`], and counts what happens to locks.
-pub(super) fn run_counting_locks(world: &World) -> io::Result<(Outcome, LockTally)> {
+/// As [`run`], and counts what the clients do.
+pub(super) fn run_counting_calls(world: &World) -> io::Result<(Outcome, CallCounts)> {
     run_counting(&world.scenario, world.faults_by_step.clone())
 }
 
@@ -62,7 +62,7 @@ pub fn run_scenario(scenario: &Scenario) -> io::Result<Outcome> {
 fn run_counting(
     scenario: &Scenario,
     faults_by_step: BTreeMap<usize, Fault>,
-) -> io::Result<(Outcome, LockTally)> {
+) -> io::Result<(Outcome, CallCounts)> {
     jangada_actors::run(ClockKind::Virtual, async {
         let options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
         let sandbox = Sandbox::start(options).map_err(io::Error::other)?;
@@ -83,8 +83,10 @@ fn run_counting(
         tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
         let seen = watch.violation.take();
         let violation = seen.or(done.err().and_then(|failure| Violation::of(&failure, at)));
+        let (commands, commands_done) = runner.tally_commands();
         runner.end().await;
-        Ok((Outcome { tally, violation }, calls.locks))
+        let counts = CallCounts { locks: calls.locks, commands, commands_done };
+        Ok((Outcome { tally, violation }, counts))
     })?
 }
 
@@ -140,7 +142,23 @@ impl Screen for RunObserver {
     }
 }
 
+const TERMINATION: &str = "termination";
+
 impl Violation {
+    pub(super) fn endless(waited: Duration) -> Self {
+        let text = format!(
+            "the world has not ended after {} s of real time; something loops without letting \
+             virtual time pass",
+            waited.as_secs()
+        );
+        Self { property: TERMINATION.to_owned(), text, at: Duration::ZERO }
+    }
+
+    /// Whether the world never ended, so that running it again is of no use.
+    pub(super) fn is_endless(&self) -> bool {
+        self.property == TERMINATION
+    }
+
     /// Returns the violation of a scenario that failed. An undecided check is not a violation.
     pub(super) fn of(failure: &Failure, at: Duration) -> Option<Self> {
         let violation = || Self { property: property(failure), text: failure.to_string(), at };
@@ -165,6 +183,9 @@ fn property(failure: &Failure) -> String {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_endless() {
+            return write!(f, "{} is violated: {}", self.property, self.text);
+        }
         write!(f, "{} is violated at {:.3} s: {}", self.property, self.at.as_secs_f64(), self.text)
     }
 }

@@ -58,7 +58,7 @@ const WORLDS: u64 = 24;
 ///
 /// The expectations at the end of a world have time limits, which hold only if the statements
 /// before them stay: without some of them, any cluster would fail. So nothing of the end is left
-/// out, unless `passes_without_bug` can rule that out.
+/// out, unless `passes_without_bug` can rule that out. A world that never ended is not run again.
 ///
 /// # Errors
 /// If a runtime cannot be created.
@@ -75,7 +75,7 @@ pub fn shrink(
         best: Candidate::of(world, in_time),
         violation: violation.clone(),
         runs: 0,
-        limit,
+        limit: if violation.is_endless() { 0 } else { limit },
     };
     shrinker.try_smaller_worlds(world)?;
     shrinker.end_with_the_violation()?;

@@ -39,8 +39,13 @@ pub struct Tally {
     pub digest: u64,
 }
 
-/// How often each thing has happened to locks.
-pub(super) type LockTally = BTreeMap<&'static str, u64>;
+/// What the clients of a world did, as in a [`Report`](super::Report).
+#[derive(Default)]
+pub(super) struct CallCounts {
+    pub(super) locks: BTreeMap<&'static str, u64>,
+    pub(super) commands: BTreeMap<&'static str, u64>,
+    pub(super) commands_done: BTreeMap<&'static str, u64>,
+}
 
 impl Tally {
     /// Creates a tally in which every kind of fault has a count of zero.

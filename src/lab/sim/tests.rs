@@ -112,11 +112,11 @@ fn contenders_do_all_that_can_go_wrong() {
                 wait 2s\nresume all\nwait jobs\nexpect linearizable";
     let mut world = world(3, Profile::Calm);
     world.scenario = Scenario::parse(text.as_bytes()).unwrap();
-    let (outcome, locks) = super::run::run_counting_locks(&world).unwrap();
+    let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
     assert_eq!((outcome.violation, outcome.tally.unchecked), (None, 0));
     let expected = "busy, fenced off, fenced write, guard gave up, holder died, holder stalled, \
                     outcome unknown, released, renewed, renewed too late, taken, taken after waiting";
-    assert_eq!(Vec::from_iter(locks.into_keys()).join(", "), expected);
+    assert_eq!(Vec::from_iter(calls.locks.into_keys()).join(", "), expected);
 }
 
 #[test]
@@ -127,6 +127,43 @@ fn every_fourth_world_has_locks_and_some_begin_without() {
     let old = world(with("\nlevel 1\n")[0], Profile::Calm);
     let machine = (old.scenario.sandbox().machine)();
     assert_eq!(machine.file_store().unwrap().level(), FeatureLevel::FIRST);
+    assert_eq!(run(&old).unwrap().violation, None);
+}
+
+/// Otherwise the model would agree with the store because everything is refused, or never tried.
+#[test]
+fn every_kind_of_command_and_query_succeeds() {
+    let text = "servers 3\nsnapshots every 150 keep 0\nlevel 1\n\
+                clients 4 for 9s every 10ms using all\nwait 1s\nlevel 3\nwait 4s\n\
+                crash 1\nwait 1s\nrecover 1\nwait jobs\n";
+    // Only a new leader looks for abandoned uploads at once.
+    let week = "clock-jump all +24h\n".repeat(7);
+    let end = "crash all\nrecover all\nexpect progress within 5s\nwait 1s\nexpect linearizable";
+    let mut world = world(9, Profile::Calm);
+    world.scenario = Scenario::parse([text, &week, end].concat().as_bytes()).unwrap();
+    let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
+    assert_eq!(outcome.violation, None);
+    let done = calls.commands_done.iter().filter(|(_, count)| **count > 0);
+    let expected = "abort multipart, access keys, append, append staged, attributes at, batch, \
+        begin multipart, complete multipart, copy, copy part, create, delete, delete bucket, \
+        delete each, discard, expire multiparts, get, if granted, if revision, if version, \
+        in bucket, layout, list, list multiparts, list parts, move, new key, put, put access key, \
+        put part, range, range at, range of a revision, rename, rename folder, repeated key, \
+        revoke access key, set attributes, set limits, stage, stage part, stat, stat at, usage, \
+        watch, when absent, when bucket, when etag, when exists, when granted, when size, when time";
+    assert_eq!(Vec::from_iter(done.map(|(kind, _)| *kind)).join(", "), expected);
+    assert_eq!(calls.commands.len(), expected.split(", ").count());
+}
+
+#[test]
+fn every_twelfth_world_uses_all_commands_and_some_begin_without() {
+    let text = |seed| world(seed, Profile::Calm).scenario.to_string();
+    let with = |part| Vec::from_iter((0..240).filter(|seed| text(*seed).contains(part)));
+    assert_eq!(with(" using all"), Vec::from_iter((9..240).step_by(12)));
+    let old = world(with(" level 3\n")[0], Profile::Calm);
+    let machine = (old.scenario.sandbox().machine)();
+    assert!(machine.file_store().unwrap().level() < FeatureLevel::ATTRIBUTES);
+    assert_eq!(run(&old).unwrap(), run(&old).unwrap());
     assert_eq!(run(&old).unwrap().violation, None);
 }
 
@@ -143,6 +180,18 @@ fn parallel_runs_equal_sequential_runs() {
     let mut seen = 0;
     let report = batch.run(|report| seen = report.tally.seeds).unwrap();
     assert_eq!((report.tally, report.violations, seen), (alone, 0, 4));
+}
+
+#[test]
+fn a_world_that_never_ends_is_reported_and_not_run_again() {
+    let batch = Batch { seeds: 6..7, options: WorldOptions::default(), jobs: 1, keep_going: false };
+    let hang = |_: &World| loop {
+        std::thread::park();
+    };
+    let report = batch.run_with(hang, Duration::from_millis(10), |_| {}).unwrap();
+    let [FailedWorld { world, violation }] = &report.failed[..] else { panic!("{report:?}") };
+    assert_eq!((world.seed, violation.property.as_str(), report.violations), (6, "termination", 1));
+    assert_eq!(shrink(world, violation, 100, None).unwrap().runs, 0);
 }
 
 #[test]

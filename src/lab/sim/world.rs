@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Intervention, Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, Scenario, Setting, Snapshots, Statement};
+use jangada_script::{Clients, Scenario, Setting, Snapshots, Statement, Workload};
 use jangada_storage::{DiskFault, DiskKind};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::faults::{FaultInjector, ScenarioBuilder, leases_hold};
 use super::liveness::LivenessCheck;
-use super::{Fault, Profile, locks};
+use super::{Fault, Profile, all_commands, locks};
 
 /// The options of a world that are not drawn from its seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -69,13 +69,20 @@ impl World {
 
         let mut script = ScenarioBuilder::default();
         let has_locks = locks::add_contenders(seed, &mut script, fault_duration);
+        let uses_all = all_commands::add_clients(seed, &mut script, fault_duration, &faults);
         let begin = rng.millis(0, 2000);
         let reading = readings(&faults, clients, rng);
         // Fast failover turns leases off, which would hide faults that break them.
         let fast_failover = rng.below(if reading[1].0 > 0 { 8 } else { 2 }) == 0;
         for (count, reading) in reading.iter().copied().filter(|(count, _)| *count > 0) {
-            let clients =
-                Clients { count, time: fault_duration, every, at: None, reading, locking: None };
+            let clients = Clients {
+                count,
+                time: fault_duration,
+                every,
+                at: None,
+                reading,
+                workload: Workload::Files,
+            };
             script.add(Duration::ZERO, Statement::Clients(clients));
         }
         if reading[1].0 > 0 {
@@ -140,9 +147,10 @@ impl World {
         let faults_by_step = faults_by_step.collect();
         let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
         let locks = if has_locks { ", locks" } else { "" };
+        let all = if uses_all { ", all commands" } else { "" };
         let summary = format!(
-            "seed {seed}: {servers} servers, {clients} clients every {} ms{locks}, profile {}, a \
-             fault every {} ms:{faults}",
+            "seed {seed}: {servers} servers, {clients} clients every {} ms{locks}{all}, profile \
+             {}, a fault every {} ms:{faults}",
             every.as_millis(),
             options.profile,
             fault_interval.as_millis()
@@ -214,8 +222,8 @@ impl SimRng {
         Self::of_stream(seed, u64::MAX)
     }
 
-    /// Returns other numbers, so that a world has the same faults with locks as without.
-    pub(super) fn for_locks(seed: u64) -> Self {
+    /// Returns other numbers, so that a world has the same faults with more clients as without.
+    pub(super) fn for_extra_clients(seed: u64) -> Self {
         Self::of_stream(seed, u64::MAX - 1)
     }
 

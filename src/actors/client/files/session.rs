@@ -78,7 +78,11 @@ impl Client {
     }
 
     /// Returns the session's id, and opens the session first if there is none.
-    async fn session(&self) -> Result<u64, ClientError> {
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    #[doc(hidden)]
+    pub async fn session(&self) -> Result<u64, ClientError> {
         if let Ok(session) = self.shared.session.try_lock() {
             return self.open_session(session).await;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
-use jangada_files::reports_ages;
+use jangada_files::{Command, LoggedRequest, reports_ages, request_of, timed};
 use jangada_invariants::{EntryDigest, Fact, LockFact};
 use jangada_museum::{Bug, enabled};
 use jangada_net::Response;
@@ -175,6 +175,14 @@ impl StateMachineActor {
         if enabled(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.id.0 {
             return Bytes::new();
         }
+        if enabled(Bug::TimeTakenAtApply)
+            && let Some(LoggedRequest { request, key: None, time: Some(_), data }) =
+                request_of(command)
+            && matches!(request.command, Command::Create { .. })
+        {
+            let now = self.server.local.date(self.server.clock.now());
+            return self.machine.apply(index, &timed(request.encode(&data), now));
+        }
         if !needs_answer {
             self.machine.apply_without_reply(index, command);
             return Bytes::new();
@@ -211,6 +219,7 @@ impl StateMachineActor {
         {
             let events = &lock_events(files, index, command, answer);
             self.recorder.report_lock(&LockFact::Applied { index, events });
+            self.recorder.report_command(index, command, answer, files);
         }
         let server = self.id;
         let request = match entry.payload {

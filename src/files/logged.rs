@@ -1,0 +1,34 @@
+//! Takes entries apart, for a checker that follows the log.
+
+use bytes::Bytes;
+
+use super::command::{IdempotencyKey, Request};
+use super::operation::{Operation, open_envelope};
+use super::timestamp::Timestamp;
+
+/// A request, with what its entry has besides.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct LoggedRequest {
+    pub request: Request,
+    pub key: Option<IdempotencyKey>,
+    pub time: Option<Timestamp>,
+    pub data: Bytes,
+}
+
+/// Returns the request in a payload, if it has one.
+#[doc(hidden)]
+pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
+    let (operation, data) = Operation::decode(payload).ok()?;
+    let (request, key, _) = operation.into_request()?;
+    Some(LoggedRequest { request, key, time: open_envelope(payload).0, data })
+}
+
+/// Returns the time in a payload that expires uploads in parts.
+#[doc(hidden)]
+pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
+    match Operation::decode(payload).ok()? {
+        (Operation::ExpireMultiparts { now }, _) => Some(now),
+        _ => None,
+    }
+}

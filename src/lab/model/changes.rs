@@ -1,0 +1,358 @@
+//! What each command does. One that is refused may leave the state half changed: it is a copy.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_files::{
+    Answer, Attributes, Change, ChangeKind, Command, Condition, Deletion, FeatureLevel, FileName,
+    Removal, Timestamp,
+};
+use uuid::Uuid;
+
+use super::seen::{Layout, Seen, Verdict, in_batch, require};
+use super::state::{File, State};
+
+/// The circumstances of a command.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) session: u64,
+    pub(super) time: Option<Timestamp>,
+    /// The number of other files, and their bytes.
+    pub(super) others: (u64, u64),
+    pub(super) data: &'a Bytes,
+}
+
+const DONE: Verdict = Ok(Seen::Plain(Answer::Done));
+
+impl State {
+    pub(super) fn execute(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
+        match command {
+            Command::If { file, revision, command } => {
+                let found = self.file(file).map_or(0, |file| file.revision);
+                require(found == *revision, "RevisionChanged")?;
+                self.execute(entry, command)
+            }
+            Command::IfVersion { file, versions, is, command } => {
+                let listed = |it: &File| versions.contains(&(it.uuid, it.revision));
+                let found = self.file(file).is_ok_and(|it| versions.is_empty() || listed(it));
+                require(found == *is, "OtherVersion")?;
+                self.execute(entry, command)
+            }
+            Command::When { conditions, command } => {
+                // Otherwise a repeated completion would fail for its own success.
+                let repeated = self.completed(command).is_some();
+                for condition in conditions {
+                    if !(repeated && matches!(condition, Condition::File { .. })) {
+                        self.check(condition)?;
+                    }
+                }
+                self.execute(entry, command)
+            }
+            Command::Batch { parts } => {
+                let (mut rest, mut answers) = (entry.data.clone(), Vec::new());
+                for (place, part) in (1..).zip(parts) {
+                    let data = &rest.split_to(part.bytes as usize);
+                    let answer = self.execute(Entry { data, ..entry }, &part.command);
+                    answers.push(answer.map_err(|refusal| in_batch(place, &refusal))?);
+                }
+                Ok(Seen::Batch(answers))
+            }
+            Command::Stage { upload, offset, .. } | Command::StagePart { upload, offset, .. } => {
+                self.stage(entry, *upload, *offset)
+            }
+            Command::Discard { upload } => {
+                let content =
+                    self.staged.remove(&(entry.session, *upload)).ok_or("NoSuchUpload")?;
+                Ok(Seen::Plain(Answer::Discarded { upload: *upload, bytes: content.len() as u64 }))
+            }
+            Command::Create { uuid, name, size, upload, replace } => {
+                let freed = self.check_new(entry, strict(name)?, *size, *replace)?;
+                let content = self.content(entry, *upload, *size, freed)?;
+                let attributes = stamped(&Attributes::default(), entry);
+                let replaced = self.add(*uuid, name, content, attributes, Vec::new());
+                Ok(Seen::Plain(Answer::Created { file: self.file(name)?.info(), replaced }))
+            }
+            Command::Put { uuid, name, size, upload, replace, attributes } => {
+                let freed = self.check_new(entry, name, *size, *replace)?;
+                let content = self.content(entry, *upload, *size, freed)?;
+                let attributes = stamped(attributes, entry);
+                let replaced = self.add(*uuid, name, content, attributes, Vec::new());
+                Ok(written(self.file(name)?, replaced))
+            }
+            Command::Copy { file, uuid, name, replace, attributes } => {
+                let mut copy = self.file(file)?.clone();
+                let freed = self.check_new(entry, name, copy.size(), *replace)?;
+                self.check_room(entry, copy.size().saturating_sub(freed))?;
+                match attributes {
+                    Some(attributes) => relabel(&mut copy, attributes, entry),
+                    None => copy.attributes.modified = entry.time,
+                }
+                let replaced = self.add(*uuid, name, copy.content, copy.attributes, copy.layout);
+                Ok(written(self.file(name)?, replaced))
+            }
+            Command::SetAttributes { file, attributes } => {
+                let mut file = self.file(file)?.clone();
+                relabel(&mut file, attributes, entry);
+                Ok(written(&self.revise(file, ChangeKind::AttributesSet), None))
+            }
+            Command::Append { file } => self.append(entry, file, None, entry.data.len() as u64),
+            Command::AppendStaged { file, upload, size } => {
+                self.append(entry, file, Some(*upload), *size)
+            }
+            Command::Delete { file } => self.delete(file),
+            Command::DeleteEach { files } => {
+                let removals = files.iter().map(|deletion| self.delete_if(deletion));
+                Ok(Seen::Plain(Answer::Removals(removals.collect::<Result<_, _>>()?)))
+            }
+            Command::DeleteBucket { name } => {
+                self.check_bucket(name)?;
+                let record = format!("{name}/");
+                let is_empty = self.below(&record).all(|file| file.name.as_str() == record);
+                require(is_empty, "BucketNotEmpty")?;
+                self.uploads.retain(|_, upload| !upload.name.starts_with(&record));
+                self.delete(&record).and(DONE)
+            }
+            Command::Rename { file, name } => {
+                self.file(file)?;
+                self.rename(file, strict(name)?, false)
+            }
+            Command::Move { file, name, replace } => self.rename(file, name, *replace),
+            Command::RenameFolder { folder, name } => self.rename_folder(folder, name),
+            Command::SetCapacity { file_bytes, store_bytes, files } => {
+                let capacity = &mut self.capacity;
+                capacity.file_bytes = file_bytes.unwrap_or(capacity.file_bytes);
+                capacity.store_bytes = store_bytes.unwrap_or(capacity.store_bytes);
+                capacity.files = files.unwrap_or(capacity.files);
+                Ok(Seen::Capacity(*capacity))
+            }
+            Command::PutAccessKey { key, replace } => {
+                let mut key = key.clone();
+                key.created = match (self.access_keys.get(&key.id), *replace) {
+                    (Some(old), true) => old.created,
+                    (None, false) => entry.time,
+                    (Some(_), false) => return Err("AccessKeyExists".to_owned()),
+                    (None, true) => return Err("NoSuchAccessKey".to_owned()),
+                };
+                self.access_keys.insert(key.id.clone(), key);
+                DONE
+            }
+            Command::RevokeAccessKey { id } => {
+                require(self.access_keys.remove(id).is_some(), "NoSuchAccessKey").and(DONE)
+            }
+            _ => self.change_upload(entry, command),
+        }
+    }
+
+    /// The clients send a chunk only when the one before has arrived.
+    fn stage(&mut self, entry: Entry<'_>, upload: Uuid, offset: u64) -> Verdict {
+        let received = offset + entry.data.len() as u64;
+        self.check_size(received)?;
+        self.check_room(entry, entry.data.len() as u64)?;
+        let content = self.staged.entry((entry.session, upload)).or_default();
+        *content = joined(content, entry.data);
+        Ok(Seen::Plain(Answer::Staged { upload, received: content.len() as u64 }))
+    }
+
+    pub(super) fn check_size(&self, size: u64) -> Result<(), String> {
+        require(size <= self.capacity.file_bytes, "FileTooLarge")
+    }
+
+    pub(super) fn check_room(&self, entry: Entry<'_>, bytes: u64) -> Result<(), String> {
+        let (_, used) = self.usage(entry.others);
+        require(bytes == 0 || used + bytes <= self.capacity.store_bytes, "StoreFull")
+    }
+
+    /// Checks that a file can be created. Returns the size of the one that it replaces.
+    pub(super) fn check_new(
+        &self,
+        entry: Entry<'_>,
+        name: &str,
+        size: u64,
+        replace: bool,
+    ) -> Result<u64, String> {
+        self.check_size(size)?;
+        let (files, _) = self.usage(entry.others);
+        match self.files.get(name) {
+            Some(old) => require(replace, "NameExists").map(|()| old.size()),
+            None => require(files < self.capacity.files, "TooManyFiles").map(|()| 0),
+        }
+    }
+
+    /// Takes the content of a command: an upload, which has its room already, or else its data.
+    pub(super) fn content(
+        &mut self,
+        entry: Entry<'_>,
+        upload: Option<Uuid>,
+        size: u64,
+        freed: u64,
+    ) -> Result<Bytes, String> {
+        let Some(upload) = upload else {
+            self.check_room(entry, size.saturating_sub(freed))?;
+            return Ok(entry.data.clone());
+        };
+        let content = self.staged.remove(&(entry.session, upload)).ok_or("NoSuchUpload")?;
+        require(content.len() as u64 == size, "UploadIncomplete").map(|()| content)
+    }
+
+    /// Adds a new file. Returns the one that it has replaced.
+    pub(super) fn add(
+        &mut self,
+        uuid: Uuid,
+        name: &str,
+        content: Bytes,
+        attributes: Attributes,
+        layout: Layout,
+    ) -> Option<Uuid> {
+        let (index, replaced) = (self.index, self.files.get(name).map(|old| old.uuid));
+        let name = file_name(name);
+        let file = File { uuid, name, revision: 0, index, content, attributes, layout };
+        let kind = ChangeKind::Created { size: file.size(), replaced };
+        self.revise(file, kind);
+        replaced
+    }
+
+    /// Stores the next revision of a file.
+    fn revise(&mut self, file: File, kind: ChangeKind) -> Rc<File> {
+        let file = Rc::new(File { revision: file.revision + 1, index: self.index, ..file });
+        self.announce(&file, kind);
+        self.files.insert(file.name.as_str().to_owned(), Rc::clone(&file));
+        file
+    }
+
+    fn announce(&mut self, file: &File, kind: ChangeKind) {
+        let (index, File { uuid, revision, .. }) = (self.index, file);
+        let name = file.name.clone();
+        self.changes.push(Change { index, uuid: *uuid, name, revision: *revision, kind });
+    }
+
+    fn append(
+        &mut self,
+        entry: Entry<'_>,
+        file: &str,
+        upload: Option<Uuid>,
+        added: u64,
+    ) -> Verdict {
+        let mut file = self.file(file)?.clone();
+        let size = file.size() + added;
+        self.check_size(size)?;
+        file.content = joined(&file.content, &self.content(entry, upload, added, 0)?);
+        let attributes = &mut file.attributes;
+        (attributes.modified, attributes.etag, attributes.checksum) = (entry.time, None, None);
+        file.layout.clear();
+        let file = self.revise(file, ChangeKind::Appended { added, size });
+        let (uuid, name, revision) = (file.uuid, file.name.clone(), file.revision);
+        Ok(Seen::Plain(Answer::Appended { uuid, name, size, revision, added }))
+    }
+
+    fn delete(&mut self, file: &str) -> Verdict {
+        let file = self.file(file)?.clone();
+        let size = file.size();
+        self.files.remove(file.name.as_str());
+        self.announce(&file, ChangeKind::Deleted { size });
+        Ok(Seen::Plain(Answer::Deleted { uuid: file.uuid, name: file.name, size }))
+    }
+
+    fn delete_if(&mut self, Deletion { name, tests, .. }: &Deletion) -> Result<Removal, String> {
+        match self.file(name).map(|file| tests.iter().all(|test| file.passes(test))) {
+            Ok(true) => self.delete(name).map(|_| Removal::Deleted),
+            Ok(false) => Ok(Removal::ConditionFailed),
+            Err(_) => Ok(Removal::Missing),
+        }
+    }
+
+    fn rename(&mut self, file: &str, to: &str, replace: bool) -> Verdict {
+        let file = self.file(file)?.clone();
+        let (uuid, from, name) = (file.uuid, file.name.clone(), file_name(to));
+        let mut revision = file.revision;
+        require(replace || !self.files.contains_key(to), "NameExists")?;
+        if from != name {
+            if self.files.contains_key(to) {
+                self.delete(to)?;
+            }
+            self.files.remove(from.as_str());
+            let kind = ChangeKind::Renamed { from: from.clone() };
+            revision = self.revise(File { name: name.clone(), ..file }, kind).revision;
+        }
+        Ok(Seen::Plain(Answer::Renamed { uuid, from, name, revision }))
+    }
+
+    fn rename_folder(&mut self, folder: &str, name: &str) -> Verdict {
+        let prefix = format!("{folder}/");
+        let names = self.below(&prefix).map(|file| file.name.as_str());
+        let moves = names.map(|old| (old.to_owned(), format!("{name}{}", &old[folder.len()..])));
+        let moves: Vec<_> = moves.collect();
+        require(!moves.is_empty(), "NoSuchFile")?;
+        require(moves.iter().all(|(_, new)| !self.files.contains_key(new)), "NameExists")?;
+        for (old, new) in moves {
+            self.rename(&old, &new, false)?;
+        }
+        Ok(Seen::Plain(Answer::FolderRenamed))
+    }
+}
+
+/// Returns the feature level that a command needs.
+pub(super) fn level_of(command: &Command) -> FeatureLevel {
+    fn is_old(command: &Command) -> bool {
+        match command {
+            Command::If { command, .. } | Command::IfVersion { command, .. } => is_old(command),
+            Command::Batch { parts } => parts.iter().all(|part| is_old(&part.command)),
+            Command::Stage { .. }
+            | Command::Discard { .. }
+            | Command::Create { .. }
+            | Command::Append { .. }
+            | Command::AppendStaged { .. }
+            | Command::Delete { .. }
+            | Command::Rename { .. }
+            | Command::RenameFolder { .. } => true,
+            _ => false,
+        }
+    }
+    if is_old(command) { FeatureLevel::FIRST } else { FeatureLevel::ATTRIBUTES }
+}
+
+/// Returns the staged contents that a command uses up.
+pub(super) fn uploads_of(command: &Command) -> Vec<Uuid> {
+    match command {
+        Command::If { command, .. }
+        | Command::IfVersion { command, .. }
+        | Command::When { command, .. } => uploads_of(command),
+        Command::Batch { parts } => parts.iter().flat_map(|it| uploads_of(&it.command)).collect(),
+        Command::Create { upload, .. }
+        | Command::Put { upload, .. }
+        | Command::PutPart { staged: upload, .. } => Vec::from_iter(*upload),
+        Command::AppendStaged { upload, .. } => vec![*upload],
+        _ => Vec::new(),
+    }
+}
+
+pub(super) fn written(file: &File, replaced: Option<Uuid>) -> Seen {
+    let modified = file.attributes.modified;
+    Seen::Written { file: file.info(), modified, etag: file.etag(), replaced }
+}
+
+/// Returns the attributes with the time of the entry, unless they have one.
+pub(super) fn stamped(attributes: &Attributes, entry: Entry<'_>) -> Attributes {
+    let mut attributes = attributes.clone();
+    attributes.modified = attributes.modified.or(entry.time);
+    attributes
+}
+
+/// Replaces the attributes of a file, but keeps what describes its content.
+fn relabel(file: &mut File, attributes: &Attributes, entry: Entry<'_>) {
+    let old = std::mem::replace(&mut file.attributes, stamped(attributes, entry));
+    file.attributes.etag = attributes.etag.clone().or(old.etag);
+    file.attributes.checksum = attributes.checksum.clone().or(old.checksum);
+}
+
+/// The commands of the first level take no name that ends with `/`.
+fn strict(name: &str) -> Result<&str, String> {
+    require(!name.ends_with('/'), "BadName").map(|()| name)
+}
+
+fn file_name(name: &str) -> FileName {
+    FileName::extended(name).expect("invariant: the clients use valid names")
+}
+
+fn joined(front: &[u8], back: &[u8]) -> Bytes {
+    [front, back].concat().into()
+}

@@ -1,0 +1,280 @@
+//! A model of the file store, which predicts every answer to the clients that use all commands.
+//!
+//! Their history needs no search for an order: the log proposes one. The model executes their
+//! requests as they are first applied, on plain maps and bytes, and shares no logic with the store.
+//! A change is linearizable if its client gets the answer of an entry that was applied while it
+//! waited, and a query if the model would have given its answer at some moment meanwhile.
+//!
+//! The files of these clients begin with [`PREFIX`]. Of all others, the model only knows how much
+//! room they take.
+
+mod changes;
+mod multiparts;
+mod queries;
+mod seen;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_actors::{ClientError, ClientResponse};
+use jangada_files::{
+    Answer, Command, FeatureLevel, FileStore, IdempotencyKey, KEY_WINDOW, LoggedRequest, Request,
+    Timestamp, expiry_of, request_of,
+};
+
+use self::changes::{Entry, level_of, uploads_of};
+use self::seen::{Seen, Verdict, require};
+pub(crate) use self::state::{File, State, Upload};
+
+/// What the names of all modelled files and access keys begin with.
+pub(crate) const PREFIX: &str = "model-";
+/// The most states that are kept. An answer that needs an older one is not checked.
+const MAX_STATES: usize = 4096;
+/// The only refusal that a session does not remember.
+const NEEDS_LEVEL: &str = "NeedsLevel";
+
+/// How often something has happened, by its name.
+pub(crate) type Counts = BTreeMap<&'static str, u64>;
+
+pub(crate) struct Model {
+    /// The last command that any server has applied.
+    applied: u64,
+    /// The state after each of the latest entries that concerned the model. Never empty.
+    states: VecDeque<Rc<State>>,
+    /// The number of other files, and their bytes.
+    others: (u64, u64),
+    sessions: BTreeMap<u64, Session>,
+    /// By the client that an idempotency key names.
+    keys: BTreeMap<u64, Keys>,
+    /// The first difference from the store. From then on, nothing is checked.
+    violation: Option<String>,
+    /// How often each kind of command and query was run, and how often it was not refused.
+    pub(crate) run: Counts,
+    pub(crate) done: Counts,
+}
+
+/// What a client has asked for.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Call {
+    pub(crate) command: Command,
+    pub(crate) data: Bytes,
+    pub(crate) key: Option<IdempotencyKey>,
+}
+
+/// A session, in which a client makes one call at a time.
+#[derive(Default)]
+struct Session {
+    acknowledged: u64,
+    answers: BTreeMap<u64, Verdict>,
+    /// The calls that may still be executed.
+    open: Vec<Call>,
+    /// The calls that were applied since the current one began.
+    applied: Vec<(Call, Verdict)>,
+}
+
+#[derive(Default)]
+struct Keys {
+    highest: u64,
+    /// With their fingerprints, by serial number.
+    answers: BTreeMap<u64, (u64, Verdict)>,
+}
+
+impl Model {
+    pub(crate) fn new() -> Self {
+        Self {
+            applied: 0,
+            states: VecDeque::from([Rc::default()]),
+            others: (0, 0),
+            sessions: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            violation: None,
+            run: Counts::new(),
+            done: Counts::new(),
+        }
+    }
+
+    pub(crate) fn violation(&self) -> Option<&str> {
+        self.violation.as_deref()
+    }
+
+    /// Returns the index that a linearizable query has to include if it begins now.
+    pub(crate) fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// Returns the state as it was this many changes ago, or else the oldest one.
+    pub(crate) fn state(&self, ago: usize) -> Rc<State> {
+        Rc::clone(&self.states[(self.states.len() - 1).saturating_sub(ago)])
+    }
+
+    /// Returns the highest serial number of a client of idempotency keys.
+    pub(crate) fn highest_key(&self, client: u64) -> u64 {
+        self.keys.get(&client).map_or(0, |keys| keys.highest)
+    }
+
+    pub(crate) fn count(&mut self, kind: &'static str, run: u64, done: u64) {
+        *self.run.entry(kind).or_default() += run;
+        *self.done.entry(kind).or_default() += done;
+    }
+
+    /// Notes that the client of a session begins a call.
+    pub(crate) fn begin(&mut self, session: u64, call: Call) {
+        let session = self.sessions.entry(session).or_default();
+        session.applied.clear();
+        session.open.push(call);
+    }
+
+    /// Checks what the client of a session is told about its call.
+    pub(crate) fn end(&mut self, id: u64, call: &Call, told: &Result<ClientResponse, ClientError>) {
+        let session = self.sessions.entry(id).or_default();
+        let Some(told) = Seen::of_result(told) else {
+            if let Err(ClientError::NotDone(reason)) = told {
+                match session.open.iter().position(|open| open == call) {
+                    Some(place) => drop(session.open.remove(place)),
+                    None => self.fail(format!("{call:?} is \"not done: {reason}\", but it was")),
+                }
+            }
+            return;
+        };
+        if !session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
+            let applied = std::mem::take(&mut session.applied);
+            self.fail(format!("{call:?} is answered {told:?}; meanwhile the log had {applied:?}"));
+        } else if told != Err(NEEDS_LEVEL.to_owned()) {
+            // This request has acknowledged those that were given up.
+            session.open.clear();
+        }
+    }
+
+    /// Follows a command that a server has applied, with its answer and the store after it. Other
+    /// properties ensure that all servers agree with the first.
+    pub(crate) fn follow(&mut self, index: u64, payload: &Bytes, answer: &[u8], store: &FileStore) {
+        if index <= self.applied || self.violation.is_some() {
+            return;
+        }
+        self.applied = index;
+        let logged = request_of(payload);
+        let expected = match logged.filter(|it| self.sessions.contains_key(&it.request.session)) {
+            Some(logged) => self.request(logged, store.level()),
+            None => match expiry_of(payload) {
+                Some(now) => self.expire(now),
+                None => return self.follow_others(store),
+            },
+        };
+        let (found, usage) = (Seen::of_reply(&Answer::decode(answer)), store.usage());
+        let entry = || match request_of(payload) {
+            Some(logged) => format!("entry {index}, {:?},", logged.request.command),
+            None => format!("the expiry in entry {index}"),
+        };
+        let (files, bytes) = self.state(0).usage(self.others);
+        if found != expected {
+            self.fail(format!("{} is answered {found:?}; the model says {expected:?}", entry()));
+        } else if (usage.files, usage.bytes) != (files, bytes) {
+            let says = format!("the model says {files} files and {bytes} bytes");
+            self.fail(format!("{} leaves {usage:?}; {says}", entry()));
+        }
+    }
+
+    fn follow_others(&mut self, store: &FileStore) {
+        let (state, usage) = (self.state(0), store.usage());
+        let (files, bytes) = state.usage((0, 0));
+        self.others = (usage.files.saturating_sub(files), usage.bytes.saturating_sub(bytes));
+        if state.capacity != usage.capacity {
+            self.push(State { capacity: usage.capacity, ..self.next_state() });
+        }
+    }
+
+    /// Executes a request, unless its session has seen it before.
+    fn request(&mut self, logged: LoggedRequest, level: FeatureLevel) -> Verdict {
+        let LoggedRequest { request, key, time, data } = logged;
+        let Request { session: id, serial, acknowledged, command } = request;
+        let call = Call { command, data, key };
+        let session = self.sessions.entry(id).or_default();
+        if level < level_of(&call.command) {
+            session.applied.push((call, Err(NEEDS_LEVEL.to_owned())));
+            return Err(NEEDS_LEVEL.to_owned());
+        }
+        session.acknowledged = session.acknowledged.max(acknowledged);
+        session.answers = session.answers.split_off(&session.acknowledged);
+        require(serial >= session.acknowledged, "AlreadyAcknowledged")?;
+        if let Some(answer) = session.answers.get(&serial) {
+            return answer.clone();
+        }
+        match session.open.iter().position(|open| *open == call) {
+            Some(place) => drop(session.open.remove(place)),
+            None => self.fail(format!("the log has {call:?}, which no client waits for")),
+        }
+        let entry = Entry { session: id, time, others: self.others, data: &call.data };
+        let answer = self.execute(entry, &call);
+        let session = self.sessions.entry(id).or_default();
+        session.answers.insert(serial, answer.clone());
+        session.applied.push((call, answer.clone()));
+        answer
+    }
+
+    /// Executes a call, unless its key is known. It works on a copy, so a refusal changes nothing.
+    fn execute(&mut self, entry: Entry<'_>, call: &Call) -> Verdict {
+        let mut next = self.next_state();
+        if let Some(answer) = call.key.and_then(|key| self.look_up(key)) {
+            for upload in uploads_of(&call.command) {
+                next.staged.remove(&(entry.session, upload));
+            }
+            self.push(next);
+            return answer;
+        }
+        let answer = next.execute(entry, &call.command);
+        if answer.is_ok() {
+            self.push(next);
+        }
+        // The client may stage its upload again, and use the same key.
+        let lacks_upload = answer.as_ref().is_err_and(|refusal| {
+            refusal.ends_with("NoSuchUpload") || refusal.ends_with("UploadIncomplete")
+        });
+        if let Some(key) = call.key.filter(|_| !lacks_upload) {
+            let answers = &mut self.keys.entry(key.client).or_default().answers;
+            answers.insert(key.serial, (key.fingerprint, answer.clone()));
+        }
+        answer
+    }
+
+    fn look_up(&mut self, key: IdempotencyKey) -> Option<Verdict> {
+        let keys = self.keys.entry(key.client).or_default();
+        keys.highest = keys.highest.max(key.serial);
+        keys.answers.retain(|serial, _| serial + KEY_WINDOW > keys.highest);
+        if key.serial + KEY_WINDOW <= keys.highest {
+            return Some(Err("KeyForgotten".to_owned()));
+        }
+        let (fingerprint, answer) = keys.answers.get(&key.serial)?;
+        Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
+    }
+
+    fn expire(&mut self, now: Timestamp) -> Verdict {
+        let mut next = self.next_state();
+        let files = next.expire_uploads(now);
+        self.push(next);
+        self.count("expire multiparts", 1, u64::from(files > 0));
+        Ok(Seen::Plain(Answer::Expired { files }))
+    }
+
+    /// Returns a copy of the state, for the entry that is being applied.
+    fn next_state(&self) -> State {
+        State { index: self.applied, changes: Vec::new(), ..State::clone(&self.state(0)) }
+    }
+
+    fn push(&mut self, state: State) {
+        if self.states.len() == MAX_STATES {
+            self.states.pop_front();
+        }
+        self.states.push_back(Rc::new(state));
+    }
+
+    fn fail(&mut self, mut text: String) {
+        /// Contents can be long.
+        const SHOWN: usize = 4000;
+        text.truncate(text.floor_char_boundary(SHOWN));
+        self.violation.get_or_insert(text);
+    }
+}

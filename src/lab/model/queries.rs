@@ -1,0 +1,237 @@
+//! Checks the answers to queries, and the pages of changes that watchers get.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use jangada_actors::{ClientError, ClientResponse};
+use jangada_files::{Answer, Change, Query, Refusal, Selection, Span, VersionInfo};
+use uuid::Uuid;
+
+use super::seen::{Seen, Verdict};
+use super::state::{File, State};
+use super::{Model, PREFIX};
+
+impl Model {
+    /// Checks what a client is told. The answer has to include the entry `includes`; without one,
+    /// the query was stale.
+    pub(crate) fn check_query(
+        &mut self,
+        query: &Query,
+        includes: Option<u64>,
+        told: &Result<ClientResponse, ClientError>,
+    ) {
+        let Some(found) = Seen::of_result(told) else { return };
+        let (first, last) = match (includes, told.as_ref().map(|response| response.index.0)) {
+            (None, Ok(index)) => (index, index),
+            (_, index) => (includes.unwrap_or(0).max(index.unwrap_or(0)), u64::MAX),
+        };
+        let Some(start) = self.place_of(first) else { return };
+        let states = self.states.range(start..).take_while(|state| state.index <= last);
+        let states: Vec<&State> = states.map(|state| &**state).collect();
+        let fault = match (query, told) {
+            (_, Err(ClientError::Refused(refusal)))
+                if is_excused(query, refusal, includes.is_none(), &states) =>
+            {
+                None
+            }
+            (
+                Query::Changes { after, limit },
+                Ok(ClientResponse { answer: Answer::Changes { changes, next }, .. }),
+            ) => {
+                // Only a full page may end before what it has to include.
+                let is_full = changes.len() as u64 >= *limit;
+                self.fault_of_page(*after..*next, if is_full { 0 } else { first }, changes)
+            }
+            _ => {
+                let expected = states.iter().map(|state| self.answer(state, query));
+                let expected: Option<Vec<Verdict>> = expected.collect();
+                let expected = expected.filter(|expected| !expected.contains(&found));
+                expected.map(|expected| format!("{:?}", expected[0]))
+            }
+        };
+        if let Some(says) = fault {
+            let asked = format!("{query:?}, as of entry {first},");
+            self.fail(format!("{asked} is answered {found:?}; the model says {says}"));
+        }
+    }
+
+    /// Returns the changes that a page should have had, if it has others. It moves its watcher from
+    /// one index to the next, and has to include an entry.
+    fn fault_of_page(&self, moves: Range<u64>, includes: u64, page: &[Change]) -> Option<String> {
+        let (after, until) = (moves.start, moves.end.max(includes));
+        let states = self.states.range(self.place_of(after)? + 1..);
+        let expected = states.take_while(|it| it.index <= until).flat_map(|it| &it.changes);
+        let expected: Vec<&Change> = expected.collect();
+        let found = page.iter().filter(|change| change.name.as_str().starts_with(PREFIX));
+        let in_order = after <= moves.end
+            && page.is_sorted_by_key(|it| it.index)
+            && page.iter().all(|it| (after + 1..=moves.end).contains(&it.index));
+        (!in_order || found.ne(expected.iter().copied())).then(|| format!("{expected:?}"))
+    }
+
+    /// Returns where the state after an entry is, unless it has been dropped.
+    fn place_of(&self, index: u64) -> Option<usize> {
+        self.states.partition_point(|state| state.index <= index).checked_sub(1)
+    }
+
+    /// Answers a query in a state; `None` if that needs one which has been dropped.
+    fn answer(&self, state: &State, query: &Query) -> Option<Verdict> {
+        let page = |file: &File, offset: u64, limit: u64| Answer::Content {
+            offset,
+            size: file.size(),
+            bytes: file.bytes(offset, limit),
+        };
+        let at = |file: &str, index: u64| Some(self.states[self.place_of(index)?].file(file));
+        let plain = match query {
+            Query::StatAt { file, index } => {
+                at(file, *index)?.map(|it| Answer::Version(version(it)))
+            }
+            Query::AttributesAt { file, index } => at(file, *index)?.map(|it| {
+                let attributes = Box::new(it.attributes.clone());
+                Answer::VersionAttributes { version: version(it), attributes }
+            }),
+            Query::ReadAt { file, index, offset, limit } => {
+                at(file, *index)?.map(|file| page(file, *offset, *limit))
+            }
+            Query::ReadRevision { uuid, revision, offset, limit } => {
+                let mut versions = self.states.iter().rev().filter_map(|it| it.with_uuid(*uuid));
+                Ok(page(versions.find(|file| file.revision == *revision)?, *offset, *limit))
+            }
+            _ => return Some(state.answer(query)),
+        };
+        Some(plain.map(Seen::Plain))
+    }
+}
+
+/// Whether a refusal is right for some server: how far back its history reaches is its own matter.
+fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State]) -> bool {
+    match (query, refusal) {
+        (Query::Changes { after, .. }, Refusal::HistoryGone { first }) => first > after,
+        (
+            Query::StatAt { index, .. }
+            | Query::AttributesAt { index, .. }
+            | Query::ReadAt { index, .. },
+            _,
+        ) => match refusal {
+            Refusal::HistoryGone { first } => first > index,
+            Refusal::NotYet { applied, .. } => is_stale && applied < index,
+            _ => false,
+        },
+        (
+            Query::ReadRevision { uuid, revision, .. },
+            Refusal::Gone { .. } | Refusal::RevisionChanged { .. } | Refusal::HistoryGone { .. },
+        ) => states.iter().any(|it| it.with_uuid(*uuid).is_none_or(|it| it.revision != *revision)),
+        _ => false,
+    }
+}
+
+impl State {
+    fn answer(&self, query: &Query) -> Verdict {
+        match query {
+            Query::InBucket { bucket, query } => self.check_bucket(bucket).and(self.answer(query)),
+            Query::Granted { key, bucket, access, query } => {
+                self.check_grant(key, bucket, *access).and(self.answer(query))
+            }
+            Query::Stat { file } => Ok(Seen::Plain(Answer::Stat(self.file(file)?.info()))),
+            Query::Fetch { file, offset, limit } => {
+                let (file, offset) = (self.file(file)?, *offset);
+                let bytes = file.bytes(offset, *limit);
+                Ok(Seen::Plain(Answer::Fetched { file: file.info(), offset, bytes }))
+            }
+            Query::Get { file, span, limit } => excerpt(self.file(file)?, *span, *limit),
+            Query::Layout { uuid } => {
+                Ok(Seen::Layout(self.with_uuid(*uuid).ok_or("Gone")?.layout.clone()))
+            }
+            Query::Browse(selection) => Ok(self.browse(selection)),
+            Query::Multiparts { selection, after_id } => Ok(self.uploads(selection, *after_id)),
+            Query::Parts { upload, after, limit } => {
+                let open = self.upload(upload)?;
+                let mut later = open.parts.range(after + 1..).map(|(_, part)| part.seen());
+                let parts = later.by_ref().take(*limit as usize).collect();
+                let upload = Box::new(open.seen(upload.id));
+                Ok(Seen::Parts { upload, parts, more: later.next().is_some() })
+            }
+            Query::Usage => Ok(Seen::Capacity(self.capacity)),
+            Query::AccessKeys { id } => {
+                let keys = self.access_keys.values();
+                let keys = keys.filter(|key| id.as_ref().is_none_or(|id| *id == key.id));
+                Ok(Seen::Plain(Answer::AccessKeys(keys.cloned().collect())))
+            }
+            _ => Err("no such answer".to_owned()),
+        }
+    }
+
+    fn browse(&self, selection: &Selection) -> Seen {
+        // Each name or folder, whether it is a folder, and its first file.
+        let mut rows: BTreeMap<&str, (bool, &File)> = BTreeMap::new();
+        for file in self.below(&selection.prefix) {
+            let folder = folder_of(selection, file.name.as_str());
+            rows.entry(folder.unwrap_or(file.name.as_str())).or_insert((folder.is_some(), file));
+        }
+        rows.retain(|name, _| Some(*name) > selection.after.as_deref());
+        let (mut files, mut folders, mut last) = (Vec::new(), Vec::new(), None);
+        for (name, (is_folder, file)) in rows.iter().take(selection.limit as usize) {
+            match is_folder {
+                true => folders.push(((*name).to_owned(), file.attributes.modified)),
+                false => files.push(file.details()),
+            }
+            last = Some((*name).to_owned());
+        }
+        Seen::Listing { files, folders, next: last.filter(|_| rows.len() as u64 > selection.limit) }
+    }
+
+    fn uploads(&self, selection: &Selection, after_id: Option<Uuid>) -> Seen {
+        let after = selection.after.as_deref();
+        // Each upload by name and id, and each folder without one.
+        let mut rows = Vec::new();
+        for (id, open) in &self.uploads {
+            let name = open.name.as_str();
+            if name.starts_with(&selection.prefix) {
+                rows.push(folder_of(selection, name).map_or((name, Some(*id)), |it| (it, None)));
+            }
+        }
+        rows.retain(|(name, id)| {
+            Some(*name) > after || Some(*name) == after && after_id.is_some() && *id > after_id
+        });
+        rows.sort_unstable();
+        rows.dedup();
+        let (mut uploads, mut folders) = (Vec::new(), Vec::new());
+        for (name, id) in rows.iter().take(selection.limit as usize) {
+            match id {
+                Some(id) => uploads.push(self.uploads[id].seen(*id)),
+                None => folders.push((*name).to_owned()),
+            }
+        }
+        let more = (1..rows.len() as u64).contains(&selection.limit);
+        Seen::Uploads { uploads, folders, more }
+    }
+}
+
+/// Returns the folder under which a selection lists a name.
+fn folder_of<'a>(selection: &Selection, name: &'a str) -> Option<&'a str> {
+    let (_, behind) = name[selection.prefix.len()..].split_once(selection.delimiter.as_deref()?)?;
+    name.strip_suffix(behind)
+}
+
+fn excerpt(file: &File, span: Span, limit: u64) -> Verdict {
+    let size = file.size();
+    let span = match span {
+        Span::From(offset) => offset.min(size)..size,
+        Span::Last(bytes) => size - bytes.min(size)..size,
+        Span::Part(1) if file.layout.is_empty() => 0..size,
+        Span::Part(number) => {
+            let place = number as usize - 1;
+            let (length, _) = file.layout.get(place).ok_or("NoSuchPart")?;
+            let start: u64 = file.layout[..place].iter().map(|(size, _)| size).sum();
+            start..start + length
+        }
+        _ => return Err(format!("the model lacks {span:?}")),
+    };
+    let bytes = file.bytes(span.start, limit.min(span.end - span.start));
+    Ok(Seen::Excerpt { file: Box::new(file.details()), span, bytes })
+}
+
+fn version(file: &File) -> VersionInfo {
+    let File { uuid, revision, index, .. } = *file;
+    VersionInfo { uuid, name: file.name.clone(), size: file.size(), revision, index }
+}

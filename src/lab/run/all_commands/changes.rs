@@ -1,0 +1,338 @@
+//! Draws commands, with their contents, conditions and keys.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_files::{
+    Access, AccessKey, Attributes, Command, Completion, Condition, Deletion, IdempotencyKey,
+    KEY_WINDOW, Multipart, PartLabel, Test, Timestamp,
+};
+use uuid::Uuid;
+
+use super::AllCommands;
+use crate::model::{File, Upload};
+
+/// Folders to rename, into each other and into themselves.
+const FOLDERS: [&str; 3] = ["model-a/d", "model-a/e", "model-a/d/e"];
+pub(super) const ACCESS: [Access; 3] = [Access::Read, Access::Write, Access::Admin];
+/// With more files, uploads in parts or bytes in a file, the clients tidy up.
+const MANY_FILES: usize = 12;
+const MANY_UPLOADS: usize = 3;
+const MANY_BYTES: u64 = 200 << 10;
+
+/// A command and its data.
+type Change = (Command, Bytes);
+
+impl AllCommands {
+    pub(super) async fn make_a_change(&mut self) {
+        let (command, data) = match self.below(16) {
+            0..4 if self.has_lowered_limits() => (self.restore_limits(), Bytes::new()),
+            0..7 => self.on_a_file().await,
+            7..11 => self.on_an_upload().await,
+            11..13 => {
+                let mut parts = Vec::new();
+                for _ in 0..2 + self.below(2) {
+                    let (command, data) = self.on_a_file().await;
+                    parts.push((self.with_condition(command, 6), data));
+                }
+                let parts = parts.iter().map(|(command, data)| (command.clone(), &data[..]));
+                self.kind("batch", Command::batch(parts))
+            }
+            _ => (self.on_the_store(), Bytes::new()),
+        };
+        let (command, key) = (self.with_condition(command, 3), self.key());
+        self.change(command, data, key).await;
+    }
+
+    /// Draws a change that can be part of a batch.
+    async fn on_a_file(&mut self) -> Change {
+        let (uuid, name, file) = (self.new_uuid(), self.any_name(), self.reference());
+        let replace = !self.one_in(4);
+        let command = match self.below(12) {
+            _ if self.state.files.len() > MANY_FILES => {
+                self.kind("delete", Command::Delete { file })
+            }
+            0..2 => {
+                let (size, upload, data) = self.content(stage(None)).await;
+                let command = Command::Create { uuid, name, size, upload, replace };
+                return (self.kind("create", command), data);
+            }
+            2..4 => {
+                let (size, upload, data) = self.content(stage(None)).await;
+                let attributes = self.attributes();
+                let command = Command::Put { uuid, name, size, upload, replace, attributes };
+                return (self.kind("put", command), data);
+            }
+            4..6 => return self.append().await,
+            6..8 => {
+                let attributes = self.maybe(Self::attributes);
+                self.kind("copy", Command::Copy { file, uuid, name, replace, attributes })
+            }
+            8 => {
+                let attributes = self.attributes();
+                self.kind("set attributes", Command::SetAttributes { file, attributes })
+            }
+            9 => self.kind("rename", Command::Rename { file, name }),
+            10 => self.kind("move", Command::Move { file, name, replace }),
+            _ => self.kind("delete", Command::Delete { file }),
+        };
+        (command, Bytes::new())
+    }
+
+    async fn append(&mut self) -> Change {
+        let (file, known) = self.some_file();
+        let (size, upload, data) = self.content(stage(known.map(|file| file.uuid))).await;
+        let command = match upload {
+            Some(upload) => {
+                self.kind("append staged", Command::AppendStaged { file, upload, size })
+            }
+            None => self.kind("append", Command::Append { file }),
+        };
+        (command, data)
+    }
+
+    async fn on_an_upload(&mut self) -> Change {
+        let (count, known) = (self.state.uploads.len(), self.some_upload());
+        let Some((upload, open)) = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6))
+        else {
+            let upload = Multipart::new(self.any_name(), self.new_uuid());
+            let command = Command::BeginMultipart { upload, attributes: self.attributes() };
+            return (self.kind("begin multipart", command), Bytes::new());
+        };
+        let mut label = PartLabel::new(1 + self.below(3) as u32, self.text());
+        label.checksum = self.maybe(Self::text);
+        let command = match self.below(12) {
+            0..5 => {
+                let before = open.parts.range(..label.number);
+                let at = before.map(|(_, part)| part.content.len() as u64).sum();
+                let stage =
+                    |upload, offset| ("stage part", Command::StagePart { upload, offset, at });
+                let (size, staged, data) = self.content(stage).await;
+                let command = Command::PutPart { upload, label, at, size, staged };
+                return (self.kind("put part", command), data);
+            }
+            5..7 => {
+                let (file, known) = self.some_file();
+                let size = known.as_ref().map_or(0, |file| file.size());
+                // A copy may have only so many pieces, and a joined file has those of its parts.
+                let is_plain = known.is_some_and(|it| it.layout.is_empty() && size < MANY_BYTES);
+                let start = self.below(size + 1);
+                let length = self.below((size - start).min(if is_plain { size } else { 60 }) + 2);
+                let range = (!is_plain || self.one_in(2)).then_some(start..start + length);
+                self.kind("copy part", Command::CopyPart { upload, label, file, range })
+            }
+            7..11 => {
+                let completion = self.completion(&open);
+                self.kind("complete multipart", Command::CompleteMultipart { upload, completion })
+            }
+            _ => self.kind("abort multipart", Command::AbortMultipart { upload }),
+        };
+        (command, Bytes::new())
+    }
+
+    /// Returns an upload that is open, or that was a moment ago and may be completed again.
+    pub(super) fn some_upload(&mut self) -> Option<(Multipart, Rc<Upload>)> {
+        let ago = if self.one_in(4) { self.below(8) } else { 0 };
+        let place = self.below(1000) as usize;
+        let state = self.model.borrow().state(ago as usize);
+        let (id, open) = state.uploads.iter().nth(place.checked_rem(state.uploads.len())?)?;
+        let name = if self.one_in(30) { self.any_name() } else { open.name.clone() };
+        Some((Multipart::new(name, *id), Rc::clone(open)))
+    }
+
+    fn completion(&mut self, open: &Upload) -> Completion {
+        let labels = open.parts.values().map(|part| (part.label.number, part.label.etag.clone()));
+        let mut completion = Completion::new(labels.filter(|_| !self.one_in(8)).collect());
+        match self.below(12) {
+            0 => completion.parts.reverse(),
+            1 => completion.min_part_bytes = 1024,
+            2 => completion.replace = false,
+            3..6 => (completion.etag, completion.checksum) = (Some(self.text()), Some(self.text())),
+            _ => {}
+        }
+        completion
+    }
+
+    /// Draws a change of several files, or of none.
+    fn on_the_store(&mut self) -> Command {
+        match self.below(14) {
+            0..3 => {
+                let [folder, name] = [(); 2].map(|()| (*self.choose(&FOLDERS)).to_owned());
+                self.kind("rename folder", Command::RenameFolder { folder, name })
+            }
+            3..6 => {
+                let deletion = |this: &mut Self| {
+                    let (name, file) = this.some_file();
+                    let mut deletion = Deletion::new(name);
+                    deletion.tests.extend(this.maybe(|this| this.test(file.as_deref())));
+                    deletion
+                };
+                let files = (0..1 + self.below(3)).map(|_| deletion(self)).collect();
+                self.kind("delete each", Command::DeleteEach { files })
+            }
+            6..9 => {
+                let name = self.bucket();
+                self.kind("delete bucket", Command::DeleteBucket { name })
+            }
+            9..12 => {
+                let mut key = AccessKey::new(self.access_key(), [self.below(256) as u8; 32]);
+                key.label = self.text();
+                key.grants.insert(self.bucket(), *self.choose(&ACCESS));
+                key.grants.extend(self.maybe(|this| ("*".to_owned(), *this.choose(&ACCESS))));
+                let replace = self.one_in(2);
+                self.kind("put access key", Command::PutAccessKey { key, replace })
+            }
+            12 => {
+                let id = self.access_key();
+                self.kind("revoke access key", Command::RevokeAccessKey { id })
+            }
+            _ => {
+                let own: u64 = self.state.files.values().map(|file| file.size()).sum();
+                let file_bytes = self.maybe(|this| 1 + this.below(2000));
+                let store_bytes = self.maybe(|this| own.min(1 << 20) + 1 + this.below(4000));
+                let files = self.maybe(|this| 1 + this.below(16));
+                self.kind("set limits", Command::SetCapacity { file_bytes, store_bytes, files })
+            }
+        }
+    }
+
+    /// Draws a content, and sometimes stages it in two chunks. Returns its size, and its upload or
+    /// its data. If a chunk fails, the command that follows must be refused.
+    async fn content(
+        &mut self,
+        stage: impl Fn(Uuid, u64) -> (&'static str, Command),
+    ) -> (u64, Option<Uuid>, Bytes) {
+        let line = self.text() + "\n";
+        let size = match self.below(48) {
+            // More than the store keeps in the tail of a file.
+            0 => (64 << 10) + self.below(8 << 10) as usize,
+            // The hashes of parts are joined at multiples of this.
+            1..12 => 1024 * (1 + self.below(2) as usize),
+            12 => return (0, None, Bytes::new()),
+            _ => line.len(),
+        };
+        let content = Bytes::from(line.repeat(size.div_ceil(line.len()))).slice(..size);
+        if !self.one_in(4) {
+            return (size as u64, None, content);
+        }
+        let (upload, cut) = (self.new_uuid(), 1 + self.below(size as u64 - 1) as usize);
+        let kinds = std::mem::take(&mut self.kinds);
+        for chunk in [0..cut, cut..size] {
+            let (kind, command) = stage(upload, chunk.start as u64);
+            self.kinds = vec![kind];
+            if !self.change(command, content.slice(chunk), None).await {
+                break;
+            }
+        }
+        self.kinds = kinds;
+        (size as u64, Some(upload), Bytes::new())
+    }
+
+    fn attributes(&mut self) -> Box<Attributes> {
+        let mut attributes = Box::<Attributes>::default();
+        let text = self.text();
+        match self.below(6) {
+            0 => attributes.modified = Some(Timestamp::from_nanos(self.below(1 << 61) as i64)),
+            1 => (attributes.mode, attributes.content_type) = (Some(0o640), Some(text)),
+            2 => (attributes.etag, attributes.checksum) = (Some(text), self.maybe(Self::text)),
+            3 => drop(attributes.metadata.insert("by".to_owned(), text)),
+            4 => drop(attributes.headers.insert("expires".to_owned(), text)),
+            _ => {}
+        }
+        attributes
+    }
+
+    /// Gives one command in so many a condition, often on a file that it changes.
+    fn with_condition(&mut self, command: Command, one_in: u64) -> Command {
+        if !self.one_in(one_in) {
+            return command;
+        }
+        let (name, file) = match target_of(&command).filter(|_| !self.one_in(4)) {
+            Some(name) => (name.to_owned(), self.state.files.get(name).cloned()),
+            None => self.some_file(),
+        };
+        let version = file.as_ref().map(|file| (file.uuid, file.revision));
+        match self.below(12) {
+            0 | 1 => {
+                let revision = version.map_or(0, |(_, revision)| revision);
+                self.kind("if revision", command.if_revision(name, revision))
+            }
+            2 | 3 => {
+                let (versions, is) = (Vec::from_iter(version), !self.one_in(4));
+                self.kind("if version", command.if_version(name, versions, is))
+            }
+            4 => {
+                let (key, bucket) = (self.access_key(), self.bucket());
+                let granted = Condition::Granted { key, bucket, access: *self.choose(&ACCESS) };
+                self.kind("when granted", command.when(vec![granted]))
+            }
+            _ => {
+                let test = self.test(file.as_deref());
+                let bucket = self.maybe(Self::bucket).map(|name| Condition::Bucket { name });
+                self.kinds.extend(bucket.as_ref().map(|_| "when bucket"));
+                command.when(bucket.into_iter().chain([Condition::on(&name, test)]).collect())
+            }
+        }
+    }
+
+    fn test(&mut self, file: Option<&File>) -> Test {
+        let etags = Vec::from_iter(file.map(File::etag));
+        let seconds = file.and_then(|file| file.attributes.modified).map_or(0, Timestamp::seconds);
+        let time = Timestamp::from_seconds(seconds - self.below(2) as i64);
+        let (kind, test) = match self.below(10) {
+            0 => ("when exists", Test::Exists),
+            1 => ("when absent", Test::Absent),
+            2..5 if file.is_none() => ("when absent", Test::Absent),
+            2..5 => ("when etag", Test::EtagIn(etags)),
+            5 => ("when etag", Test::EtagNotIn(etags)),
+            6 => ("when time", Test::ModifiedSince(time)),
+            7 => ("when time", Test::UnmodifiedSince(time)),
+            _ => ("when size", Test::Size(file.map_or(0, File::size))),
+        };
+        self.kind(kind, test)
+    }
+
+    /// Sometimes draws a key: a new one, or one that any of the clients may have used, perhaps long
+    /// ago or for another request.
+    fn key(&mut self) -> Option<IdempotencyKey> {
+        let client = 1 + self.below(2);
+        let highest = self.model.borrow().highest_key(client);
+        let (kind, serial) = match self.below(40) {
+            0..6 => ("new key", highest + 1),
+            6 => ("new key", highest + KEY_WINDOW - 1),
+            7..11 => ("repeated key", highest.saturating_sub(self.below(2))),
+            11 => ("repeated key", highest.saturating_sub(KEY_WINDOW - self.below(2))),
+            _ => return None,
+        };
+        if kind == "repeated key" {
+            // The command itself is not executed.
+            self.kinds.clear();
+        }
+        let fingerprint = u64::from(self.one_in(10));
+        Some(self.kind(kind, IdempotencyKey { client, serial, fingerprint }))
+    }
+
+    fn new_uuid(&self) -> Uuid {
+        self.client.caller.client.new_uuid()
+    }
+}
+
+/// Makes the chunks of a new file, or of an append to this one.
+fn stage(onto: Option<Uuid>) -> impl Fn(Uuid, u64) -> (&'static str, Command) {
+    move |upload, offset| ("stage", Command::Stage { upload, offset, onto })
+}
+
+/// Returns the name of the file that a command writes, if that is one.
+fn target_of(command: &Command) -> Option<&str> {
+    match command {
+        Command::Create { name, .. }
+        | Command::Put { name, .. }
+        | Command::Copy { name, .. }
+        | Command::Move { name, .. } => Some(name),
+        Command::Append { file }
+        | Command::AppendStaged { file, .. }
+        | Command::Delete { file } => Some(file.trim_start_matches('/')),
+        Command::CompleteMultipart { upload, .. } => Some(&upload.name),
+        _ => None,
+    }
+}

@@ -1,0 +1,154 @@
+//! The statements that show and change the attributes of files, and the limits of the store.
+
+use jangada_actors::{ClientError, ClientResponse, Consistency};
+use jangada_files::{
+    Answer, Attributes, ByteSize, Command, FileInfo, Query, Refusal, Selection, Span, Usage,
+    escape_control,
+};
+use jangada_raft::Index;
+use jangada_script::pluralize;
+
+use super::caller::{Caller, as_of, unknown_answer};
+use super::failure::Failure;
+use super::screen::Table;
+
+type Described = (FileInfo, Attributes);
+
+impl Caller {
+    pub(super) async fn show_file(&self, file: &str, how: Consistency) -> Result<String, Failure> {
+        let ((file, attributes), index) = self.described(file, how).await?;
+        let mut lines = vec![
+            ("name", file.name.to_string()),
+            ("uuid", file.uuid.to_string()),
+            ("size", pluralize(file.size as usize, "byte")),
+        ];
+        lines.extend(file.hash.is_known().then(|| ("blake3", file.hash.to_string())));
+        lines.push(("revision", file.revision.to_string()));
+        let date =
+            attributes.modified.and_then(|it| jiff::Timestamp::from_second(it.seconds()).ok());
+        lines.extend(date.map(|date| ("modified", date.to_string())));
+        lines.extend(labels(&attributes));
+        let lines = lines.iter().map(|(key, value)| format!("{key:<9} {value}"));
+        self.screen.print(&lines.collect::<Vec<_>>().join("\n"));
+        Ok(format!("that was `{}`{}", file.name, as_of(how, index)))
+    }
+
+    /// Shows a table of the files, and below it the attributes of those that have more than a time.
+    pub(super) async fn show_files(&self, how: Consistency) -> Result<String, Failure> {
+        let (files, index) = self.all_described(how).await?;
+        self.screen.table(&Table::Files(files.iter().map(|(file, _)| file.clone()).collect()));
+        for (file, attributes) in &files {
+            let labels = labels(attributes).map(|(key, value)| format!("{key} {value}"));
+            let labels = labels.collect::<Vec<_>>().join(", ");
+            if !labels.is_empty() {
+                self.screen.print(&format!("{}: {labels}", file.name));
+            }
+        }
+        Ok(pluralize(files.len(), "file") + &as_of(how, index))
+    }
+
+    /// Sets one attribute, unless somebody changes the file meanwhile.
+    pub(super) async fn set_attribute(
+        &self,
+        file: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<String, Failure> {
+        let given = (!value.is_empty()).then(|| value.to_owned());
+        let ((file, mut attributes), _) = self.described(file, Consistency::default()).await?;
+        match (key, given) {
+            ("type", given) => attributes.content_type = given,
+            ("mode", given) => {
+                let mode = given.map(|mode| u32::from_str_radix(&mode, 8)).transpose();
+                let advice =
+                    |_| Failure::Other("a mode is an octal number, such as 644".to_owned());
+                attributes.mode = mode.map_err(advice)?;
+            }
+            (_, Some(value)) => drop(attributes.metadata.insert(key.to_owned(), value)),
+            (_, None) => drop(attributes.metadata.remove(key)),
+        }
+        attributes.check().map_err(ClientError::from)?;
+        let (uuid, attributes) = (file.uuid.to_string(), Box::new(attributes));
+        let client = self.client.if_revision(&uuid, file.revision);
+        client.change(Command::SetAttributes { file: uuid, attributes }, &[]).await?;
+        Ok(format!("`{}` has revision {} now", file.name, file.revision + 1))
+    }
+
+    pub(super) async fn limits(
+        &self,
+        file_bytes: Option<u64>,
+        store_bytes: Option<u64>,
+        files: Option<u64>,
+    ) -> Result<String, Failure> {
+        if file_bytes.or(store_bytes).or(files).is_some() {
+            return Ok(describe(self.client.set_capacity(file_bytes, store_bytes, files).await?));
+        }
+        let text = describe(self.client.capacity().await?);
+        self.screen.print(&text);
+        Ok(text)
+    }
+
+    /// Returns a file with its attributes, and the index that the answer includes.
+    async fn described(&self, file: &str, how: Consistency) -> Result<(Described, Index), Failure> {
+        let query = Query::Get { file: file.to_owned(), span: Span::From(0), limit: 0 };
+        match self.client.with(how).query(query).await {
+            Ok(ClientResponse { answer: Answer::Excerpt(excerpt), index }) => {
+                let (info, attributes) = (excerpt.file.info, excerpt.file.attributes);
+                if how != Consistency::Stale {
+                    self.calls.borrow_mut().record_name(info.uuid, info.name.as_str());
+                }
+                Ok(((info, attributes), index))
+            }
+            // A server of an older version.
+            Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+                let (info, index) = self.stat(file, how).await?;
+                Ok(((info, Attributes::default()), index))
+            }
+            other => Err(other.err().unwrap_or_else(unknown_answer).into()),
+        }
+    }
+
+    /// Returns every file with its attributes, and an index that every page includes.
+    async fn all_described(&self, how: Consistency) -> Result<(Vec<Described>, Index), Failure> {
+        let (client, mut selection) = (self.client.with(how), Selection::new(""));
+        let (mut files, mut first) = (Vec::new(), None);
+        loop {
+            match client.query(Query::Browse(selection.clone())).await {
+                Ok(ClientResponse { answer: Answer::Listing(page), index }) => {
+                    let index = *first.get_or_insert(index);
+                    files.extend(page.files.into_iter().map(|file| (file.info, file.attributes)));
+                    selection.after = page.next;
+                    if selection.after.is_none() {
+                        return Ok((files, index));
+                    }
+                }
+                Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+                    let (index, files) = client.list_with_index().await?;
+                    let files = files.into_iter().map(|file| (file, Attributes::default()));
+                    return Ok((files.collect(), index));
+                }
+                other => return Err(other.err().unwrap_or_else(unknown_answer).into()),
+            }
+        }
+    }
+}
+
+/// Returns the attributes but the time, each with its name.
+fn labels(attributes: &Attributes) -> impl Iterator<Item = (&str, String)> {
+    let Attributes { mode, content_type, headers, metadata, etag, checksum, .. } = attributes;
+    let texts = [("type", content_type), ("etag", etag), ("checksum", checksum)];
+    let texts = texts.into_iter().filter_map(|(key, text)| Some((key, text.as_ref()?)));
+    let named = headers.iter().chain(metadata).map(|(key, text)| (key.as_str(), text));
+    let texts = texts.chain(named).map(|(key, text)| (key, escape_control(text).to_string()));
+    mode.map(|mode| ("mode", format!("{mode:o}"))).into_iter().chain(texts)
+}
+
+fn describe(Usage { capacity, files, bytes, .. }: Usage) -> String {
+    format!(
+        "{files} of {} files, {} of {}; a file has at most {}",
+        capacity.files,
+        ByteSize(bytes),
+        ByteSize(capacity.store_bytes),
+        ByteSize(capacity.file_bytes)
+    )
+}

@@ -1,0 +1,48 @@
+//! The part of a world that is about the whole interface of the store: clients that use all its
+//! commands, the feature level that these need, and the week after which uploads expire.
+
+use std::time::Duration;
+
+use jangada_actors::{Consistency, Order, Servers};
+use jangada_files::{FeatureLevel, MULTIPART_LIFETIME};
+use jangada_script::{Clients, MAX_DURATION, Statement, Workload};
+
+use super::Fault;
+use super::faults::{ScenarioBuilder, leases_hold};
+use super::world::{SimRng, ms};
+
+/// Every world with this remainder of its seed has them, so that the others cost no more. None of
+/// these has locks, which could not be taken while the clients have lowered the limits.
+const EVERY: u64 = 12;
+const REMAINDER: u64 = 9;
+
+/// Adds the clients to an empty script, if this seed has any. Returns whether it has.
+pub(super) fn add_clients(
+    seed: u64,
+    script: &mut ScenarioBuilder,
+    time: Duration,
+    faults: &[Fault],
+) -> bool {
+    if seed % EVERY != REMAINDER {
+        return false;
+    }
+    let rng = &mut SimRng::for_extra_clients(seed);
+    if rng.below(3) == 0 {
+        let from = *rng.choose(&[FeatureLevel::FIRST, FeatureLevel::LOCKS]);
+        script.raise_level(from, FeatureLevel::ATTRIBUTES, time, rng);
+    }
+    let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[40, 80, 160])));
+    let leases = leases_hold(faults);
+    let reading =
+        if leases && rng.below(2) == 0 { Consistency::Lease } else { Consistency::Linearizable };
+    let clients = Clients { count, time, every, at: None, reading, workload: Workload::All };
+    script.add(Duration::ZERO, Statement::Clients(clients));
+    if !leases {
+        let at = rng.duration_around(time / 2);
+        for _ in 0..MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
+            let (servers, by) = (Servers::All, MAX_DURATION);
+            script.order(at, Order::ClockJump { servers, by, back: false });
+        }
+    }
+    true
+}
