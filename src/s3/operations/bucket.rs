@@ -3,7 +3,7 @@
 use http::StatusCode;
 use jangada_files::Access;
 use s3s::xml::DeError;
-use s3s::{S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use super::{Call, seconds};
 use crate::error::{OrS3, unknown_key};
@@ -77,7 +77,14 @@ impl Call<'_> {
             parsed?;
         }
         let bucket = &self.head.bucket;
-        self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3()?;
+        let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
+        // rclone creates the bucket before every upload. If it exists, that asks for nothing.
+        if let Err(error) = created
+            && (*error.code() != S3ErrorCode::AccessDenied
+                || self.reader(Access::Write).bucket(bucket).await.is_err())
+        {
+            return Err(error);
+        }
         Ok(empty(StatusCode::OK).with("location", &format!("/{bucket}")))
     }
 

@@ -44,7 +44,7 @@ fn every_operation(upload: &str) -> Vec<(Access, Request)> {
     ];
     let reads = reads.into_iter().map(|request| (Access::Read, request));
     let writes = writes.into_iter().map(|request| (Access::Write, request));
-    let rest = ["PUT /box", "DELETE /box"].map(|line| (Access::Admin, new(line)));
+    let rest = ["PUT /new", "DELETE /box"].map(|line| (Access::Admin, new(line)));
     reads.chain(writes).chain(rest).collect()
 }
 
@@ -86,6 +86,10 @@ fn every_operation_needs_a_living_key_with_the_right() {
         assert_eq!(rig.ok("GET /box").await.all("ETag"), [etag_of("kept")]);
         assert_eq!(rig.ok("GET /box?uploads").await.all("UploadId"), [upload]);
         rig.ok(Request::new("PUT /box/a").by("WRITER")).await;
+        rig.ok(Request::new("PUT /box").by("WRITER")).await;
+        assert_eq!(rig.error(Request::new("PUT /box").by("READER")).await, "403 AccessDenied");
+        rig.add_key("ANYWHERE", &[("*", Access::Write)]).await;
+        assert_eq!(rig.error(Request::new("PUT /new").by("ANYWHERE")).await, "403 AccessDenied");
     });
 }
 
@@ -102,10 +106,7 @@ fn a_server_that_has_not_heard_of_a_revocation_refuses_the_key() {
             .await
             .unwrap();
         rig.native.revoke_access_key("LEAKED").await.unwrap();
-        let client = rig.sandbox.client().at(behind);
-        let (reserved, rounds) = Default::default();
-        let host = TestHost { client, reserved, has_memory: true.into(), rounds };
-        let service = Service::new(Rc::new(host), root_key(), &[]);
+        let (_, service) = serve(rig.sandbox.client().at(behind));
         for line in ["GET /box/a", "PUT /box/a", "GET /"] {
             let reply = Reply::of(&service, Request::new(line).by("LEAKED")).await;
             assert_eq!(reply.outcome(), "503 ServiceUnavailable", "{line}");
@@ -204,7 +205,7 @@ fn a_wrong_signature_is_explained() {
 #[test]
 fn secrets_never_change_and_are_not_shown() {
     let root = root_key();
-    assert_eq!(root.secret("JG1"), "SECRET");
+    assert_eq!(root.secret("JG1"), "K1mDa63jmysYQffwa5RP1fqRUvLCne0AT1UPn4Tg");
     assert_ne!(root.secret("JG1"), root.secret("JG2"));
     assert_ne!(root.secret("JG1"), RootKey::new(b"another").secret("JG1"));
     assert_eq!(format!("{root:?}"), "RootKey { .. }");

@@ -2,8 +2,13 @@
 
 use std::io;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use s3s::crypto::Crc32;
+
 use super::*;
-use crate::gate::MAX_SIGNED_CHUNK;
+use crate::gate::{Chunks, MAX_SIGNED_CHUNK};
 
 /// The check values of the catalogue of CRCs, and the hashes of the same nine digits.
 const DIGITS: &str = "123456789";
@@ -18,6 +23,10 @@ const TRAILER: &str = "x-amz-checksum-crc32:y/Q5Jg==";
 
 fn put(content: impl AsRef<[u8]>) -> Request {
     Request::new("PUT /box/a").body(content)
+}
+
+fn trailer_of(content: &[u8]) -> String {
+    format!("x-amz-checksum-crc32:{}", BASE64.encode(Crc32::checksum(content)))
 }
 
 /// Returns the request with the first `from` in its body replaced.
@@ -86,10 +95,9 @@ fn a_body_in_chunks_must_be_complete() {
                 assert!(matches!(reply.status, 400 | 403), "{length}: {}", reply.text());
             }
         }
-        let plain = put(DIGITS).in_chunks(4, "");
         for (request, expected) in [
-            (plain.clone().header("x-amz-decoded-content-length", "10"), "400 IncompleteBody"),
-            (plain.clone().header("x-amz-decoded-content-length", "8"), "400 IncompleteBody"),
+            (unsigned.clone().header("x-amz-decoded-content-length", "10"), "400 IncompleteBody"),
+            (unsigned.clone().header("x-amz-decoded-content-length", "8"), "400 IncompleteBody"),
             (edited(&unsigned, TRAILER, ""), "400 IncompleteBody"),
             (edited(&unsigned, "crc32", "crc32c"), "400 InvalidRequest"),
             (edited(&unsigned, "4\r\n", "3\r\n"), "400 InvalidRequest"),
@@ -111,9 +119,15 @@ fn only_signed_chunks_have_a_limit() {
         let content = noise(MAX_SIGNED_CHUNK + 1);
         let signed = put(&content).in_signed_chunks(content.len(), None);
         assert_eq!(rig.error(signed).await, "400 EntityTooLarge");
-        let reply = rig.ok(put(&content).in_chunks(content.len(), "")).await;
+        let reply = rig.ok(put(&content).in_chunks(content.len(), &trailer_of(&content))).await;
         assert_eq!(reply.header("etag"), etag_of(&content));
     });
+}
+
+#[test]
+fn a_chunk_is_passed_on_before_it_ends() {
+    let mut start = Bytes::from("10000000000\r\nfirst bytes of a terabyte");
+    assert_eq!(Chunks::new(false).decode(&mut start).unwrap(), "first bytes of a terabyte");
 }
 
 #[test]
@@ -127,7 +141,7 @@ fn a_content_is_the_same_however_it_is_sent() {
                 put(&content),
                 put(&content).header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
                 put(&content).without("content-length").header("transfer-encoding", "chunked"),
-                put(&content).in_chunks(8192, ""),
+                put(&content).in_chunks(8192, &trailer_of(&content)),
                 put(&content).in_signed_chunks(65_536, None),
             ] {
                 request.piece = piece;
@@ -168,7 +182,7 @@ fn large_bodies_need_memory() {
         let download = rig.service.answer(Request::new("GET /box/large").build()).await;
         assert!(rig.host.reserved.get() > 0);
         drop(download);
-        rig.host.has_memory.set(false);
+        rig.host.wait.set(None);
         assert_eq!(rig.error(put("content")).await, "503 SlowDown");
         assert_eq!(rig.error("GET /box/large").await, "503 SlowDown");
         rig.ok("GET /box/small").await;

@@ -125,7 +125,7 @@ fn reads_and_sources_heed_their_conditions() {
 #[test]
 fn a_retry_gets_the_first_answer_from_any_server() {
     with_rig(async |rig| {
-        let (_, elsewhere) = serve(&rig.sandbox);
+        let (_, elsewhere) = serve(rig.sandbox.client());
         let large = Request::new("PUT /box/a").body(noise(600_000));
         for write in writes(rig).await.into_iter().chain([large]) {
             rig.ok("DELETE /box/a").await;

@@ -55,16 +55,15 @@ fn a_copy_computes_the_checksum_that_is_asked_for() {
 #[test]
 fn a_copy_never_gets_the_checksum_of_another_version() {
     with_rig(async |rig| {
-        rig.put("a", noise(3 << 20)).await;
+        rig.put("a", "hashed").await;
+        // The copy waits for memory after it has found its original.
+        rig.host.wait.set(Some(Duration::from_secs(2)));
         let hashing = copy("box/a", "b").header("x-amz-checksum-algorithm", "CRC32");
-        let replacing = async {
-            // The pages have memory from when the copy has found its original.
-            while rig.host.reserved.get() == 0 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            rig.put("a", "another").await
+        let appending = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            rig.native.append_bytes("box/a", ", and more").await.unwrap();
         };
-        assert_eq!(tokio::join!(rig.error(hashing), replacing).0, "503 ServiceUnavailable");
+        assert_eq!(tokio::join!(rig.error(hashing), appending).0, "503 ServiceUnavailable");
         assert_eq!(rig.get("b").await, None);
     });
 }

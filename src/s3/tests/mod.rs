@@ -43,7 +43,8 @@ struct TestHost {
     client: Client,
     /// In bytes.
     reserved: Rc<Cell<usize>>,
-    has_memory: Cell<bool>,
+    /// How long memory is waited for; `None` if there is none.
+    wait: Cell<Option<Duration>>,
     /// How many clients were asked for: each goes to the cluster once.
     rounds: Cell<usize>,
 }
@@ -76,7 +77,7 @@ fn with_seed(seed: u64, test: impl AsyncFnOnce(&Rig)) {
     let main = async {
         let options = SandboxOptions { servers: 3, seed, ..SandboxOptions::default() };
         let sandbox = Sandbox::start(options).unwrap();
-        let (host, service) = serve(&sandbox);
+        let (host, service) = serve(sandbox.client());
         let rig = Rig { native: sandbox.client(), sandbox, host, service };
         rig.add_key(ADMIN, &[("*", Access::Admin)]).await;
         rig.ok(Request::new("PUT /box")).await;
@@ -88,9 +89,9 @@ fn with_seed(seed: u64, test: impl AsyncFnOnce(&Rig)) {
 }
 
 /// A service with a client of its own, as another server has it.
-fn serve(sandbox: &Sandbox) -> (Rc<TestHost>, Service) {
-    let (client, has_memory) = (sandbox.client(), Cell::new(true));
-    let host = Rc::new(TestHost { client, reserved: Rc::default(), has_memory, rounds: 0.into() });
+fn serve(client: Client) -> (Rc<TestHost>, Service) {
+    let (reserved, rounds) = Default::default();
+    let host = Rc::new(TestHost { client, reserved, wait: Some(Duration::ZERO).into(), rounds });
     (Rc::clone(&host), Service::new(host, root_key(), &["s3.test".to_owned()]))
 }
 
@@ -198,7 +199,10 @@ impl Host for TestHost {
         assert!((1..=MAX_RESERVATION).contains(&bytes));
         self.reserved.set(self.reserved.get() + bytes);
         let reserved: Reservation = Box::new(Reserved(Rc::clone(&self.reserved), bytes));
-        Box::pin(std::future::ready(self.has_memory.get().then_some(reserved)))
+        Box::pin(async {
+            tokio::time::sleep(self.wait.get()?).await;
+            Some(reserved)
+        })
     }
 
     fn now(&self) -> Duration {

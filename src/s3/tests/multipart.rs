@@ -32,7 +32,7 @@ fn parts_come_in_any_order_again_and_to_any_server() {
         let upload =
             begin(rig, Request::new("POST /box/a?uploads").header("content-type", "a/b")).await;
         let (first, last) = (noise(PART), noise(1000));
-        let (_, elsewhere) = serve(&rig.sandbox);
+        let (_, elsewhere) = serve(rig.sandbox.client());
         rig.ok(part(&upload, 7).body("replaced")).await;
         assert_eq!(Reply::of(&elsewhere, part(&upload, 7).body(&last)).await.status, 200);
         assert_eq!(rig.ok(part(&upload, 2).body(&first)).await.header("etag"), etag_of(&first));

@@ -81,6 +81,9 @@ impl Racer {
 
 async fn disturb(sandbox: &Sandbox, mut rng: ChaCha8Rng) {
     loop {
+        let (latency, jitter) = (Duration::from_millis(10), Duration::from_millis(10));
+        let delay = Order::Delay { from: Servers::All, to: Servers::All, latency, jitter };
+        sandbox.order(delay).await.unwrap();
         let Some(leader) = sandbox.wait_for_leader(Duration::from_secs(60)).await else { continue };
         sleep(Duration::from_millis(rng.random_range(0..400))).await;
         let (from, to) = (Servers::All, Servers::All);
@@ -108,14 +111,14 @@ fn one_writer_wins_and_no_acknowledged_write_is_lost_or_doubled() {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let racers: [_; CLIENTS] = std::array::from_fn(|name| {
                 let rng = ChaCha8Rng::seed_from_u64(rng.random()).into();
-                Racer { name, service: serve(&rig.sandbox).1, rng, unclear: Cell::new(0) }
+                Racer { name, service: serve(rig.sandbox.client()).1, rng, unclear: Cell::new(0) }
             });
             let racing =
                 async { tokio::join!(racers[0].race(), racers[1].race(), racers[2].race()) };
             let won: [_; CLIENTS] = tokio::select! {
                 biased;
-                won = racing => won.into(),
                 () = disturb(&rig.sandbox, rng) => unreachable!(),
+                won = racing => won.into(),
             };
             assert!(racers.iter().all(|racer| racer.unclear.get() > 0), "nothing was retried");
             for round in 0..ROUNDS {
