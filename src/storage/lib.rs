@@ -7,7 +7,7 @@
 //! at most [`MAX_CHUNK_BYTES`], each identified by the hash of its bytes, so that data shared by
 //! two snapshots is written and stored once. To save a snapshot, a server puts the missing chunks,
 //! waits until they are durable, and then writes the snapshot itself, which is one write to the log
-//! of 32 bytes per chunk. Snapshots that a server has taken itself and those it has received from a
+//! of 32 bytes per chunk; a large file store names lists of chunks instead (`lists.rs`). Snapshots that a server has taken itself and those it has received from a
 //! leader are treated alike, except that a received one may replace the log (`keep_log`). The log
 //! up to the snapshot's last entry may then be [compacted](Storage::compact), immediately or later:
 //! a tail is kept for followers that lag.
@@ -37,6 +37,7 @@ mod directory;
 mod disk;
 mod error;
 mod fault;
+mod lists;
 mod memory;
 mod memory_log;
 mod salvage;
@@ -75,6 +76,7 @@ pub use snapshots::Snapshot;
 // For the other crates of the workspace: hidden, and not promised to programs.
 #[cfg(feature = "disk")]
 pub use directory::NEWEST_FORMAT;
+pub use lists::{ChunkWalk, is_list, is_named, list_id, listed};
 pub use salvage::SalvageError;
 pub use server_disk::{ServerDisk, ServerDiskError};
 
@@ -172,6 +174,27 @@ pub trait Storage: ChunkReader {
     /// Keeps those of these chunks that are stored, even if no snapshot references them any more,
     /// until the next call or a crash.
     fn pin_chunks(&mut self, _chunks: BTreeSet<ChunkId>) {}
+
+    /// Returns how many IDs a list of chunks should have on average, if the storage knows lists: it
+    /// keeps what is in one for as long as the list itself, and [reads](ChunkReader::chunk) it from
+    /// memory. A list is put after the chunks in it.
+    #[doc(hidden)]
+    fn list_length(&self) -> Option<usize> {
+        None
+    }
+
+    /// Returns about how many chunks are stored, if the storage knows lists.
+    #[doc(hidden)]
+    fn chunk_count(&self) -> usize {
+        0
+    }
+
+    /// Reads a list from the disk, and returns whether it has to be
+    /// [replaced](Self::replace_chunk).
+    #[doc(hidden)]
+    fn is_list_damaged(&self, _id: &ChunkId) -> bool {
+        false
+    }
 
     /// Requests that everything written so far become durable.
     fn sync(&mut self, now: Time);
@@ -347,6 +370,18 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn pin_chunks(&mut self, chunks: BTreeSet<ChunkId>) {
         self.borrow_mut().pin_chunks(chunks);
+    }
+
+    fn list_length(&self) -> Option<usize> {
+        self.borrow().list_length()
+    }
+
+    fn chunk_count(&self) -> usize {
+        self.borrow().chunk_count()
+    }
+
+    fn is_list_damaged(&self, id: &ChunkId) -> bool {
+        self.borrow().is_list_damaged(id)
     }
 
     fn sync(&mut self, now: Time) {

@@ -336,7 +336,7 @@ impl Disk {
             self.undo.pop_front();
         }
         self.durable = covered;
-        if let Some(generation) = self.snapshots.mark_durable(covered.write) {
+        if let Some((generation, _)) = self.snapshots.mark_durable(covered.write) {
             let referenced: BTreeSet<_> = self.snapshots.referenced().collect();
             self.chunks
                 .retain(|id, chunk| chunk.generation >= generation || referenced.contains(id));

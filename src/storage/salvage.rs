@@ -12,10 +12,11 @@ use jangada_raft::{
 use uuid::Uuid;
 
 use super::disk::Disk;
+use super::lists::{ChunkWalk, is_list};
 use super::segments::{Identity, SegmentLog};
 use super::{ChunkWrite, Storage, StorageError};
 
-/// How many bytes of entries are written at a time, because a log accepts only a limited backlog.
+/// How many bytes of entries or chunks are written at a time, because a log accepts only a limited backlog.
 const PIECE: u64 = 8 << 20;
 
 /// What one server still had of a cluster that lost its majority. Whatever was acknowledged after
@@ -109,23 +110,31 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     let mut last = fresh.load().persistent.snapshot.last_included.index;
     let mut lost_chunks = Vec::new();
     if let Some(snapshot) = old.snapshot() {
-        for id in &*snapshot.chunks {
-            let bytes = match old.chunk(id) {
+        let (mut walk, mut unflushed, mut put) =
+            (ChunkWalk::new(snapshot.chunks.clone()), 0, ChunkWrite(0));
+        while let Some(id) = walk.next_in(old) {
+            let bytes = match old.chunk(&id) {
                 Some(bytes) => bytes,
-                None => match old.chunk_error(*id) {
+                None => match old.chunk_error(id) {
+                    error @ StorageError::ChunkLost { .. } if is_list(&id) => {
+                        return Err(SalvageError::NeedsChunk(error));
+                    }
                     StorageError::ChunkLost { .. } => {
-                        lost_chunks.push(*id);
+                        lost_chunks.push(id);
                         // Its hash is wrong, so this counts as damaged.
                         Bytes::new()
                     }
                     error => return Err(error.into()),
                 },
             };
-            let put = fresh.put_chunk(*id, bytes);
-            if flush_log(fresh)? < put {
-                return Err(SalvageError::NoRoom);
+            unflushed += bytes.len() as u64;
+            put = fresh.put_chunk(id, bytes);
+            if unflushed >= PIECE {
+                flush_chunks(fresh, put)?;
+                unflushed = 0;
             }
         }
+        flush_chunks(fresh, put)?;
         fresh.save_snapshot(snapshot, true);
     }
     loop {
@@ -141,6 +150,11 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     let salvage = force_new_cluster(fresh, old_identity, new_cluster)?;
     flush_log(fresh)?;
     Ok(Salvage { lost_chunks, ..salvage })
+}
+
+/// Waits until the chunks up to `put` are durable.
+fn flush_chunks<D: Disk>(log: &mut SegmentLog<D>, put: ChunkWrite) -> Result<(), SalvageError> {
+    if flush_log(log)? < put { Err(SalvageError::NoRoom) } else { Ok(()) }
 }
 
 /// Waits for the disk, and returns the last chunk write that is durable.

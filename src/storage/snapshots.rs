@@ -14,7 +14,7 @@ use super::WriteId;
 pub struct Snapshot {
     /// The last entry that it covers, and the configuration as of that entry.
     pub meta: SnapshotMeta,
-    /// Its chunks.
+    /// Its chunks. In the snapshot of a large file store, some of them are lists of further chunks.
     pub chunks: Arc<[ChunkId]>,
 }
 
@@ -82,27 +82,27 @@ impl Snapshots {
     }
 
     /// Records that every write up to `durable` is durable. If that includes another snapshot,
-    /// returns a generation: chunks of a lower one are kept only if they are
-    /// [`referenced`](Self::referenced).
-    pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<u64> {
+    /// returns a generation, and the snapshots that are no longer kept. Chunks of a lower generation
+    /// are kept only if they are [`referenced`](Self::referenced).
+    pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<(u64, Vec<Snapshot>)> {
         let durable_count = self.kept.partition_point(|(write, _)| *write <= durable);
         let number = self.saved - (self.kept.len() - durable_count) as u64;
         if number == self.durable {
             return None;
         }
         self.durable = number;
-        self.kept.drain(..durable_count.saturating_sub(2));
-        Some(number)
+        let outdated = self.kept.drain(..durable_count.saturating_sub(2));
+        Some((number, outdated.map(|(_, snapshot)| snapshot).collect()))
     }
 
-    /// Sets the chunks of the snapshot that is being received.
-    pub(super) fn set_incoming(&mut self, chunks: BTreeSet<ChunkId>) {
-        self.incoming = chunks;
+    /// Sets the chunks of the snapshot that is being received, and returns those before.
+    pub(super) fn set_incoming(&mut self, chunks: BTreeSet<ChunkId>) -> BTreeSet<ChunkId> {
+        std::mem::replace(&mut self.incoming, chunks)
     }
 
-    /// Sets the chunks that are kept even if no snapshot references them.
-    pub(super) fn pin(&mut self, chunks: BTreeSet<ChunkId>) {
-        self.pinned = chunks;
+    /// Sets the chunks that are kept even if no snapshot references them, and returns those before.
+    pub(super) fn pin(&mut self, chunks: BTreeSet<ChunkId>) -> BTreeSet<ChunkId> {
+        std::mem::replace(&mut self.pinned, chunks)
     }
 
     /// Returns the chunks of the retained snapshots and of the one being received, and the pinned

@@ -219,7 +219,14 @@ impl<D: DiskHarness> Run<D> {
             19..22 => {
                 let (id, bytes) = self.chunk();
                 let write = self.storage.put_chunk(id, bytes);
-                self.arrived.push((write, id));
+                if self.storage.list_length().is_some() && id.0[0].is_multiple_of(2) {
+                    let before = self.arrived.last().map(|(_, id)| *id);
+                    let list: Bytes = before.into_iter().chain([id]).flat_map(|id| id.0).collect();
+                    let id = list_id(&list);
+                    self.arrived.push((self.storage.put_chunk(id, list), id));
+                } else {
+                    self.arrived.push((write, id));
+                }
             }
             22 | 23 => self.snapshot(),
             24 => self.compact(),
@@ -274,7 +281,11 @@ impl<D: DiskHarness> Run<D> {
         let place = place.expect("what was durable is there");
         assert!(!orderly || place + 1 == self.states.len());
         let read = |id: &ChunkId| self.storage.chunk(id).is_some();
-        assert!(kept.2.iter().flat_map(|it| it.chunks.iter()).all(read), "the snapshot is whole");
+        let mut walk = ChunkWalk::new(kept.2.clone().unwrap_or_default().chunks);
+        let mut all = std::iter::from_fn(|| walk.next_in(&*self.storage));
+        assert!(all.all(|id| read(&id)), "the snapshot is whole");
+        // A list is kept only if the snapshot has it.
+        self.arrived.retain(|(_, id)| !is_list(id));
         let durable = self.arrived.iter().filter(|(write, _)| *write <= self.durable);
         assert!(durable.map(|(_, id)| id).all(read), "what has arrived is there");
         self.torn += usize::from(self.storage.load().torn.is_some());

@@ -65,6 +65,7 @@ pub(crate) const FILE_OPTIONS: Options = Options {
     pack_bytes: 16 << 20,
     unreferenced_bytes: 1 << 30,
     cached_bytes: 2 << 20,
+    list_length: 64,
     salt: 0,
 };
 

@@ -11,7 +11,7 @@ use super::disk_full::Purpose;
 use super::record::{self, CrcSeed, HEADER_BYTES, LINK_BYTES, RecordKind};
 use super::{Batch, MARK_DELAY, RETRY, Segment, SegmentLog};
 use crate::disk::{Change, Disk, Outcome};
-use crate::{Durable, FileId, Reserve, Storage, StorageError, WriteId};
+use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
 /// The maximum number of bytes that are merged into one write.
 const GATHERED: usize = 256 << 10;
@@ -31,6 +31,8 @@ impl<D: Disk> SegmentLog<D> {
                 self.on_batch_done(outcome, now);
             } else if self.failure.is_some() || self.retry_at.is_some() {
                 return;
+            } else if self.packs.is_releasing() {
+                self.release_some();
             } else if !self.queue.is_empty() || self.batch_requested || self.packs.is_waiting() {
                 self.submit_batch(now);
             } else if !self.is_protected() {
@@ -43,6 +45,9 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Handles the batch that the disk has completed, and submits the next one that is due.
     pub(super) fn advance(&mut self, now: Time) {
+        if self.packs.is_releasing() {
+            self.release_some();
+        }
         while self.failure.is_none() {
             if self.batch.is_some() {
                 let Some(outcome) = self.disk.poll(now) else { return };
@@ -155,11 +160,11 @@ impl<D: Disk> SegmentLog<D> {
                 }
                 self.packs.log_synced(self.synced);
                 self.durable.chunks = self.packs.durable;
-                if let Some(generation) = self.snapshots.mark_durable(self.durable.write) {
-                    self.drop_unreferenced(generation);
-                }
                 self.link();
-                self.reclaim_space();
+                match self.snapshots.mark_durable(self.durable.write) {
+                    Some((generation, outdated)) => self.on_snapshot_durable(generation, &outdated),
+                    None => self.reclaim_space(),
+                }
                 if self.queue.is_empty() && !self.is_protected() {
                     self.mark_at = Some(now + MARK_DELAY);
                 }
@@ -167,6 +172,16 @@ impl<D: Disk> SegmentLog<D> {
             Outcome::Full(changes) => self.on_disk_full(changes, &batch, now),
             Outcome::Failed(error) => self.failure = Some(error.into()),
         }
+    }
+
+    /// Releases what only the `outdated` snapshots, or puts of a lower generation, have kept.
+    fn on_snapshot_durable(&mut self, generation: u64, outdated: &[Snapshot]) {
+        for snapshot in outdated {
+            self.packs.release(snapshot.chunks.iter().copied());
+        }
+        self.packs.release_older(generation);
+        self.obsolete_files.extend(std::mem::take(&mut self.doubtful_files));
+        self.release_some();
     }
 
     /// Queues links to the segments whose headers are synced by now.

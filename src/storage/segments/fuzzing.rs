@@ -13,6 +13,7 @@ use super::record::{self, CrcSeed, HEADER_BYTES, RecordKind};
 use super::summary::summarize;
 use super::{Identity, Options, SegmentLog, Storage};
 use crate::disk::{Change, Disk, DiskFiles, Outcome};
+use crate::lists::list_id;
 use crate::simulated::SimulatedDisk;
 use crate::{FileId, Snapshot};
 
@@ -22,6 +23,7 @@ const SMALL: Options = Options {
     pack_bytes: 512,
     unreferenced_bytes: 1 << 20,
     cached_bytes: 0,
+    list_length: 3,
     salt: 0,
 };
 
@@ -52,7 +54,7 @@ fn formatted() -> SimulatedDisk {
 }
 
 /// Returns an intact log with everything in it: several segments, replaced entries, and a snapshot
-/// with chunks.
+/// with chunks and a list.
 fn sample_log() -> SimulatedDisk {
     let disk = formatted();
     let log = SegmentLog::open(disk.clone(), identity(), SMALL);
@@ -63,10 +65,12 @@ fn sample_log() -> SimulatedDisk {
     let bytes = Bytes::from_static(&[7; 300]);
     let id = ChunkId(*blake3::hash(&bytes).as_bytes());
     log.put_chunk(id, bytes);
+    let list = list_id(&id.0);
+    log.put_chunk(list, Bytes::copy_from_slice(&id.0));
     log.flush(Time::default());
     let last_included = Position::new(Term(1), Index(12));
     let meta = SnapshotMeta { last_included, ..founding().snapshot };
-    log.save_snapshot(Snapshot { meta, chunks: [id].into() }, true);
+    log.save_snapshot(Snapshot { meta, chunks: [id, list].into() }, true);
     log.compact(Index(10));
     for index in 25..=40 {
         log.append(Index(index), vec![command(index)].into());

@@ -116,6 +116,8 @@ pub(crate) struct Options {
     /// The maximum number of bytes in entries that are kept in memory although they are committed
     /// and on the disk.
     pub(crate) cached_bytes: u64,
+    /// How many IDs a list of chunks should have on average.
+    pub(crate) list_length: usize,
     /// The salt of a log that is created. Clients that store content in the log must not be able to
     /// guess it. A log that is opened keeps its own.
     pub(crate) salt: u32,
@@ -154,10 +156,12 @@ pub(crate) struct SegmentLog<D> {
     /// Whether the last batch consisted of chunks alone, because there is no space for the log.
     chunks_alone: bool,
     queued_bytes: u64,
-    /// The size of the latest snapshot's record, which lists every chunk. It adds to the limit of
+    /// The size of the latest snapshot's record, which may list every chunk. It adds to the limit of
     /// the backlog, because it does not mean that the disk is slow.
     snapshot_bytes: u64,
     obsolete_files: VecDeque<FileId>,
+    /// Segments that a lost list may refer to. They are obsolete once another snapshot is durable.
+    doubtful_files: Vec<FileId>,
     batch: Option<Batch>,
     batch_requested: bool,
     /// When to try a full disk again.
@@ -198,7 +202,8 @@ struct Batch {
 impl Default for Options {
     /// Segments of 8 KiB, packs of 256 KiB, backlogs of 128 MiB, 1 GiB of unreferenced chunks, and
     /// 16 KiB of the log in memory. Segments are small so that several fill up in a short
-    /// simulation, and faults interrupt their creation and removal.
+    /// simulation, and faults interrupt their creation and removal. So are lists, so that its few
+    /// files make a tree.
     fn default() -> Self {
         Self {
             segment_bytes: 8 << 10,
@@ -206,6 +211,7 @@ impl Default for Options {
             pack_bytes: 256 << 10,
             unreferenced_bytes: 1 << 30,
             cached_bytes: 16 << 10,
+            list_length: 3,
             salt: 0,
         }
     }
@@ -278,6 +284,10 @@ impl<D: Disk> SegmentLog<D> {
         let obsolete = found.obsolete.into_iter();
         let kept: BTreeSet<_> = packs.kept_segments().collect();
         let obsolete_files = obsolete.filter(|segment| !kept.contains(segment)).map(FileId::Log);
+        let lacks_list = packs.lacks_list();
+        let first_needed = FileId::Log(found.beginning.file);
+        let (doubtful_files, obsolete_files): (Vec<_>, Vec<_>) =
+            obsolete_files.partition(|file| lacks_list && *file < first_needed);
         // The log last changed in the term of its last entry or later. Assuming a later term, such
         // as that of a vote written since, could vouch for entries that replace these in that term.
         let Position { term: last_append_term, index: last } = found.log.last;
@@ -320,7 +330,8 @@ impl<D: Disk> SegmentLog<D> {
             queued_bytes: 0,
             snapshot_bytes: 0,
             batch_requested: false,
-            obsolete_files: obsolete_files.collect(),
+            obsolete_files: obsolete_files.into(),
+            doubtful_files,
             batch: None,
             retry_at: None,
             full: false,
@@ -373,9 +384,17 @@ impl<D: Disk> SegmentLog<D> {
         self.written
     }
 
-    fn drop_unreferenced(&mut self, generation: u64) {
-        self.packs.drop_unreferenced(generation, self.snapshots.referenced());
+    /// Sets the chunks of the snapshot that is being received.
+    fn set_incoming(&mut self, chunks: BTreeSet<ChunkId>) {
+        self.packs.retain(chunks.iter().copied());
+        self.packs.release(self.snapshots.set_incoming(chunks));
+    }
+
+    /// Drops some of the chunks that are no longer referenced, and frees their space.
+    fn release_some(&mut self) {
+        self.packs.release_some();
         self.withdraw_dropped_chunks();
+        self.reclaim_space();
     }
 }
 
@@ -509,6 +528,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
         let bytes = saved.encode();
         self.snapshot_bytes = bytes.len() as u64;
         self.write(saved.kind(), bytes.len(), |out| out.extend(bytes));
+        self.packs.retain(saved.snapshot.chunks.iter().copied());
         self.snapshots.save(self.written, saved.snapshot);
         self.segments.snapshot = self.segment.number;
         self.purpose.makes_room = true;
@@ -516,7 +536,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
             self.log = MemoryLog::starting_after(last_included);
             self.payloads = PayloadIndex::default();
             self.extents = Extents::default();
-            self.snapshots.set_incoming(BTreeSet::new());
+            self.set_incoming(BTreeSet::new());
             self.last_append_term = self.vote.term;
             self.reclaim_space();
         }
@@ -538,13 +558,26 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn discard_chunks(&mut self, except: BTreeSet<ChunkId>) {
-        self.snapshots.set_incoming(except);
-        self.drop_unreferenced(u64::MAX);
-        self.reclaim_space();
+        self.set_incoming(except);
+        self.packs.release_older(u64::MAX);
+        self.release_some();
     }
 
     fn pin_chunks(&mut self, chunks: BTreeSet<ChunkId>) {
-        self.snapshots.pin(chunks);
+        self.packs.retain(chunks.iter().copied());
+        self.packs.release(self.snapshots.pin(chunks));
+    }
+
+    fn list_length(&self) -> Option<usize> {
+        Some(self.options.list_length)
+    }
+
+    fn chunk_count(&self) -> usize {
+        self.packs.count()
+    }
+
+    fn is_list_damaged(&self, id: &ChunkId) -> bool {
+        self.packs.is_list_damaged(&self.disk, id)
     }
 
     fn sync(&mut self, now: Time) {
@@ -584,7 +617,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn deadline(&self) -> Option<Time> {
-        if self.unreadable.borrow().is_some() {
+        if self.unreadable.borrow().is_some() || self.packs.is_releasing() {
             Some(Time::default())
         } else if self.batch.is_some() {
             self.disk.deadline()

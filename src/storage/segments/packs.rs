@@ -7,33 +7,37 @@
 //! referenced chunk cannot be found, it is lost; anything else that cannot be read was torn.
 //!
 //! **Chunks in the log are not written again.** The content of files arrives in the log, and a
-//! chunk that is a slice of a payload stays where it is: the record of each snapshot states where
-//! its chunks in the log are. A segment that the log no longer needs is kept like a pack while it
-//! contains such chunks.
+//! chunk that is a slice of a payload stays where it is: the record of each snapshot, and that of
+//! each [list](crate::lists), states where its chunks in the log are. A segment that the log no
+//! longer needs is kept like a pack while it contains such chunks.
 //!
-//! **Garbage collection.** A pack is removed when none of its chunks is needed. When the packs that
-//! are no longer written to contain more dead than live bytes, the live chunks of the worst one are
-//! rewritten elsewhere, a batch at a time. When they are durable, the old pack is removed, and the
-//! next one follows.
+//! `chunks.rs` and `files.rs` have the tables, `garbage.rs` frees space, and `scan.rs` finds
+//! everything again when a server starts. Nothing else visits all chunks or all files.
 
+mod chunks;
+mod files;
+mod garbage;
 mod scan;
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use indexmap::IndexMap;
 use jangada_raft::ChunkId;
 
 use super::Identity;
-use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk};
+use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
-use super::record::{self, CrcSeed, HEAD, RecordKind};
+use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
 use crate::disk::{Change, DiskError, DiskFiles};
+use crate::lists::{is_list, is_named, listed};
 use crate::{ChunkWrite, FileId, Snapshot, StorageError};
 
+use chunks::Chunks;
+use files::{Files, Pack};
+#[cfg(test)]
+pub(super) use garbage::RELEASE_STEP;
 pub(crate) use scan::single_copy_chunks;
 
 /// The bytes before a chunk in its record.
@@ -44,21 +48,23 @@ const BATCH_BYTES: u64 = 1 << 20;
 pub(super) struct Packs {
     identity: Identity,
     pack_bytes: u64,
-    /// The packs, and the segments that contain chunks.
-    packs: BTreeMap<FileId, Pack>,
-    /// The chunks that are on the disk, in the order in which they were added.
-    places: IndexMap<ChunkId, Place, BuildHasherDefault<DefaultHasher>>,
-    /// The number of the place after the one that was [looked up](Self::look_up) last.
-    next_place: Cell<usize>,
-    /// The chunks that are not, and those that are being moved to another pack, with their
-    /// generations.
-    waiting: BTreeMap<ChunkId, (Bytes, u64)>,
+    files: Files,
+    chunks: Chunks,
+    /// The bytes of every list that is stored, whether it is on the disk yet or not.
+    lists: BTreeMap<ChunkId, Bytes>,
+    /// The chunks that were put, by generation.
+    held: VecDeque<(u64, Vec<ChunkId>)>,
+    /// The references that are yet to be removed.
+    released: Vec<Vec<ChunkId>>,
+    /// The chunks that are not on the disk, and those that are being moved to another pack.
+    waiting: BTreeMap<ChunkId, Bytes>,
     /// The order in which they are written.
     queue: VecDeque<(ChunkId, ChunkWrite)>,
     waiting_bytes: u64,
     /// The chunks in the log whose record is not durable yet, with the number of that record.
     unsynced: BTreeMap<ChunkId, (Bytes, u64)>,
-    in_flight: Vec<(ChunkId, Place)>,
+    /// The chunks of the batch in flight; `None` for one that was dropped meanwhile.
+    in_flight: Vec<(Option<ChunkId>, Place)>,
     /// The pack that is being written.
     open: Option<FileId>,
     next_pack: u64,
@@ -80,19 +86,8 @@ struct Place {
     pack: FileId,
     /// The offset of its first byte.
     at: u64,
+    /// The length of what follows its ID in its record.
     length: usize,
-    generation: u64,
-}
-
-struct Pack {
-    /// The size of the file.
-    bytes: u64,
-    /// The offset of the next record.
-    used: u64,
-    /// The size of the records whose chunks are needed.
-    live: u64,
-    /// Whether the log still needs the file.
-    in_log: bool,
 }
 
 impl Place {
@@ -107,18 +102,13 @@ impl Place {
             FileId::Pack(_) => self.at - CHUNK_HEAD as u64,
         }
     }
-}
 
-impl Pack {
-    /// A segment that the log still needs.
-    fn of_log() -> Self {
-        Self { bytes: 0, used: 0, live: 0, in_log: true }
-    }
-
-    /// Returns the number of bytes that live chunks do not need. A chunk in a segment takes
-    /// slightly less than its record in a pack would, so `live` may exceed `used`.
-    fn dead(&self) -> u64 {
-        self.used.saturating_sub(self.live)
+    /// Reads the payload of its record in a pack, if the checksum is right.
+    fn read_record(&self, disk: &impl DiskFiles, identity: &Identity) -> Option<Bytes> {
+        let (at, length) = (self.record_at(), self.record_bytes() as usize);
+        let bytes = disk.read_range(self.pack, at, length).ok()?;
+        let record = Record::read(&bytes, 0, CrcSeed::new(identity, self.pack).at_offset(at))?;
+        Some(bytes.slice_ref(record.payload(&bytes)))
     }
 }
 
@@ -131,9 +121,11 @@ impl Packs {
         Self {
             identity,
             pack_bytes,
-            packs: BTreeMap::new(),
-            places: IndexMap::default(),
-            next_place: Cell::new(0),
+            files: Files::default(),
+            chunks: Chunks::default(),
+            lists: BTreeMap::new(),
+            held: VecDeque::new(),
+            released: Vec::new(),
             waiting: BTreeMap::new(),
             queue: VecDeque::new(),
             waiting_bytes: 0,
@@ -152,26 +144,20 @@ impl Packs {
 
     /// Returns the segments that are kept only for their chunks.
     pub(super) fn kept_segments(&self) -> impl Iterator<Item = u64> {
-        let kept = self.packs.iter().filter(|(_, pack)| pack.live > 0 && !pack.in_log);
+        let kept = self.files.iter().filter(|(_, pack)| pack.live > 0 && !pack.in_log);
         kept.filter_map(|(file, _)| match file {
-            FileId::Log(number) => Some(*number),
+            FileId::Log(number) => Some(number),
             FileId::Pack(_) => None,
         })
     }
 
-    /// Returns the number of a chunk's place. Each snapshot looks up all chunks, up to a million,
-    /// while the server is blocked. They come mostly in the order in which they were added, so the
-    /// next place is tried first, which saves most cache misses.
-    fn look_up(&self, id: &ChunkId) -> Option<usize> {
-        let next = self.next_place.get();
-        let is_next = self.places.get_index(next).is_some_and(|(there, _)| there == id);
-        let number = if is_next { next } else { self.places.get_index_of(id)? };
-        self.next_place.set(number + 1);
-        Some(number)
+    pub(super) fn has(&self, id: &ChunkId) -> bool {
+        self.chunks.place(id).is_some() || self.waiting.contains_key(id)
     }
 
-    pub(super) fn has(&self, id: &ChunkId) -> bool {
-        self.look_up(id).is_some() || self.waiting.contains_key(id)
+    /// Returns how many chunks and lists are stored or referenced.
+    pub(super) fn count(&self) -> usize {
+        self.chunks.len()
     }
 
     pub(super) fn last_put(&self) -> ChunkWrite {
@@ -179,7 +165,7 @@ impl Packs {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.packs.values().map(|pack| pack.bytes).sum()
+        self.files.bytes
     }
 
     /// Returns the size of the chunks that are waiting for the disk.
@@ -192,9 +178,12 @@ impl Packs {
         !self.queue.is_empty()
     }
 
-    /// Returns a chunk that is in memory, because it is not on the disk yet.
+    /// Returns a chunk that is in memory: a list, or one that is not on the disk yet.
     fn in_memory(&self, id: &ChunkId) -> Option<&Bytes> {
-        self.waiting.get(id).or_else(|| self.unsynced.get(id)).map(|(bytes, _)| bytes)
+        if is_list(id) {
+            return self.lists.get(id);
+        }
+        self.waiting.get(id).or_else(|| Some(&self.unsynced.get(id)?.0))
     }
 
     /// Reads part of a chunk, if it is stored. Does not verify it.
@@ -207,7 +196,7 @@ impl Packs {
         if let Some(bytes) = self.in_memory(id) {
             return (part.end <= bytes.len()).then(|| bytes.slice(part));
         }
-        let place = self.places.get(id).filter(|place| part.end <= place.length)?;
+        let place = self.chunks.place(id).filter(|place| part.end <= place.length)?;
         let bytes = disk.read_range(place.pack, place.at + part.start as u64, part.len()).ok()?;
         (bytes.len() == part.len()).then_some(bytes)
     }
@@ -217,15 +206,21 @@ impl Packs {
         if let Some(bytes) = self.in_memory(id) {
             return Some(bytes.clone());
         }
-        let place = self.places.get(id)?;
+        let place = self.chunks.place(id)?;
         match disk.read_range(place.pack, place.at, place.length) {
-            Ok(bytes) => (blake3::hash(&bytes).as_bytes() == &id.0).then_some(bytes),
+            Ok(bytes) => is_named(id, &bytes).then_some(bytes),
             Err(DiskError::Gone(_)) => None,
             Err(error) => {
                 self.refused.replace(Some((*id, error)));
                 None
             }
         }
+    }
+
+    /// Returns whether the record of a list is on the disk, and damaged. Nothing but the next start
+    /// would notice.
+    pub(super) fn is_list_damaged(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
+        self.chunks.place(id).is_some_and(|place| place.read_record(disk, &self.identity).is_none())
     }
 
     /// Reads and verifies every chunk of a snapshot.
@@ -237,9 +232,9 @@ impl Packs {
         disk: &impl DiskFiles,
         snapshot: &Snapshot,
     ) -> Result<(), StorageError> {
-        let named: BTreeSet<_> = snapshot.chunks.iter().collect();
+        let named = scan::reachable(snapshot, &self.lists);
         let lost = named.into_iter().find(|id| self.read(disk, id).is_none());
-        lost.map_or(Ok(()), |id| Err(self.lost(*id)))
+        lost.map_or(Ok(()), |id| Err(self.lost(id)))
     }
 
     /// Returns the error for a chunk that cannot be read: where it was or, if the operating system
@@ -248,7 +243,7 @@ impl Packs {
         if let Some((_, error)) = self.refused.take().filter(|(refused, _)| *refused == chunk) {
             return error.into();
         }
-        let place = self.places.get(&chunk).map(|place| (place.pack, place.record_at()));
+        let place = self.chunks.place(&chunk).map(|place| (place.pack, place.record_at()));
         StorageError::ChunkLost { chunk, unreadable: place.or(self.unreadable) }
     }
 
@@ -261,35 +256,41 @@ impl Packs {
         generation: u64,
         location: Option<LogLocation>,
     ) -> ChunkWrite {
-        if let Some(place) = self.places.get_mut(&id) {
-            place.generation = generation;
-        }
-        if let Some((_, waits)) = self.waiting.get_mut(&id) {
-            *waits = generation;
-        }
-        if self.has(&id) {
-            return self.put;
-        }
+        // A list that references it already would not state its place in the log.
+        let location = location.filter(|_| self.chunks.get(&id).is_none() && !is_list(&id));
         if let Some(LogLocation { segment, at, sequence }) = location {
             let (pack, length) = (FileId::Log(segment), bytes.len());
-            self.packs.entry(pack).or_insert_with(Pack::of_log);
+            if self.files.get(pack).is_none() {
+                self.files.insert(pack, Pack::of_log());
+            }
             self.unsynced.insert(id, (bytes, sequence));
-            self.add_place(id, Place { pack, at, length, generation });
-        } else {
+            self.add_place(id, Place { pack, at, length });
+        } else if !self.has(&id) {
+            return self.replace(id, bytes, generation);
+        }
+        self.hold(id, generation);
+        self.put
+    }
+
+    /// Writes a chunk to a pack, even if it is stored already: it cannot be read where it is.
+    pub(super) fn replace(&mut self, id: ChunkId, bytes: Bytes, generation: u64) -> ChunkWrite {
+        self.hold(id, generation);
+        if is_list(&id) {
+            // The bytes may be part of a larger message.
+            self.add_list(id, Bytes::copy_from_slice(&bytes));
+        }
+        if !self.waiting.contains_key(&id) {
             self.put = ChunkWrite(self.put.0 + 1);
-            self.enqueue(id, bytes, generation);
+            self.enqueue(id, bytes);
         }
         self.put
     }
 
-    /// Writes a chunk that cannot be read where it is to another place.
-    pub(super) fn replace(&mut self, id: ChunkId, bytes: Bytes, generation: u64) -> ChunkWrite {
-        if !self.waiting.contains_key(&id) {
-            let generation = self.places.get(&id).map_or(generation, |place| place.generation);
-            self.put = ChunkWrite(self.put.0 + 1);
-            self.enqueue(id, bytes, generation);
+    fn add_list(&mut self, id: ChunkId, list: Bytes) {
+        if !self.lists.contains_key(&id) {
+            self.retain(listed(&list));
+            self.lists.insert(id, list);
         }
-        self.put
     }
 
     /// Returns a chunk that could not be read when it was to be rewritten, once.
@@ -302,10 +303,10 @@ impl Packs {
     pub(super) fn in_log(&self, snapshot: &Snapshot) -> Vec<ChunkInLog> {
         let mut in_log = Vec::new();
         for (chunk, id) in (0..).zip(snapshot.chunks.iter()) {
-            let place = self.look_up(id).map(|number| &self.places[number]);
+            let place = self.chunks.place(id);
             let was_put = place.is_some() || self.waiting.contains_key(id);
             assert!(was_put, "invariant: every chunk was put before");
-            if let Some(&Place { pack: FileId::Log(segment), at, length, .. }) = place {
+            if let Some(Place { pack: FileId::Log(segment), at, length }) = place {
                 in_log.push(ChunkInLog { chunk, segment, at, length: length as u64 });
             }
         }
@@ -329,20 +330,25 @@ impl Packs {
     /// chunks.
     pub(super) fn adopt_segment(&mut self, segment: u64, bytes: u64) -> bool {
         let file = FileId::Log(segment);
-        let Some(pack) = self.packs.get_mut(&file) else { return false };
-        (pack.bytes, pack.used, pack.in_log) = (bytes, bytes, false);
+        let adopt = |pack: &mut Pack| {
+            (pack.bytes, pack.used, pack.in_log) = (bytes, bytes, false);
+            pack.live > 0
+        };
+        let Some(kept) = self.files.update(file, adopt) else { return false };
         self.has_garbage = true;
-        let kept = pack.live > 0;
         if !kept {
-            self.packs.remove(&file);
+            self.files.remove(file);
         }
         kept
     }
 
-    fn enqueue(&mut self, id: ChunkId, bytes: Bytes, generation: u64) {
-        self.waiting_bytes += bytes.len() as u64;
-        self.waiting.insert(id, (bytes, generation));
-        self.queue.push_back((id, self.put));
+    /// Has a chunk written, unless it is waiting for that already.
+    fn enqueue(&mut self, id: ChunkId, bytes: Bytes) {
+        let length = bytes.len() as u64;
+        if self.waiting.insert(id, bytes).is_none() {
+            self.waiting_bytes += length;
+            self.queue.push_back((id, self.put));
+        }
     }
 
     /// Adds waiting chunks to a batch. Adds none while earlier ones are not on the disk, because
@@ -351,29 +357,35 @@ impl Packs {
         let mut bytes = 0;
         while self.in_flight.is_empty() || bytes > 0 {
             let Some((id, _)) = self.queue.front().copied() else { break };
-            let Some((chunk, generation)) = self.waiting.get(&id).cloned() else {
-                // It was dropped and put again while it was in flight, and is on the disk by now.
-                self.queue.pop_front();
-                continue;
+            let chunk = self.waiting[&id].clone();
+            let (kind, length) = match is_list(&id) {
+                true => (RecordKind::List, list_length(&chunk)),
+                false => (RecordKind::Chunk, chunk.len()),
             };
-            let size = record_bytes(chunk.len());
+            let size = record_bytes(length);
             if bytes > 0 && bytes + size > BATCH_BYTES {
                 break;
             }
             self.queue.pop_front();
             let (file, at) = self.allocate(size, batch);
-            let first = at + CHUNK_HEAD as u64;
-            let place = Place { pack: file, at: first, length: chunk.len(), generation };
-            self.in_flight.push((id, place));
+            let place = Place { pack: file, at: at + CHUNK_HEAD as u64, length };
+            self.in_flight.push((Some(id), place));
             let crc_seed = CrcSeed::new(&self.identity, file);
-            let payload = |out: &mut Vec<u8>| encode_chunk(out, id, &chunk);
+            let in_log = |id: &ChunkId| match self.chunks.place(id)? {
+                Place { pack: FileId::Log(segment), at, length } => Some((segment, at, length)),
+                Place { pack: FileId::Pack(_), .. } => None,
+            };
+            let payload = |out: &mut Vec<u8>| match kind {
+                RecordKind::List => encode_list(out, id, &chunk, in_log),
+                _ => encode_chunk(out, id, &chunk),
+            };
             match batch.last_mut() {
                 Some(Change::Write { file: last, bytes, .. }) if *last == file => {
-                    record::write(bytes, crc_seed, at, (RecordKind::Chunk, 1, 0), payload);
+                    record::write(bytes, crc_seed, at, (kind, 1, 0), payload);
                 }
                 _ => {
                     let mut bytes = Vec::with_capacity(size as usize);
-                    record::write(&mut bytes, crc_seed, at, (RecordKind::Chunk, 1, 0), payload);
+                    record::write(&mut bytes, crc_seed, at, (kind, 1, 0), payload);
                     batch.push(Change::Write { file, at, bytes });
                 }
             }
@@ -385,15 +397,15 @@ impl Packs {
     /// one.
     fn allocate(&mut self, size: u64, batch: &mut Vec<Change>) -> (FileId, u64) {
         if let Some(file) = self.open
-            && let Some(pack) = self.packs.get_mut(&file)
-            && pack.used + size <= pack.bytes
+            && let Some(&Pack { bytes, used, .. }) = self.files.get(file)
+            && used + size <= bytes
         {
-            pack.used += size;
-            return (file, pack.used - size);
+            self.files.update(file, |pack| pack.used += size);
+            return (file, used);
         }
         let (file, bytes) = (FileId::Pack(self.next_pack), self.pack_bytes.max(size));
         batch.push(Change::Create { file, bytes, urgent: false });
-        self.packs.insert(file, Pack { bytes, used: size, live: 0, in_log: false });
+        self.files.insert(file, Pack { bytes, used: size, ..Pack::default() });
         self.open = Some(file);
         self.next_pack += 1;
         (file, 0)
@@ -401,21 +413,19 @@ impl Packs {
 
     /// Changes the size of a pack whose file is yet to be created.
     pub(super) fn shorten(&mut self, file: FileId, bytes: u64) {
-        if let Some(pack) = self.packs.get_mut(&file) {
-            pack.bytes = bytes;
-        }
+        self.files.update(file, |pack| pack.bytes = bytes);
     }
 
     /// Records that the batch in flight is durable.
     pub(super) fn on_batch_durable(&mut self) {
         for (id, place) in std::mem::take(&mut self.in_flight) {
-            let Some((bytes, generation)) = self.waiting.remove(&id) else {
+            let Some((id, bytes)) = id.and_then(|id| self.waiting.remove_entry(&id)) else {
                 // It was dropped meanwhile.
                 self.has_garbage = true;
                 continue;
             };
             self.waiting_bytes -= bytes.len() as u64;
-            self.add_place(id, Place { generation, ..place });
+            self.add_place(id, place);
         }
         self.update_durable();
     }
@@ -423,12 +433,12 @@ impl Packs {
     /// Takes back the chunks in flight, for which there was no space, if any of them was dropped
     /// meanwhile: the others may fit without it. Returns whether it did.
     pub(super) fn withdraw(&mut self) -> bool {
-        if self.in_flight.iter().all(|(id, _)| self.waiting.contains_key(id)) {
+        if self.in_flight.iter().all(|(id, _)| id.is_some()) {
             return false;
         }
         let write = ChunkWrite(self.durable.0 + 1);
         for (id, _) in std::mem::take(&mut self.in_flight).into_iter().rev() {
-            if self.waiting.contains_key(&id) {
+            if let Some(id) = id {
                 self.queue.push_front((id, write));
             }
         }
@@ -448,143 +458,17 @@ impl Packs {
     }
 
     fn add_place(&mut self, id: ChunkId, place: Place) {
-        if let Some(pack) = self.packs.get_mut(&place.pack) {
+        self.files.update(place.pack, |pack| {
             pack.live += place.record_bytes();
-        }
-        if let Some(before) = self.places.insert(id, place) {
+            pack.chunks.push(id);
+        });
+        if let Some(before) = self.chunks.entry(id).place.replace(place) {
             self.release_place(before);
         }
     }
 
     fn release_place(&mut self, place: Place) {
         self.has_garbage = true;
-        if let Some(pack) = self.packs.get_mut(&place.pack) {
-            pack.live -= place.record_bytes();
-        }
-    }
-
-    /// Drops the chunks of a lower generation than this that are not referenced, also those that
-    /// are not on the disk yet: there may be no space for them, and then they would keep the next
-    /// snapshot from being written.
-    pub(super) fn drop_unreferenced<'a>(
-        &mut self,
-        generation: u64,
-        referenced: impl Iterator<Item = &'a ChunkId>,
-    ) {
-        let (mut is_referenced, mut awaited) = (vec![false; self.places.len()], BTreeSet::new());
-        for id in referenced {
-            if let Some(number) = self.look_up(id) {
-                is_referenced[number] = true;
-            }
-            if self.waiting.contains_key(id) {
-                awaited.insert(id);
-            }
-        }
-        self.waiting.retain(|id, (bytes, waits)| {
-            let keep = *waits >= generation || awaited.contains(id);
-            if !keep {
-                self.waiting_bytes -= bytes.len() as u64;
-            }
-            keep
-        });
-        self.queue.retain(|(id, _)| self.waiting.contains_key(id));
-        self.update_durable();
-        let (mut dropped, mut is_referenced) = (Vec::new(), is_referenced.into_iter());
-        self.places.retain(|_, place| {
-            let keep = is_referenced.next() == Some(true) || place.generation >= generation;
-            if !keep {
-                dropped.push(*place);
-            }
-            keep
-        });
-        for place in dropped {
-            self.release_place(place);
-        }
-    }
-
-    /// Returns the files without live chunks, each once, and forgets them. If more bytes are dead
-    /// than live, some chunks are rewritten. If space is needed, there is only `room` for this many
-    /// bytes; then they are rewritten as soon as that is true of a single file, and all of its
-    /// chunks fit.
-    pub(super) fn collect_garbage(
-        &mut self,
-        disk: &impl DiskFiles,
-        room: Option<u64>,
-    ) -> Vec<FileId> {
-        if !self.has_garbage && room.is_none() {
-            return Vec::new();
-        }
-        // What does not fit now may fit later.
-        self.has_garbage = room.is_some();
-        // Do not wait for chunks in flight, which may need the very space that these files free.
-        // Only keep the packs that they are written to.
-        let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
-        let is_dead =
-            |file: &FileId, pack: &Pack| pack.live == 0 && !pack.in_log && !awaited.contains(file);
-        let dead = self.packs.iter().filter(|(file, pack)| is_dead(file, pack));
-        let dead: Vec<_> = dead.map(|(file, _)| *file).collect();
-        self.packs.retain(|file, pack| !is_dead(file, pack));
-        self.open.take_if(|open| dead.contains(open));
-        if self.waiting.is_empty() {
-            self.rewrite_worst(disk, room);
-        } else {
-            // Try again later.
-            self.has_garbage = true;
-        }
-        dead
-    }
-
-    /// Rewrites chunks of the pack with the most dead bytes, if more bytes are dead than live: in
-    /// all packs together or, if space is needed, in that one alone. Leaves out packs whose next
-    /// chunks are all lost: others would never be rewritten if nobody repairs these.
-    fn rewrite_worst(&mut self, disk: &impl DiskFiles, room: Option<u64>) {
-        let mut stuck = BTreeSet::new();
-        while let Some(worst) = self.worst_pack(&stuck, room)
-            && !self.rewrite(disk, worst)
-        {
-            stuck.insert(worst);
-        }
-    }
-
-    /// Returns the pack with the most dead bytes, except for these, if it is worth rewriting.
-    fn worst_pack(&self, except: &BTreeSet<FileId>, room: Option<u64>) -> Option<FileId> {
-        let is_closed = |file: &FileId, pack: &Pack| {
-            Some(*file) != self.open && !pack.in_log && !except.contains(file)
-        };
-        let closed = || self.packs.iter().filter(|(file, pack)| is_closed(file, pack));
-        let (mut dead, mut live) = (0, 0);
-        for (_, pack) in closed() {
-            (dead, live) = (dead + pack.dead(), live + pack.live);
-        }
-        let open = self.open.and_then(|open| self.packs.get(&open));
-        let free = open.map_or(0, |pack| pack.bytes - pack.used);
-        let is_worth_it = |pack: &Pack| match room {
-            None => dead > live,
-            Some(room) => pack.dead() > pack.live && pack.live <= free + room,
-        };
-        let packs = closed().filter(|(_, pack)| is_worth_it(pack));
-        packs.max_by_key(|(_, pack)| pack.dead()).map(|(file, _)| *file)
-    }
-
-    /// Rewrites chunks of a pack: no more than fit into a batch, because reading them blocks
-    /// everything else. The others follow when these are durable. Returns whether any of them can
-    /// be read.
-    fn rewrite(&mut self, disk: &impl DiskFiles, pack: FileId) -> bool {
-        let (mut moving, mut size) = (Vec::new(), 0);
-        for (chunk, place) in self.places.iter().filter(|(_, place)| place.pack == pack) {
-            if size > 0 && size + place.record_bytes() > BATCH_BYTES {
-                break;
-            }
-            size += place.record_bytes();
-            match self.read(disk, chunk) {
-                Some(bytes) => moving.push((*chunk, bytes, place.generation)),
-                None => self.lost_chunk = Some(*chunk),
-            }
-        }
-        let found = !moving.is_empty();
-        for (chunk, bytes, generation) in moving {
-            self.enqueue(chunk, bytes, generation);
-        }
-        found
+        self.files.update(place.pack, |pack| pack.live -= place.record_bytes());
     }
 }

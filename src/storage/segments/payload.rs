@@ -10,6 +10,8 @@
 //! | snapshot on the log | number of its chunks in the log (8), these, then as a snapshot |
 //! | a chunk in the log | position in the list of IDs (8), segment (8), offset (8), length (8) |
 //! | chunk | its ID (32), its bytes |
+//! | list | its ID (32), the IDs in it (32 each), where each of these is in the log |
+//! | where in the log | segment (8), offset (4), length (4); zeros if it is not there |
 //!
 //! Configurations and the metadata of snapshots are in the wire format of postcard.
 
@@ -22,6 +24,7 @@ use serde::Serialize;
 
 use super::record::{HEAD, PayloadReader, Record, RecordKind, unverified_length};
 use crate::Snapshot;
+use crate::lists::{is_named, listed};
 
 pub(super) const VOTE_LENGTH: usize = 24;
 /// Index of the first, count, four zeros.
@@ -32,6 +35,11 @@ const NO_OP: u32 = 0;
 const COMMAND: u32 = 1;
 const CONFIGURATION: u32 = 2;
 pub(super) const CHUNK_NAME: usize = 32;
+/// Segment, offset, length.
+const LISTED_PLACE: usize = 16;
+
+/// Where a chunk of a list is in the log: segment, offset and length.
+type ListedPlace = (u64, u64, usize);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Vote {
@@ -200,6 +208,42 @@ pub(super) fn encode_chunk(out: &mut Vec<u8>, id: ChunkId, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Returns the length of what [`encode_list`] writes after the ID.
+pub(super) fn list_length(list: &[u8]) -> usize {
+    list.len() + listed(list).len() * LISTED_PLACE
+}
+
+pub(super) fn encode_list(
+    out: &mut Vec<u8>,
+    id: ChunkId,
+    list: &[u8],
+    in_log: impl Fn(&ChunkId) -> Option<ListedPlace>,
+) {
+    encode_chunk(out, id, list);
+    for id in listed(list) {
+        let (segment, at, length) = in_log(&id).unwrap_or_default();
+        out.extend(segment.to_le_bytes());
+        out.extend((at as u32).to_le_bytes());
+        out.extend((length as u32).to_le_bytes());
+    }
+}
+
+/// Returns the bytes of the list with this ID, and those of its chunks that are in the log.
+pub(super) fn decode_list<'a>(
+    id: &ChunkId,
+    payload: &'a [u8],
+) -> Option<(&'a [u8], impl Iterator<Item = (ChunkId, ListedPlace)> + use<'a>)> {
+    let rest = payload.strip_prefix(&id.0)?;
+    let (list, places) = rest.split_at(rest.len() / (CHUNK_NAME + LISTED_PLACE) * CHUNK_NAME);
+    let places = listed(list).zip(places.chunks(LISTED_PLACE)).filter_map(|(id, place)| {
+        let mut place = PayloadReader(place);
+        let segment = place.read_u64().filter(|segment| *segment > 0)?;
+        let [at, length] = [place.take()?, place.take()?].map(u32::from_le_bytes);
+        Some((id, (segment, at.into(), length as usize)))
+    });
+    is_named(id, list).then_some((list, places))
+}
+
 pub(super) fn decode_chunk_id(record: &Record, pack: &[u8]) -> Option<ChunkId> {
     PayloadReader(record.payload(pack)).take().map(ChunkId)
 }
@@ -209,6 +253,6 @@ pub(super) fn decode_chunk_id(record: &Record, pack: &[u8]) -> Option<ChunkId> {
 pub(super) fn decode_chunk_header(header: &[u8]) -> Option<(ChunkId, usize)> {
     let (length, kind) = unverified_length(header)?;
     let name = PayloadReader(header.get(HEAD..)?).take().map(ChunkId)?;
-    let length = length.checked_sub(CHUNK_NAME).filter(|_| kind == RecordKind::Chunk)?;
+    let length = length.checked_sub(CHUNK_NAME).filter(|_| kind.is_in_packs())?;
     Some((name, length))
 }

@@ -58,6 +58,8 @@ pub(crate) enum RecordKind {
     /// At the end of a file, the number of the next one, whose header is durable. The link has the
     /// sequence number of the record before that header.
     Link = 8,
+    /// A list of chunks, in a pack, with the locations of those that are in the log.
+    List = 9,
 }
 
 /// The initial value of checksums, which depends on the owner and the file of the records.
@@ -150,9 +152,15 @@ impl CrcSeed {
 
 impl RecordKind {
     fn of(number: u32) -> Option<Self> {
-        use RecordKind::{Chunk, Entries, Header, Link, Snapshot, SnapshotOnLog, SyncMark, Vote};
-        let from_1 = [Header, Vote, Entries, SyncMark, Snapshot, Chunk, SnapshotOnLog, Link];
+        use RecordKind::{
+            Chunk, Entries, Header, Link, List, Snapshot, SnapshotOnLog, SyncMark, Vote,
+        };
+        let from_1 = [Header, Vote, Entries, SyncMark, Snapshot, Chunk, SnapshotOnLog, Link, List];
         from_1.get((number as usize).wrapping_sub(1)).copied()
+    }
+
+    pub(super) fn is_in_packs(self) -> bool {
+        matches!(self, Self::Chunk | Self::List)
     }
 
     /// Returns whether it carries data that a server wrote.

@@ -142,20 +142,25 @@ impl LogFile {
 }
 
 impl Headers {
-    /// Reads the headers.
+    /// Reads the headers, from the last one back to where the log begins. The files before that may
+    /// be a million.
     ///
     /// # Errors
     /// If one that the log needs cannot be read, or if one belongs to another server or has another
     /// format.
     fn read(disk: &impl DiskFiles, identity: &Identity) -> Result<Self, StorageError> {
-        let (mut numbers, mut sizes, mut beginning) = (Vec::new(), BTreeMap::new(), None);
-        let (mut salt, mut unverified_salt, mut unreadable) = (None, 0, None);
-        for id in disk.files()? {
+        let (mut numbers, mut sizes) = (Vec::new(), BTreeMap::new());
+        let mut beginning: Option<Beginning> = None;
+        let (mut salt, mut unverified_salt, mut unreadable) = (None, None, None);
+        for id in disk.files()?.into_iter().rev() {
             let FileId::Log(number) = id else { continue };
             numbers.push(number);
+            if beginning.is_some_and(|beginning| number < beginning.file) {
+                continue;
+            }
             let bytes = match disk.read_prefix(id, HEADER_BYTES) {
                 Err(error @ DiskError::Unreadable { .. }) => {
-                    unreadable = Some((number, error));
+                    unreadable.get_or_insert((number, error));
                     continue;
                 }
                 read => read?,
@@ -163,7 +168,7 @@ impl Headers {
             match Header::of(number, &bytes) {
                 ParsedHeader::Header(header, _) if header.identity == *identity => {
                     beginning = beginning.max(Some(header.beginning));
-                    salt = Some(header.salt);
+                    salt.get_or_insert(header.salt);
                     sizes.insert(number, header.bytes);
                 }
                 ParsedHeader::Header(header, _) => {
@@ -175,7 +180,9 @@ impl Headers {
                 }
                 // Without any other header, this salt is needed to find the records that reveal the
                 // damage.
-                ParsedHeader::Nothing => unverified_salt = record::unverified_salt(&bytes),
+                ParsedHeader::Nothing => {
+                    unverified_salt.get_or_insert(record::unverified_salt(&bytes));
+                }
             }
         }
         // No header states a later beginning than its own file, so those before it are not needed.
@@ -184,7 +191,8 @@ impl Headers {
         {
             return Err(error.into());
         }
-        Ok(Self { numbers, sizes, beginning, salt: salt.unwrap_or(unverified_salt) })
+        numbers.reverse();
+        Ok(Self { numbers, sizes, beginning, salt: salt.or(unverified_salt).unwrap_or(0) })
     }
 }
 
@@ -385,7 +393,7 @@ impl Replay {
             RecordKind::Snapshot | RecordKind::SnapshotOnLog => {
                 SnapshotRecord::of(record, bytes).map(|saved| self.save(file, saved))
             }
-            RecordKind::Chunk | RecordKind::Link => None,
+            RecordKind::Chunk | RecordKind::List | RecordKind::Link => None,
         };
         self.written = record.sequence;
         understood.is_some()

@@ -11,6 +11,7 @@ use super::record::{FORMAT, Record, RecordKind};
 use super::recovery::{LogFiles, recover};
 use super::{Identity, Options};
 use crate::disk::DiskFiles;
+use crate::lists::is_list;
 use crate::{FileId, Snapshot, StorageError, TornTail};
 
 /// A line of a dump: a record of a log, or an entry in one.
@@ -110,7 +111,7 @@ impl LogSummary {
         match record.kind {
             RecordKind::Header => {}
             RecordKind::SyncMark => line.kind = "mark",
-            RecordKind::Chunk | RecordKind::Link => return None,
+            RecordKind::Chunk | RecordKind::List | RecordKind::Link => return None,
             RecordKind::Vote => {
                 let vote = Vote::of(record, bytes)?;
                 (line.kind, line.text) = ("vote", vote.to_string());
@@ -168,12 +169,15 @@ impl LogSummary {
 
 fn describe(snapshot: &Snapshot) -> String {
     let Snapshot { meta, chunks } = snapshot;
-    let chunks = chunks.len();
+    let chunks = match chunks.iter().filter(|id| is_list(id)).count() {
+        0 => format!("{} chunks", chunks.len()),
+        lists => format!("{} chunks, {lists} of them lists of more", chunks.len()),
+    };
     match meta.last_included.index {
         // A server that joins learns the members from the others.
         Index(0) if meta.configuration.voters().is_empty() => "none".to_owned(),
         Index(0) => format!("none; founded with {}", meta.configuration),
-        _ => format!("up to {}, {chunks} chunks, {}", meta.last_included, meta.configuration),
+        _ => format!("up to {}, {chunks}, {}", meta.last_included, meta.configuration),
     }
 }
 

@@ -4,6 +4,7 @@ mod crashes;
 mod disk_full;
 mod extents;
 mod in_log;
+mod lists;
 mod snapshots;
 
 use std::cell::Cell;
@@ -176,6 +177,7 @@ const SMALL: Options = Options {
     pack_bytes: 256,
     unreferenced_bytes: 1024,
     cached_bytes: 0,
+    list_length: 3,
     salt: 0,
 };
 

@@ -4,11 +4,13 @@
 //! written again: a format that changes gets a number and a directory of its own, and this one is
 //! still read, or refused by its number. `v1-content` has the same format; of the chunks of its
 //! snapshot, one is in the log, and another was until its segment contained little else. So has
-//! `v1-old`, whose last segment reuses an older one. In `v1-link`, the segments are linked.
+//! `v1-old`, whose last segment reuses an older one. In `v1-link`, the segments are linked. The
+//! snapshot of `v3-lists` has a list of lists, and only these say where its contents are.
 
 use jangada_raft::ChunkId;
 
 use super::*;
+use crate::{ChunkWalk, list_id};
 
 const SMALL: Options =
     Options { segment_bytes: 1024, pack_bytes: 1024, cached_bytes: 0, ..FILE_OPTIONS };
@@ -139,6 +141,65 @@ fn golden_files_with_content_are_read() {
         let last =
             storage.load().persistent.log.len() as u64 + storage.load().persistent.base.index.0;
         storage.append(Index(last + 1), vec![command(1, "onward")].into());
+        drop(storage);
+        directory.close().unwrap();
+    }
+}
+
+/// Run once.
+#[test]
+#[ignore = "writes a golden directory, which is there"]
+fn write_golden_files_with_lists() {
+    let path = golden("v3-lists").join("data");
+    let identity = Identity { cluster: Uuid::from_u128(7), server: ServerId(2) };
+    DataDir::create_with(&path, &identity, &PersistentState::founding(members()), SMALL).unwrap();
+    let directory = open(&path);
+    directory.level_writer()(3).unwrap();
+    let mut storage = directory.storage();
+    storage.save_vote(Term(1), None);
+    for index in 1..=40 {
+        let content = CONTENTS.get(index as usize - 1).map(|text| text.repeat(12));
+        let entry = content.as_ref().map_or(acknowledged(index), |text| command(1, text));
+        storage.append(Index(index), vec![entry.clone()].into());
+        if let (Some(text), Payload::Command(bytes)) = (content, entry.payload) {
+            storage.put_chunk(content_name(&text), bytes);
+        }
+    }
+    let (block, bytes) = chunks()[0].clone();
+    storage.put_chunk(block, bytes);
+    let mut put_list = |ids: [ChunkId; 2]| {
+        let list = Bytes::from(ids.map(|id| id.0).concat());
+        storage.put_chunk(list_id(&list), list.clone());
+        list_id(&list)
+    };
+    let inner = put_list(CONTENTS.map(|text| content_name(&text.repeat(12))));
+    let chunks = [put_list([block, inner])].into();
+    directory.log.borrow_mut().flush(Time::default());
+    storage.save_snapshot(Snapshot { chunks, ..latest() }, true);
+    storage.compact(Index(38));
+    drop(storage);
+    directory.close().unwrap();
+    Reader::new(&path.join(LOG)).clean_up().unwrap();
+    for name in [path.join(LOCK), path.join(LOG).join(RESERVE)] {
+        fs::remove_file(name).unwrap();
+    }
+    fs::write(golden("v3-lists").join("dump.txt"), dump(&path)).unwrap();
+}
+
+#[test]
+fn golden_files_with_lists_are_read_and_salvaged() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, new) = (copied(&golden("v3-lists"), folder.path()), folder.path().join("new"));
+    let salvage = DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
+    assert_eq!(salvage.lost_chunks, []);
+    for path in [&path, &path, &new] {
+        let directory = open(path);
+        let storage = directory.storage();
+        let mut walk = ChunkWalk::new(storage.snapshot().unwrap().chunks);
+        let read = std::iter::from_fn(|| storage.chunk(&walk.next_leaf(&*storage)?));
+        let [first, second] = CONTENTS.map(|text| Bytes::from(text.repeat(12)));
+        assert!(read.eq([chunks()[0].1.clone(), first, second]));
+        assert_eq!(directory.level(), 3);
         drop(storage);
         directory.close().unwrap();
     }

@@ -1,21 +1,30 @@
 //! Finds the chunks on a disk when a server starts.
 //!
-//! How long a server takes to start must not depend on the size of the chunks. So they are not read
-//! here, but [verified](Packs::read) whenever they are read later. The header of each record in a
-//! pack says where the next one begins, and the record of the snapshot says where its chunks in the
-//! log are. Packs are read completely only if one of the snapshot's chunks is not found like this.
+//! Chunks are not read here, but [verified](Packs::read) whenever they are read later. The header of
+//! each record in a pack says where the next one begins, and the records of the snapshot and of its
+//! lists say where their chunks in the log are. Packs are read completely only if one of the
+//! snapshot's chunks is not found like this.
+//!
+//! Of several intact records of a list, the last one counts: the chunks may have been elsewhere when
+//! the others were written. For that reason, too, a list that the snapshot does not reference is
+//! not kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use jangada_raft::ChunkId;
 
-use super::super::payload::{CHUNK_NAME, ChunkInLog, decode_chunk_header, decode_chunk_id};
-use super::super::record::{CrcSeed, Record, RecordKind};
+use super::super::payload::{CHUNK_NAME, decode_chunk_header, decode_chunk_id, decode_list};
+use super::super::record::{CrcSeed, Record};
 use super::super::recovery::{RecoveredLog, recover};
 use super::super::{Identity, Options};
 use super::{CHUNK_HEAD, Pack, Packs, Place};
 use crate::disk::{DiskError, DiskFiles};
-use crate::{FileId, StorageError};
+use crate::lists::{is_list, is_named, listed};
+use crate::{FileId, Snapshot, StorageError};
+
+/// How much is read at once where the records of a pack are short.
+const READ_AHEAD: u64 = 16 << 10;
 
 /// How much of the packs is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,104 +53,173 @@ impl Packs {
     ) -> Result<Self, DiskError> {
         let find = |depth| {
             let mut packs = Self::new(*identity, options.pack_bytes);
-            packs.find_in_packs(disk, log, options.unreferenced_bytes, depth)?;
-            packs.find_in_log(disk, log)?;
+            let found = packs.scan_packs(disk, depth)?;
+            let in_log = packs.find_lists(disk, log, &found);
+            let gone = packs.find_in_log(disk, log, in_log)?;
+            packs.find_in_packs(disk, found, options.unreferenced_bytes, depth);
+            let lost = gone.into_iter().filter(|(id, _)| !packs.has(id));
+            packs.unreadable = packs.unreadable.or(lost.map(|(_, it)| (it.pack, it.at)).min());
             Ok::<_, DiskError>(packs)
         };
         let packs = find(ScanDepth::Headers)?;
-        let has_all = log.snapshot.chunks.iter().all(|id| packs.places.contains_key(id));
-        if has_all { Ok(packs) } else { find(ScanDepth::Records) }
+        if packs.chunks.without_place().next().is_none() {
+            return Ok(packs);
+        }
+        drop(packs);
+        find(ScanDepth::Records)
     }
 
-    /// Finds the chunks in the packs. Those that the snapshot does not reference are kept as far as
-    /// they fit into `spare` bytes.
-    fn find_in_packs(
+    /// Returns whether a list of the snapshot is lost. Then it is not known which files it needs.
+    pub(in crate::segments) fn lacks_list(&self) -> bool {
+        self.chunks.without_place().any(is_list)
+    }
+
+    /// Adds the packs, and returns what is in them, in order.
+    fn scan_packs(
         &mut self,
         disk: &impl DiskFiles,
-        RecoveredLog { snapshot, in_log, .. }: &RecoveredLog,
-        mut spare: u64,
         depth: ScanDepth,
-    ) -> Result<(), DiskError> {
-        let referenced: BTreeSet<_> = snapshot.chunks.iter().copied().collect();
-        let in_log: BTreeSet<_> =
-            in_log.iter().map(|it| snapshot.chunks[it.chunk as usize]).collect();
+    ) -> Result<Vec<(ChunkId, Place)>, DiskError> {
+        let mut found = Vec::new();
         for file in disk.files()? {
             let FileId::Pack(number) = file else { continue };
-            let (found, bytes) = match depth {
+            let bytes = match depth {
                 ScanDepth::Headers => {
                     // Syncs what an earlier process left unsynced, and drops it from the page
                     // cache.
                     disk.read_prefix(file, 0)?;
                     let bytes = disk.size(file)?;
-                    (read_headers(disk, file, bytes)?, bytes)
+                    read_headers(disk, file, bytes, &mut found)?;
+                    bytes
                 }
                 ScanDepth::Records => {
                     let bytes = disk.read(file)?;
-                    let found = read_pack(&self.identity, file, &bytes);
-                    self.unreadable = self.unreadable.or(found.unreadable.map(|at| (file, at)));
-                    (found.places(file).collect(), bytes.len() as u64)
+                    let pack = read_pack(&self.identity, file, &bytes);
+                    self.unreadable = self.unreadable.or(pack.unreadable.map(|at| (file, at)));
+                    found.extend(pack.places(file));
+                    bytes.len() as u64
                 }
             };
-            // Nothing is added to it any more, so its unused space counts as dead.
-            let pack = Pack { bytes, used: bytes, live: 0, in_log: false };
-            self.packs.insert(file, pack);
+            self.files.insert(file, Pack::closed(bytes));
             self.next_pack = number + 1;
-            for (id, place) in found {
-                // A referenced chunk was durable before the snapshot. What a crash tore is another
-                // copy of one, or not referenced yet.
-                let was_durable = referenced.contains(&id)
-                    && !in_log.contains(&id)
-                    && !self.places.contains_key(&id);
-                if depth == ScanDepth::Headers && !was_durable && !place.has(disk, &id) {
-                    continue;
+        }
+        Ok(found)
+    }
+
+    /// Reads the lists of the snapshot, and counts all references. Returns the chunks that are said
+    /// to be in the log.
+    fn find_lists(
+        &mut self,
+        disk: &impl DiskFiles,
+        RecoveredLog { snapshot, in_log, .. }: &RecoveredLog,
+        found: &[(ChunkId, Place)],
+    ) -> Vec<(ChunkId, Place)> {
+        let place = |segment, at, length| Place { pack: FileId::Log(segment), at, length };
+        let mut in_log: Vec<_> = (in_log.iter())
+            .map(|it| {
+                (snapshot.chunks[it.chunk as usize], place(it.segment, it.at, it.length as _))
+            })
+            .collect();
+        let mut copies = BTreeMap::<ChunkId, Vec<Place>>::new();
+        for (id, place) in found.iter().filter(|(id, _)| is_list(id)) {
+            copies.entry(*id).or_default().push(*place);
+        }
+        self.retain(snapshot.chunks.iter().copied());
+        let mut wanted: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
+        while let Some(id) = wanted.pop() {
+            for copy in copies.remove(&id).into_iter().flatten().rev() {
+                let Some(record) = copy.read_record(disk, &self.identity) else { continue };
+                let Some((list, places)) = decode_list(&id, &record) else { continue };
+                wanted.extend(listed(list).filter(is_list));
+                in_log.extend(places.map(|(id, (log, at, length))| (id, place(log, at, length))));
+                self.add_list(id, Bytes::copy_from_slice(list));
+                self.add_place(id, copy);
+                break;
+            }
+        }
+        in_log.retain(|(id, _)| !is_list(id));
+        in_log
+    }
+
+    /// Adds the chunks that are in the log, except those whose segment has been removed or
+    /// truncated, which are returned. They may have been rewritten to a pack.
+    fn find_in_log(
+        &mut self,
+        disk: &impl DiskFiles,
+        log: &RecoveredLog,
+        in_log: Vec<(ChunkId, Place)>,
+    ) -> Result<Vec<(ChunkId, Place)>, DiskError> {
+        let mut sizes: BTreeMap<_, _> = disk.files()?.into_iter().map(|it| (it, None)).collect();
+        let mut gone = Vec::new();
+        for (id, place @ Place { pack: file, at, length }) in in_log {
+            let bytes = match sizes.get_mut(&file) {
+                None => 0,
+                Some(Some(bytes)) => *bytes,
+                Some(unknown) => {
+                    let bytes = *unknown.insert(disk.size(file)?);
+                    let is_needed = file >= FileId::Log(log.beginning.file);
+                    let pack = if is_needed { Pack::of_log() } else { Pack::closed(bytes) };
+                    self.files.insert(file, pack);
+                    bytes
                 }
-                if !referenced.contains(&id) {
-                    let Some(rest) = spare.checked_sub(place.record_bytes()) else { continue };
-                    spare = rest;
-                }
+            };
+            if at.checked_add(length as u64).is_none_or(|end| end > bytes) {
+                gone.push((id, place));
+            } else if self.chunks.place(&id).is_none() {
                 self.add_place(id, place);
             }
         }
-        Ok(())
+        Ok(gone)
     }
 
-    /// Finds the chunks of the snapshot that are in the log. One whose segment has been removed or
-    /// truncated is left out, unless it has been rewritten to a pack.
-    fn find_in_log(&mut self, disk: &impl DiskFiles, log: &RecoveredLog) -> Result<(), DiskError> {
-        let mut by_segment = BTreeMap::<_, Vec<_>>::new();
-        for chunk in &log.in_log {
-            by_segment.entry(FileId::Log(chunk.segment)).or_default().push(chunk);
-        }
-        let there: BTreeSet<_> = disk.files()?.into_iter().collect();
-        for (file, chunks) in by_segment {
-            let bytes = if there.contains(&file) { disk.size(file)? } else { 0 };
-            if bytes > 0 {
-                let in_log = file >= FileId::Log(log.beginning.file);
-                // The size of files that the log needs is counted there.
-                let size = if in_log { 0 } else { bytes };
-                self.packs.insert(file, Pack { bytes: size, used: size, live: 0, in_log });
+    /// Adds the chunks in the packs. Those that the snapshot does not reference are kept as far as
+    /// they fit into `spare` bytes, and all of them if it is not known what it references.
+    fn find_in_packs(
+        &mut self,
+        disk: &impl DiskFiles,
+        found: Vec<(ChunkId, Place)>,
+        spare: u64,
+        depth: ScanDepth,
+    ) {
+        let mut spare = if self.lacks_list() { u64::MAX } else { spare };
+        for (id, place) in found.into_iter().filter(|(id, _)| !is_list(id)) {
+            let known = self.chunks.get(&id);
+            if known.is_none() && spare < place.record_bytes() {
+                continue;
             }
-            for ChunkInLog { chunk, at, length, .. } in chunks {
-                let id = log.snapshot.chunks[*chunk as usize];
-                if self.places.contains_key(&id) {
-                    continue;
-                }
-                if at.checked_add(*length).is_some_and(|end| end <= bytes) {
-                    let length = *length as usize;
-                    self.add_place(id, Place { pack: file, at: *at, length, generation: 0 });
-                } else {
-                    self.unreadable.get_or_insert((file, *at));
-                }
+            // A referenced chunk was durable before the snapshot. What a crash tore is another
+            // copy of one, or not referenced yet.
+            let was_durable = known.is_some_and(|chunk| chunk.place.is_none());
+            if depth == ScanDepth::Headers && !was_durable && !place.has(disk, &id) {
+                continue;
             }
+            if known.is_none() {
+                spare -= place.record_bytes();
+                self.hold(id, 0);
+            }
+            self.add_place(id, place);
         }
-        Ok(())
     }
+}
+
+/// Returns the chunks and the lists of a snapshot, as far as these lists lead.
+pub(super) fn reachable(
+    snapshot: &Snapshot,
+    lists: &BTreeMap<ChunkId, Bytes>,
+) -> BTreeSet<ChunkId> {
+    let (mut found, mut next) = (BTreeSet::new(), snapshot.chunks.to_vec());
+    while let Some(id) = next.pop() {
+        if found.insert(id) {
+            next.extend(lists.get(&id).into_iter().flat_map(|list| listed(list)));
+        }
+    }
+    found
 }
 
 impl Place {
     fn has(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
         let bytes = disk.read_range(self.pack, self.at, self.length);
-        bytes.is_ok_and(|bytes| *blake3::hash(&bytes).as_bytes() == id.0)
+        bytes.is_ok_and(|bytes| is_named(id, &bytes))
     }
 }
 
@@ -149,29 +227,34 @@ impl PackContents {
     fn places(self, pack: FileId) -> impl Iterator<Item = (ChunkId, Place)> {
         self.chunks.into_iter().map(move |(id, record)| {
             let (at, length) = (record.at + CHUNK_HEAD, record.length - CHUNK_NAME);
-            (id, Place { pack, at: at as u64, length, generation: 0 })
+            (id, Place { pack, at: at as u64, length })
         })
     }
 }
 
-/// Returns the chunks of a pack of this size, up to the first record whose header is not that of a
+/// Adds the chunks of a pack of this size, up to the first record whose header is not that of a
 /// chunk.
 fn read_headers(
     disk: &impl DiskFiles,
     pack: FileId,
     size: u64,
-) -> Result<Vec<(ChunkId, Place)>, DiskError> {
-    let (mut at, mut found) = (0, Vec::new());
+    found: &mut Vec<(ChunkId, Place)>,
+) -> Result<(), DiskError> {
+    let (mut at, mut read, mut wanted) = (0, Bytes::new(), CHUNK_HEAD as u64);
     while at + CHUNK_HEAD as u64 <= size {
-        let header = disk.read_range(pack, at, CHUNK_HEAD)?;
-        let Some((id, length)) = decode_chunk_header(&header) else { break };
-        let place = Place { pack, at: at + CHUNK_HEAD as u64, length, generation: 0 };
-        at += place.record_bytes();
+        if read.len() < CHUNK_HEAD {
+            read = disk.read_range(pack, at, wanted.min(size - at) as usize)?;
+        }
+        let Some((id, length)) = decode_chunk_header(&read) else { break };
+        let place = Place { pack, at: at + CHUNK_HEAD as u64, length };
+        let bytes = place.record_bytes();
+        (at, read) = (at + bytes, read.slice(read.len().min(bytes as usize)..));
+        wanted = if bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
         if at <= size {
             found.push((id, place));
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
@@ -188,16 +271,14 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
             Record::search(bytes, place / 8 * 8, crc_seed, 1).next()
         });
         let Some(record) = next else { return contents };
-        if let Some(id) =
-            decode_chunk_id(&record, bytes).filter(|_| record.kind == RecordKind::Chunk)
-        {
+        if let Some(id) = decode_chunk_id(&record, bytes).filter(|_| record.kind.is_in_packs()) {
             contents.chunks.push((id, record));
         }
         at = record.end;
     }
 }
 
-/// Returns the records of those chunks of a disk's snapshot that are in the packs only once.
+/// Returns the records of those chunks and lists of a disk's snapshot that are in the packs only once.
 ///
 /// # Errors
 /// If the disk is damaged already.
@@ -205,7 +286,9 @@ pub(crate) fn single_copy_chunks(
     disk: &impl DiskFiles,
     identity: &Identity,
 ) -> Result<Vec<(FileId, Record)>, StorageError> {
-    let snapshot = recover(disk, identity)?.snapshot;
+    let log = recover(disk, identity)?;
+    let packs = Packs::find(disk, identity, &Options::default(), &log)?;
+    let named = reachable(&log.snapshot, &packs.lists);
     let mut records = BTreeMap::<ChunkId, Vec<(FileId, Record)>>::new();
     for file in disk.files()? {
         if matches!(file, FileId::Pack(_)) {
@@ -214,6 +297,6 @@ pub(crate) fn single_copy_chunks(
             }
         }
     }
-    records.retain(|id, copies| copies.len() == 1 && snapshot.chunks.contains(id));
+    records.retain(|id, copies| copies.len() == 1 && named.contains(id));
     Ok(records.into_values().flatten().collect())
 }

@@ -3,6 +3,7 @@
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::lists::put_tree;
 use super::snapshots::{chunk, put, snapshot};
 use super::*;
 
@@ -34,7 +35,7 @@ impl Moment {
             && base <= compacted.max(self.base)
             && base <= snapshot.meta.last_included.index
             && self.log.get(known..).is_some_and(|log| log.iter().eq(read.iter()))
-            && snapshot.chunks.iter().all(|id| log.chunk(id).is_some())
+            && log.verify_chunks().is_ok()
     }
 }
 
@@ -46,6 +47,8 @@ enum Op {
     PutFromLog(u64, &'static str),
     /// Index and term of the last entry, chunks, and whether the log is kept.
     Snapshot(u64, u64, &'static [&'static str], bool),
+    /// Like `Snapshot`, with a tree whose lists have these chunks.
+    Tree(u64, u64, &'static [&'static [&'static str]]),
     Compact(u64),
     Recovered,
     /// Waits until everything is durable.
@@ -143,6 +146,42 @@ fn trap_74_every_crash_point_of_snapshots_and_compaction_recovers() {
     }
 }
 
+/// The same with lists, which outlive the snapshot that wrote them, and the places that they state.
+#[test]
+fn every_crash_point_of_snapshots_with_lists_recovers() {
+    use Op::*;
+    let filler = || entries(1, &["something else that takes some room in the log", "and more"]);
+    for seed in 0..4 {
+        let script = [
+            Append(
+                1,
+                entries(1, &["hoist the flag and let it fly from the highest mast there is"]),
+            ),
+            PutFromLog(1, FLAG),
+            Put("hold"),
+            Put("deck"),
+            Tree(1, 1, &[&[FLAG, "hold"], &["deck"]]),
+            Append(2, entries(1, &["all hands on deck, for the weather is about to change"])),
+            Append(3, filler()),
+            PutFromLog(2, WEATHER),
+            Tree(3, 1, &[&[FLAG, "hold"], &["deck", WEATHER]]),
+            Append(5, filler()),
+            Compact(3),
+            Put("crew"),
+            Tree(5, 1, &[&[FLAG, "hold"], &["crew"]]),
+            Append(7, filler()),
+            Compact(5),
+            Tree(7, 1, &[&[FLAG, "hold"], &["crew"]]),
+            Compact(7),
+            Wait,
+        ];
+        let mut run = Run::new(seed);
+        script.into_iter().for_each(|op| run.act(op));
+        assert!(run.removed > 50 && run.crashes > 300, "{} {}", run.removed, run.crashes);
+        assert!(!run.log.has_chunk(&chunk(WEATHER).0) && run.log.has_chunk(&chunk(FLAG).0));
+    }
+}
+
 struct Run {
     rng: ChaCha8Rng,
     log: Log,
@@ -203,6 +242,12 @@ impl Run {
                 }
                 Some(log.save_snapshot(saved, keep_log))
             }
+            Op::Tree(index, term, lists) => {
+                let chunks = [put_tree(log, lists)].into();
+                self.act(Op::Wait);
+                moment.snapshot = Snapshot { chunks, ..snapshot(index, term, &[]) };
+                Some(self.log.save_snapshot(moment.snapshot.clone(), true))
+            }
             Op::Compact(to) => {
                 log.compact(Index(to));
                 self.compacted = Index(to);
@@ -214,6 +259,7 @@ impl Run {
             }
             Op::Wait => {
                 while self.log.batch_requested
+                    || self.log.packs.is_waiting()
                     || !self.log.queue.is_empty()
                     || self.log.batch.is_some()
                 {

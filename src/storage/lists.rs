@@ -1,0 +1,98 @@
+//! Chunks that list other chunks, which makes a snapshot a tree.
+//!
+//! Wherever a snapshot names a chunk, it may name a *list* instead, which stands for the chunks and
+//! lists in it, in order. Two snapshots share every list in which nothing has changed, so the next
+//! one is written, sent and collected in proportion to the change.
+//!
+//! The bytes of a list are the IDs in it. Its own ID is the beginning of their blake3 hash, followed
+//! by [`TAG`]. So the ID alone tells a list from content, which clients choose: they would have to
+//! try 2^96 contents to get one with such a hash.
+
+use std::sync::Arc;
+
+use jangada_raft::ChunkId;
+
+use super::ChunkReader;
+
+/// The end of the ID of every list.
+const TAG: &[u8; 12] = b"jangada list";
+
+/// Returns whether this is the ID of a list.
+#[doc(hidden)]
+pub fn is_list(id: &ChunkId) -> bool {
+    id.0.ends_with(TAG)
+}
+
+/// Returns the ID of the list with these bytes.
+#[doc(hidden)]
+pub fn list_id(bytes: &[u8]) -> ChunkId {
+    let mut id = *blake3::hash(bytes).as_bytes();
+    id[32 - TAG.len()..].copy_from_slice(TAG);
+    ChunkId(id)
+}
+
+/// Returns whether these are the bytes of the chunk or the list with this ID.
+#[doc(hidden)]
+pub fn is_named(id: &ChunkId, bytes: &[u8]) -> bool {
+    match is_list(id) {
+        true => bytes.len().is_multiple_of(32) && list_id(bytes) == *id,
+        false => *blake3::hash(bytes).as_bytes() == id.0,
+    }
+}
+
+/// Returns the IDs in a list.
+#[doc(hidden)]
+pub fn listed(list: &[u8]) -> impl DoubleEndedIterator<Item = ChunkId> + ExactSizeIterator {
+    list.as_chunks().0.iter().map(|id| ChunkId(*id))
+}
+
+/// Visits the chunks and the lists of a snapshot in order, each list before what is in it.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct ChunkWalk {
+    /// The lists that were entered, each with the place of its next ID.
+    path: Vec<(Arc<[ChunkId]>, usize)>,
+}
+
+impl ChunkWalk {
+    pub fn new(chunks: Arc<[ChunkId]>) -> Self {
+        Self { path: vec![(chunks, 0)] }
+    }
+
+    /// Returns the next ID. If it is that of a list, this can be [entered](Self::enter).
+    pub fn advance(&mut self) -> Option<ChunkId> {
+        loop {
+            let (ids, place) = self.path.last_mut()?;
+            if let Some(id) = ids.get(*place) {
+                *place += 1;
+                return Some(*id);
+            }
+            self.path.pop();
+        }
+    }
+
+    /// Goes on in this list, and leaves out its first `skip` IDs.
+    pub fn enter(&mut self, list: &[u8], skip: usize) {
+        self.path.push((listed(list).collect(), skip));
+    }
+
+    /// Returns the next ID, and enters it if it is a list that can be read.
+    pub fn next_in(&mut self, stored: &(impl ChunkReader + ?Sized)) -> Option<ChunkId> {
+        let id = self.advance()?;
+        if let Some(list) = is_list(&id).then(|| stored.chunk(&id)).flatten() {
+            self.enter(&list, 0);
+        }
+        Some(id)
+    }
+
+    /// Returns the next chunk that is not a list, or a list that cannot be read.
+    pub fn next_leaf(&mut self, stored: &(impl ChunkReader + ?Sized)) -> Option<ChunkId> {
+        loop {
+            let id = self.advance()?;
+            match is_list(&id).then(|| stored.chunk(&id)).flatten() {
+                Some(list) => self.enter(&list, 0),
+                None => return Some(id),
+            }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Where each chunk is, and how often it is referenced.
+
+use std::hash::{BuildHasherDefault, DefaultHasher};
+
+use indexmap::IndexMap;
+use jangada_raft::ChunkId;
+
+use super::Place;
+
+type Shard = IndexMap<ChunkId, Chunk, BuildHasherDefault<DefaultHasher>>;
+
+/// A chunk that is stored, referenced, or both.
+#[derive(Default)]
+pub(super) struct Chunk {
+    pub(super) references: u32,
+    /// `None` if it is not on the disk.
+    pub(super) place: Option<Place>,
+}
+
+/// Chunks by their IDs. A hash table that grows moves all that it has in one step, so there is one
+/// for each first byte of an ID.
+#[derive(Default)]
+pub(super) struct Chunks {
+    /// All of them, or none until a chunk is added.
+    shards: Vec<Shard>,
+}
+
+impl Chunks {
+    pub(super) fn len(&self) -> usize {
+        self.shards.iter().map(Shard::len).sum()
+    }
+
+    pub(super) fn get(&self, id: &ChunkId) -> Option<&Chunk> {
+        self.shards.get(usize::from(id.0[0]))?.get(id)
+    }
+
+    pub(super) fn place(&self, id: &ChunkId) -> Option<Place> {
+        self.get(id)?.place
+    }
+
+    /// Returns those that are not on the disk. Visits all.
+    pub(super) fn without_place(&self) -> impl Iterator<Item = &ChunkId> {
+        self.shards.iter().flatten().filter(|(_, it)| it.place.is_none()).map(|(id, _)| id)
+    }
+
+    /// Returns a chunk, which is added if it is not known.
+    pub(super) fn entry(&mut self, id: ChunkId) -> &mut Chunk {
+        self.shards.resize_with(1 << u8::BITS, Shard::default);
+        self.shards[usize::from(id.0[0])].entry(id).or_default()
+    }
+
+    /// Removes a reference to a chunk. If it was the last, removes and returns the chunk.
+    pub(super) fn release(&mut self, id: &ChunkId) -> Option<Chunk> {
+        let shard = &mut self.shards[usize::from(id.0[0])];
+        let (number, _, chunk) = shard.get_full_mut(id).expect("invariant: it is referenced");
+        chunk.references -= 1;
+        (chunk.references == 0).then(|| shard.swap_remove_index(number))?.map(|(_, chunk)| chunk)
+    }
+}

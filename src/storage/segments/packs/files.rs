@@ -1,0 +1,112 @@
+//! The files that contain chunks, and how much of each is needed. A TiB takes 65,536 of them, so
+//! what garbage collection asks for is kept up to date, and never computed from all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangada_raft::ChunkId;
+
+use crate::FileId;
+
+/// A pack, or a segment that contains chunks.
+#[derive(Default)]
+pub(super) struct Pack {
+    /// The size of the file.
+    pub(super) bytes: u64,
+    /// The offset of the next record.
+    pub(super) used: u64,
+    /// The size of the records whose chunks are needed.
+    pub(super) live: u64,
+    /// Whether the log still needs the file.
+    pub(super) in_log: bool,
+    /// The chunks in it, in order, and some that have been dropped or moved since.
+    pub(super) chunks: Vec<ChunkId>,
+}
+
+impl Pack {
+    /// A file of this size to which nothing is added any more, so that its unused space is dead.
+    pub(super) fn closed(bytes: u64) -> Self {
+        Self { bytes, used: bytes, ..Self::default() }
+    }
+
+    /// A segment that the log still needs. Its size is counted there.
+    pub(super) fn of_log() -> Self {
+        Self { in_log: true, ..Self::default() }
+    }
+
+    /// Returns the number of bytes that live chunks do not need. A chunk in a segment takes
+    /// slightly less than its record in a pack would, so `live` may exceed `used`.
+    pub(super) fn dead(&self) -> u64 {
+        self.used.saturating_sub(self.live)
+    }
+}
+
+/// All of them. The sums and the sets leave out those that the log needs.
+#[derive(Default)]
+pub(super) struct Files {
+    packs: BTreeMap<FileId, Pack>,
+    /// Those without live chunks.
+    empty: BTreeSet<FileId>,
+    by_dead_bytes: BTreeSet<(u64, FileId)>,
+    pub(super) bytes: u64,
+    pub(super) live: u64,
+    pub(super) dead: u64,
+}
+
+impl Files {
+    pub(super) fn get(&self, file: FileId) -> Option<&Pack> {
+        self.packs.get(&file)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (FileId, &Pack)> {
+        self.packs.iter().map(|(file, pack)| (*file, pack))
+    }
+
+    /// Returns those without live chunks.
+    pub(super) fn empty(&self) -> impl Iterator<Item = FileId> {
+        self.empty.iter().copied()
+    }
+
+    /// Returns them by their dead bytes, the most first.
+    pub(super) fn worst_first(&self) -> impl Iterator<Item = (FileId, &Pack)> {
+        self.by_dead_bytes.iter().rev().map(|(_, file)| (*file, &self.packs[file]))
+    }
+
+    /// Adds a file that is not known yet.
+    pub(super) fn insert(&mut self, file: FileId, pack: Pack) {
+        self.packs.insert(file, pack);
+        self.count(file, true);
+    }
+
+    pub(super) fn remove(&mut self, file: FileId) {
+        self.count(file, false);
+        self.packs.remove(&file);
+    }
+
+    /// Changes a file, if it is known.
+    pub(super) fn update<T>(
+        &mut self,
+        file: FileId,
+        change: impl FnOnce(&mut Pack) -> T,
+    ) -> Option<T> {
+        self.count(file, false);
+        let changed = self.packs.get_mut(&file).map(change);
+        self.count(file, true);
+        changed
+    }
+
+    /// Adds a file to the sums and the sets, or takes it out of them.
+    fn count(&mut self, file: FileId, add: bool) {
+        let Some(pack) = self.packs.get(&file).filter(|pack| !pack.in_log) else { return };
+        let apply = if add { u64::wrapping_add } else { u64::wrapping_sub };
+        self.bytes = apply(self.bytes, pack.bytes);
+        self.live = apply(self.live, pack.live);
+        self.dead = apply(self.dead, pack.dead());
+        if add {
+            self.by_dead_bytes.insert((pack.dead(), file));
+            self.empty.extend((pack.live == 0).then_some(file));
+        } else {
+            self.by_dead_bytes.remove(&(pack.dead(), file));
+            self.empty.remove(&file);
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Counts the references to chunks, drops those that have none, and frees their space.
+//!
+//! A chunk is referenced by each snapshot that is kept, each stored list, and each set of incoming
+//! or pinned chunks that names it, and by each `put` until a later snapshot is durable. References
+//! are added at once, and removed a few at a time: deleting one file may release millions.
+//!
+//! A pack is removed when none of its chunks is needed. When the packs that are no longer written to
+//! contain more dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a
+//! batch at a time. When they are durable, the old pack is removed, and the next one follows.
+
+use std::collections::BTreeSet;
+
+use jangada_raft::ChunkId;
+
+use super::{BATCH_BYTES, Packs};
+use crate::FileId;
+use crate::disk::DiskFiles;
+use crate::lists::listed;
+
+/// How many references are removed in one step, which takes a millisecond or two.
+pub(in crate::segments) const RELEASE_STEP: usize = 4096;
+
+impl Packs {
+    /// Adds a reference to each of these chunks, stored or not.
+    pub(in crate::segments) fn retain(&mut self, ids: impl IntoIterator<Item = ChunkId>) {
+        ids.into_iter().for_each(|id| self.chunks.entry(id).references += 1);
+    }
+
+    /// Has a reference to each of these chunks [removed](Self::release_some).
+    pub(in crate::segments) fn release(&mut self, ids: impl IntoIterator<Item = ChunkId>) {
+        let ids: Vec<_> = ids.into_iter().collect();
+        self.released.extend((!ids.is_empty()).then_some(ids));
+    }
+
+    /// Keeps a chunk that was put, until those of its generation are released.
+    pub(super) fn hold(&mut self, id: ChunkId, generation: u64) {
+        self.retain([id]);
+        match self.held.back_mut() {
+            Some((last, ids)) if *last == generation && ids.len() < RELEASE_STEP => ids.push(id),
+            _ => self.held.push_back((generation, vec![id])),
+        }
+    }
+
+    /// Releases the chunks that were put in a lower generation than this.
+    pub(in crate::segments) fn release_older(&mut self, generation: u64) {
+        let older = self.held.partition_point(|(held, _)| *held < generation);
+        self.released.extend(self.held.drain(..older).map(|(_, ids)| ids));
+    }
+
+    pub(in crate::segments) fn is_releasing(&self) -> bool {
+        !self.released.is_empty()
+    }
+
+    /// Removes some of the references that were released. Chunks without any are dropped, also those
+    /// that are not on the disk yet: there may be no space for them, and then they would keep the
+    /// next snapshot from being written.
+    pub(in crate::segments) fn release_some(&mut self) {
+        for _ in 0..RELEASE_STEP {
+            let Some(ids) = self.released.last_mut() else { break };
+            let id = ids.pop().expect("invariant: no empty vector is kept");
+            if ids.is_empty() {
+                self.released.pop();
+            }
+            let Some(chunk) = self.chunks.release(&id) else { continue };
+            if let Some(place) = chunk.place {
+                self.release_place(place);
+            }
+            if let Some(list) = self.lists.remove(&id) {
+                self.release(listed(&list));
+            }
+            if let Some(bytes) = self.waiting.remove(&id) {
+                self.waiting_bytes -= bytes.len() as u64;
+                // If it is put again, it is written again: a list may state other places by then.
+                for (in_flight, _) in &mut self.in_flight {
+                    in_flight.take_if(|it| *it == id);
+                }
+            }
+        }
+        self.queue.retain(|(id, _)| self.waiting.contains_key(id));
+        self.update_durable();
+    }
+
+    /// Returns the files without live chunks, each once, and forgets them. If more bytes are dead
+    /// than live, some chunks are rewritten. If space is needed, there is only `room` for this many
+    /// bytes; then they are rewritten as soon as that is true of a single file, and all of its
+    /// chunks fit.
+    pub(in crate::segments) fn collect_garbage(
+        &mut self,
+        disk: &impl DiskFiles,
+        room: Option<u64>,
+    ) -> Vec<FileId> {
+        if !self.has_garbage && room.is_none() {
+            return Vec::new();
+        }
+        // What does not fit now may fit later.
+        self.has_garbage = room.is_some();
+        // Do not wait for chunks in flight, which may need the very space that these files free.
+        // Only keep the packs that they are written to.
+        let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
+        let dead: Vec<_> = self.files.empty().filter(|file| !awaited.contains(file)).collect();
+        dead.iter().for_each(|file| self.files.remove(*file));
+        self.open.take_if(|open| dead.contains(open));
+        if self.waiting.is_empty() && !self.is_releasing() {
+            self.rewrite_worst(disk, room);
+        } else {
+            // Try again later.
+            self.has_garbage = true;
+        }
+        dead
+    }
+
+    /// Rewrites chunks of the pack with the most dead bytes, if more bytes are dead than live: in
+    /// all packs together or, if space is needed, in that one alone. Leaves out packs whose next
+    /// chunks are all lost: others would never be rewritten if nobody repairs these.
+    fn rewrite_worst(&mut self, disk: &impl DiskFiles, room: Option<u64>) {
+        let mut except: BTreeSet<_> = self.open.into_iter().collect();
+        while let Some(worst) = self.worst_pack(&except, room)
+            && !self.rewrite(disk, worst)
+        {
+            except.insert(worst);
+        }
+    }
+
+    /// Returns the pack with the most dead bytes, except for these, if it is worth rewriting.
+    fn worst_pack(&self, except: &BTreeSet<FileId>, room: Option<u64>) -> Option<FileId> {
+        let mut packs = self.files.worst_first().filter(|(file, _)| !except.contains(file));
+        let worst = if let Some(room) = room {
+            let open = self.open.and_then(|open| self.files.get(open));
+            let room = room + open.map_or(0, |pack| pack.bytes - pack.used);
+            let mut packs = packs.take_while(|(_, pack)| pack.dead() > 0);
+            packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= room)
+        } else {
+            let (mut dead, mut live) = (self.files.dead, self.files.live);
+            for pack in except.iter().filter_map(|file| self.files.get(*file)) {
+                (dead, live) = (dead - pack.dead(), live - pack.live);
+            }
+            packs.next().filter(|_| dead > live)
+        };
+        worst.map(|(file, _)| file)
+    }
+
+    /// Rewrites chunks of a pack: no more than fit into a batch, because reading them blocks
+    /// everything else. The others follow when these are durable. Returns whether any of them can
+    /// be read.
+    fn rewrite(&mut self, disk: &impl DiskFiles, pack: FileId) -> bool {
+        let (chunks, mut size, mut next) = (&self.chunks, 0, Vec::new());
+        let place = |id: &ChunkId| chunks.place(id).filter(|place| place.pack == pack);
+        for id in self.files.get(pack).into_iter().flat_map(|pack| &pack.chunks) {
+            let Some(place) = place(id) else { continue };
+            if size > 0 && size + place.record_bytes() > BATCH_BYTES {
+                break;
+            }
+            size += place.record_bytes();
+            next.push(*id);
+        }
+        let mut found = false;
+        for id in next {
+            match self.read(disk, &id) {
+                Some(bytes) => {
+                    found = true;
+                    self.enqueue(id, bytes);
+                }
+                None => self.lost_chunk = Some(id),
+            }
+        }
+        found
+    }
+}
