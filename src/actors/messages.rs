@@ -90,7 +90,7 @@ pub(crate) struct TakeSnapshot;
 pub(crate) enum SnapshotRequest {
     /// Begin a snapshot of the current state, at this time.
     Take(Time),
-    /// Return the next chunk of it.
+    /// Return the next chunks of it.
     Next,
     /// The snapshot is durable. What it contains need not stay in memory, and neither does what was
     /// removed up to `outdated`.
@@ -118,13 +118,17 @@ pub(crate) enum SnapshotReply {
         /// Chunks that must be kept even if no snapshot contains them.
         in_use: BTreeSet<ChunkId>,
     },
-    /// It has prepared a part of the next chunk, which is to be requested again.
-    Preparing,
-    /// The next chunk, or `None` after the last. Its bytes are missing if the previous snapshot has
-    /// it.
-    Chunk(Option<(ChunkId, Option<Bytes>)>),
-    /// It needs the chunk with this number to restore the snapshot.
-    WantsChunk(usize),
+    /// The next chunks, if any are ready.
+    Chunks {
+        /// The bytes of one are missing if the previous snapshot has it. A list with bytes takes
+        /// the place of the chunks before it that are in it.
+        chunks: Vec<(ChunkId, Option<Bytes>)>,
+        /// Whether there are no more.
+        is_complete: bool,
+    },
+    /// It needs this chunk to restore the snapshot that ends with this entry; `None` after the
+    /// last.
+    WantsChunk(Index, Option<ChunkId>),
     /// It has restored the snapshot that ends with this entry.
     Restored(Index),
     /// The chunks are not a valid snapshot, for this reason.

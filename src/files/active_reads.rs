@@ -81,6 +81,9 @@ impl ActiveReads {
             }
             let Some(file) = removed else { return true };
             let content = file.content();
+            if content.size() > disk + memory {
+                return false;
+            }
             let pieces = content.pieces_from(0);
             let on_disk: Vec<_> = pieces.filter(|piece| piece.bytes().is_none()).collect();
             let of_pieces: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();

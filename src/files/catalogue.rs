@@ -12,11 +12,16 @@ use super::file::File;
 use super::name::{FileName, truncated_name};
 use super::refusal::Refusal;
 use super::shards::Shards;
+use super::snapshot::Layout;
 use super::undo_log::UndoLog;
 
 /// How many digits of a uuid are enough, if no other uuid begins with them.
 const MIN_PREFIX: usize = 4;
 const UUID_DIGITS: usize = 32;
+
+/// How many files are freed in one step, and the most whose names are packed in one.
+const DISMANTLED_FILES: usize = 8192;
+const PACKED_FILES: usize = 1 << 18;
 
 /// How many files are listed for an ambiguous reference.
 pub(super) const MAX_CANDIDATES: usize = 5;
@@ -30,6 +35,7 @@ pub(super) struct Catalogue {
     /// The sum of the checksums of all files.
     checksum: u64,
     pub(super) undo_log: UndoLog<Uuid, Rc<File>>,
+    pub(super) layout: Layout,
 }
 
 impl Catalogue {
@@ -150,10 +156,24 @@ impl Catalogue {
         }
     }
 
-    /// Fills the nodes of its maps, which are half empty after files were added in order.
+    /// Fills the nodes of the map of names, which are half empty after files were added in order,
+    /// unless that would take long.
     pub(super) fn pack(&mut self) {
-        self.names = mem::take(&mut self.names).into_iter().collect();
-        self.files.pack();
+        if self.len() <= PACKED_FILES {
+            self.names = mem::take(&mut self.names).into_iter().collect();
+        }
+    }
+
+    /// Frees some of the files, which leaves the rest unusable. Returns whether there are more.
+    pub(super) fn dismantle(&mut self) -> bool {
+        let mut work = 0;
+        while work < DISMANTLED_FILES
+            && let Some((_, uuid)) = self.names.pop_first()
+        {
+            let pieces = self.files.remove(uuid).map_or(0, |file| file.content().frozen().0);
+            work += 1 + pieces as usize / 16;
+        }
+        !self.names.is_empty()
     }
 
     pub(super) fn rollback(&mut self) {
@@ -171,6 +191,7 @@ impl Catalogue {
 
     /// Records the state of a file that is about to change.
     fn record(&mut self, uuid: Uuid) {
+        self.layout.record(uuid, || self.get(uuid).map(File::index));
         self.undo_log.record(uuid, || self.files.get(uuid).cloned());
     }
 

@@ -46,7 +46,9 @@ pub(super) struct DurableBlock {
     pub(super) files: usize,
     /// The highest log index at which one of them was changed.
     pub(super) last_change: u64,
-    /// Whether the block ends there regardless of what follows.
+    /// The version of the format that it was written in.
+    pub(super) version: u32,
+    /// Whether the block ends there regardless of what follows, by the rule of versions 3 and 4.
     pub(super) is_complete: bool,
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::checksum;
 use super::chunk_cache::{ChunkCache, DurableBlock, LostChunk};
 use super::file::ContentHash;
+use super::pieces::{Pieces, PlacedPiece, Run};
 use super::tree_hash::TreeHash;
 
 /// Data of at least this many bytes is kept as a slice of the log entry that contained it. Less is
@@ -37,7 +38,7 @@ const CHECKSUM_BLOCK_BYTES: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     /// Allocated separately, since most files are small and have none; and shared by copies until a
-    /// piece is added, since large files have thousands.
+    /// piece is added, since large files have many.
     frozen: Option<Rc<FrozenPieces>>,
     tail: Tail,
 }
@@ -69,7 +70,7 @@ struct StoredTail {
 
 #[derive(Clone, Debug, Default)]
 struct FrozenPieces {
-    pieces: Vec<PlacedPiece>,
+    pieces: Pieces,
     /// Their total size, which is the offset of the tail.
     size: u64,
     /// Their checksum, in order.
@@ -79,12 +80,6 @@ struct FrozenPieces {
     /// How many are in the hash: all of them, except in an upload that is to follow something else
     /// by now.
     hashed: usize,
-}
-
-#[derive(Clone, Debug)]
-struct PlacedPiece {
-    start: u64,
-    piece: Rc<Piece>,
 }
 
 /// Bytes that never change, and what is known about them, shared by every copy of their content.
@@ -164,14 +159,24 @@ impl Content {
         content
     }
 
-    /// Returns the hash of the pieces, which must all be hashed.
+    /// Returns the hash of the pieces that are hashed.
     pub(super) fn hash_of_pieces(&self) -> TreeHash {
         self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default()
     }
 
     pub(super) fn set_hash_of_pieces(&mut self, hash: TreeHash) {
+        self.resume_hash(hash, self.pieces().len());
+    }
+
+    /// Returns how many pieces are in the [hash](Self::hash_of_pieces) so far.
+    pub(super) fn hashed_pieces(&self) -> usize {
+        self.frozen.as_deref().map_or(0, |frozen| frozen.hashed)
+    }
+
+    /// Sets the hash of the first pieces.
+    pub(super) fn resume_hash(&mut self, hash: TreeHash, pieces: usize) {
         let frozen = self.frozen_mut();
-        (frozen.hash, frozen.hashed) = (hash, frozen.pieces.len());
+        (frozen.hash, frozen.hashed) = (hash, pieces);
     }
 
     /// Adds a piece of other content, without reading or hashing it. There must be no tail.
@@ -181,7 +186,7 @@ impl Content {
 
     /// Returns how many pieces end in this range.
     pub(super) fn count_pieces(&self, range: &Range<u64>) -> usize {
-        self.piece_at(range.end) - self.piece_at(range.start)
+        self.pieces().number_at(range.end) - self.pieces().number_at(range.start)
     }
 
     /// Returns the content in a range that this one has, without a hash. It shares all pieces but
@@ -191,13 +196,15 @@ impl Content {
     /// If the chunk store does not have one of those.
     pub(super) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Result<Self, LostChunk> {
         let (mut slice, mut offset) = (Self::default(), range.start);
-        let mut pieces = self.pieces()[self.piece_at(offset)..].iter();
+        let mut pieces = self.pieces_at(offset);
         while offset < range.end {
             let next = pieces.next();
-            let end = next.map_or(range.end, |it| range.end.min(it.start + it.piece.len() as u64));
+            let end = next
+                .as_ref()
+                .map_or(range.end, |it| range.end.min(it.start + it.piece.len() as u64));
             let length = (end - offset) as usize;
             slice.share_piece(match next {
-                Some(whole) if whole.piece.len() == length => Rc::clone(&whole.piece),
+                Some(whole) if whole.piece.len() == length => whole.piece,
                 // A copy, or a few bytes would keep the whole piece in memory.
                 _ => {
                     Rc::new(Piece::new(Bytes::copy_from_slice(&self.read(offset, length, cache)?)))
@@ -224,7 +231,7 @@ impl Content {
         while bytes < HASH_STEP_BYTES
             && let Some(PlacedPiece { piece, .. }) = frozen.pieces.get(frozen.hashed)
         {
-            frozen.hash.update(&cache.bytes_to_hash(piece));
+            frozen.hash.update(&cache.bytes_to_hash(&piece));
             frozen.hashed += 1;
             bytes += piece.len();
         }
@@ -262,25 +269,28 @@ impl Content {
     }
 
     /// Returns the piece that is the whole content, if there is one.
-    fn only_piece(&self) -> Option<&Piece> {
-        let [only] = self.pieces() else { return None };
-        (self.tail_len() == 0).then_some(&only.piece)
-    }
-
-    fn unhashed(&self) -> &[PlacedPiece] {
-        self.frozen.as_deref().map_or(&[], |frozen| &frozen.pieces[frozen.hashed..])
+    fn only_piece(&self) -> Option<Rc<Piece>> {
+        (self.pieces().len() == 1 && self.tail_len() == 0).then(|| self.piece(0))?
     }
 
     pub(super) fn is_hashed(&self) -> bool {
-        self.unhashed().is_empty()
+        self.hashed_pieces() == self.pieces().len()
     }
 
-    pub(super) fn piece(&self, number: usize) -> Option<&Rc<Piece>> {
-        self.pieces().get(number).map(|placed| &placed.piece)
+    pub(super) fn has_pieces(&self) -> bool {
+        !self.pieces().is_empty()
     }
 
-    pub(super) fn pieces_from(&self, number: usize) -> impl Iterator<Item = &Piece> {
-        self.pieces().iter().skip(number).map(|placed| &*placed.piece)
+    pub(super) fn piece(&self, number: usize) -> Option<Rc<Piece>> {
+        self.pieces().get(number).map(|placed| placed.piece)
+    }
+
+    pub(super) fn pieces_from(&self, number: usize) -> impl Iterator<Item = Rc<Piece>> {
+        self.pieces().from(number).map(|placed| placed.piece)
+    }
+
+    pub(super) fn run(&self, number: usize) -> Option<&Rc<Run>> {
+        self.pieces().run(number)
     }
 
     /// Returns the number of pieces, their total size, and their checksum.
@@ -412,7 +422,12 @@ impl Content {
         };
         self.freeze();
         let frozen = self.frozen_mut();
-        added.pieces.iter().for_each(|placed| frozen.push(Rc::clone(&placed.piece)));
+        if frozen.pieces.is_empty() {
+            // An upload may have millions.
+            frozen.clone_from(&added);
+        } else {
+            added.pieces.from(0).for_each(|placed| frozen.push(placed.piece));
+        }
         (frozen.hash, frozen.hashed) = (added.hash.clone(), frozen.pieces.len());
         self.tail = other.tail;
     }
@@ -430,12 +445,12 @@ impl Content {
         let left = self.size().saturating_sub(offset);
         let wanted = usize::try_from(left).map_or(limit, |left| left.min(limit));
         let mut read = Vec::new();
-        for PlacedPiece { start, piece } in &self.pieces()[self.piece_at(offset)..] {
+        for PlacedPiece { start, piece } in self.pieces_at(offset) {
             if read.len() == wanted {
                 return Ok(read.into());
             }
-            let bytes = cache.bytes(piece)?;
-            let from = offset.saturating_sub(*start) as usize;
+            let bytes = cache.bytes(&piece)?;
+            let from = offset.saturating_sub(start) as usize;
             let to = bytes.len().min(from + wanted - read.len());
             if to - from == wanted {
                 return Ok(bytes.slice(from..to));
@@ -454,21 +469,25 @@ impl Content {
     /// Returns whether the chunk store has everything in this range that is not in memory.
     pub(super) fn is_available(&self, offset: u64, length: usize, cache: &ChunkCache) -> bool {
         let end = offset.saturating_add(length as u64).min(self.size());
-        let pieces = self.pieces()[self.piece_at(offset)..].iter();
-        let mut wanted = pieces.take_while(|placed| placed.start < end);
+        let mut wanted = self.pieces_at(offset).take_while(|placed| placed.start < end);
         let has_tail = || self.block().is_none_or(|block| cache.has_chunk(&block.id));
         wanted.all(|placed| cache.has(&placed.piece)) && (end <= self.frozen().1 || has_tail())
     }
 
-    fn pieces(&self) -> &[PlacedPiece] {
-        self.frozen.as_deref().map_or(&[], |frozen| &frozen.pieces)
+    fn pieces(&self) -> &Pieces {
+        self.frozen.as_deref().map_or(const { &Pieces::NONE }, |frozen| &frozen.pieces)
+    }
+
+    /// Returns the pieces from the one on that contains `offset`.
+    fn pieces_at(&self, offset: u64) -> impl Iterator<Item = PlacedPiece> {
+        self.pieces().from(self.pieces().number_at(offset))
     }
 
     /// Returns the hash of all of it, in a form that can be continued.
     fn tree_hash(&self, cache: &ChunkCache) -> TreeHash {
         let mut hash = self.hash_of_pieces();
-        for PlacedPiece { piece, .. } in self.unhashed() {
-            hash.update(&cache.bytes_to_hash(piece));
+        for piece in self.pieces_from(self.hashed_pieces()) {
+            hash.update(&cache.bytes_to_hash(&piece));
         }
         // As in `load_tail`.
         hash.update(&self.tail(cache).unwrap_or_default());
@@ -480,13 +499,6 @@ impl Content {
             Tail::InMemory(tail) => tail,
             Tail::OnDisk(_) => unreachable!("invariant: it is loaded before something is added"),
         }
-    }
-
-    /// Returns the number of the piece that contains `offset`, or the number of pieces if none
-    /// does.
-    fn piece_at(&self, offset: u64) -> usize {
-        let end = |placed: &PlacedPiece| placed.start + placed.piece.len() as u64;
-        self.pieces().partition_point(|placed| end(placed) <= offset)
     }
 
     /// Appends `data` without making it a piece of its own.
@@ -579,7 +591,7 @@ mod tests {
         }
         assert_eq!(content.size(), 200_000);
         assert_eq!(content.pieces().len(), 200_000 / TAIL_BYTES);
-        assert!(content.pieces().iter().all(|placed| placed.piece.len() == TAIL_BYTES));
+        assert!(content.pieces().from(0).all(|placed| placed.piece.len() == TAIL_BYTES));
     }
 
     #[test]
@@ -610,7 +622,7 @@ mod tests {
         content.append(&pattern(MIN_SHARED_BYTES));
         let copy = content.clone();
         content.append(&pattern(1));
-        assert_eq!(content.pieces().as_ptr(), copy.pieces().as_ptr());
+        assert!(std::ptr::eq(content.pieces(), copy.pieces()));
         content.append(&pattern(MIN_SHARED_BYTES));
         assert_eq!((content.pieces().len(), copy.pieces().len()), (3, 1));
     }

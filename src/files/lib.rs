@@ -79,6 +79,7 @@ mod multipart;
 mod name;
 mod nested;
 mod operation;
+mod pieces;
 mod put;
 mod query;
 mod refusal;

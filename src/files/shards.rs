@@ -1,31 +1,39 @@
 //! Files by uuid, in a map that is cheap to copy.
 
-use std::collections::BTreeMap;
-use std::mem;
+use std::iter::successors;
 use std::rc::Rc;
 
 use uuid::Uuid;
 
 use super::file::File;
 
-/// How many leading bits of a uuid choose its shard: a million files make 256 shards of 3,906, and
-/// a thousand still share shards.
-const SHARD_BITS: u32 = 8;
+/// The most files in a shard. A larger one is split by the next hexadecimal digit of their uuids.
+const SHARD_FILES: usize = 128;
 
-/// By uuids as numbers, which have the same order, and are compared in one instruction.
-type Shard = BTreeMap<u128, Rc<File>>;
+type Entry = (Uuid, Rc<File>);
 
-/// Files by uuid. Copies share all shards. Each of them copies a shard, and a file, when it first
-/// writes to it, so copying a million files takes well under a millisecond.
+/// Files by uuid, in a trie whose leaves are sorted shards. Copies share all of it. Each of them
+/// copies a shard, the few nodes above it, and a file when it first writes to them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shards {
-    /// All of them, or none until a file is added.
-    shards: Vec<Option<Rc<Shard>>>,
+    root: Option<Rc<Node>>,
     len: usize,
 }
 
-fn shard_of(uuid: Uuid) -> usize {
-    (uuid.as_u128() >> (u128::BITS - SHARD_BITS)) as usize
+/// Never empty, once a change is complete.
+#[derive(Clone, Debug)]
+enum Node {
+    Shard(Vec<Entry>),
+    Branch([Option<Rc<Node>>; 16]),
+}
+
+/// Returns the digit of a uuid that chooses the child of a branch at this depth.
+fn digit(uuid: Uuid, depth: u32) -> usize {
+    (uuid.as_u128() << (4 * depth) >> (u128::BITS - 4)) as usize
+}
+
+fn search(shard: &[Entry], uuid: Uuid) -> Result<usize, usize> {
+    shard.binary_search_by_key(&uuid.as_u128(), |(uuid, _)| uuid.as_u128())
 }
 
 impl Shards {
@@ -34,12 +42,28 @@ impl Shards {
     }
 
     pub(super) fn get(&self, uuid: Uuid) -> Option<&Rc<File>> {
-        self.shards.get(shard_of(uuid))?.as_ref()?.get(&uuid.as_u128())
+        let (mut node, mut depth) = (self.root.as_deref()?, 0);
+        loop {
+            match node {
+                Node::Shard(shard) => return Some(&shard[search(shard, uuid).ok()?].1),
+                Node::Branch(children) => node = children[digit(uuid, depth)].as_deref()?,
+            }
+            depth += 1;
+        }
     }
 
     pub(super) fn get_mut(&mut self, uuid: Uuid) -> Option<&mut File> {
-        let shard = self.shards.get_mut(shard_of(uuid))?.as_mut()?;
-        Rc::make_mut(shard).get_mut(&uuid.as_u128()).map(Rc::make_mut)
+        let (mut node, mut depth) = (self.root.as_mut()?, 0);
+        loop {
+            match Rc::make_mut(node) {
+                Node::Shard(shard) => {
+                    let place = search(shard, uuid).ok()?;
+                    return Some(Rc::make_mut(&mut shard[place].1));
+                }
+                Node::Branch(children) => node = children[digit(uuid, depth)].as_mut()?,
+            }
+            depth += 1;
+        }
     }
 
     pub(super) fn range(
@@ -47,88 +71,150 @@ impl Shards {
         lowest: Uuid,
         highest: Uuid,
     ) -> impl Iterator<Item = (Uuid, &Rc<File>)> {
-        let count = (shard_of(highest) + 1).saturating_sub(shard_of(lowest));
-        let shards = self.shards.iter().skip(shard_of(lowest)).take(count).flatten();
-        let range = lowest.as_u128()..=highest.as_u128();
-        let files = shards.flat_map(move |shard| shard.range(range.clone()));
-        files.map(|(&uuid, file)| (Uuid::from_u128(uuid), file))
+        let from = |uuid| self.root.as_ref()?.shard_from(uuid, 0);
+        let shards = successors(from(lowest), move |shard| {
+            from(Uuid::from_u128(shard.last()?.0.as_u128().checked_add(1)?))
+        });
+        let files = shards.flatten().map(|(uuid, file)| (*uuid, file));
+        files.take_while(move |(uuid, _)| *uuid <= highest)
     }
 
     pub(super) fn insert(&mut self, uuid: Uuid, file: Rc<File>) {
-        self.shards.resize(1 << SHARD_BITS, None);
-        let shard = Rc::make_mut(self.shards[shard_of(uuid)].get_or_insert_default());
-        self.len += usize::from(shard.insert(uuid.as_u128(), file).is_none());
+        self.len += usize::from(insert(&mut self.root, (uuid, file), 0));
     }
 
     pub(super) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
-        let place = self.shards.get_mut(shard_of(uuid))?;
-        let shard = Rc::make_mut(place.as_mut()?);
-        let file = shard.remove(&uuid.as_u128())?;
-        if shard.is_empty() {
-            *place = None;
-        }
+        let file = remove(&mut self.root, uuid, 0)?;
         self.len -= 1;
         Some(file)
     }
+}
 
-    /// Fills the nodes of the maps.
-    pub(super) fn pack(&mut self) {
-        for shard in self.shards.iter_mut().flatten().map(Rc::make_mut) {
-            *shard = mem::take(shard).into_iter().collect();
+impl Node {
+    /// Returns the first file from `uuid` on, and the rest of its shard.
+    fn shard_from(&self, uuid: Uuid, depth: u32) -> Option<&[Entry]> {
+        match self {
+            Self::Shard(shard) => {
+                let (Ok(place) | Err(place)) = search(shard, uuid);
+                Some(&shard[place..]).filter(|rest| !rest.is_empty())
+            }
+            Self::Branch(children) => {
+                let (own, later) = children[digit(uuid, depth)..].split_first()?;
+                let found = own.as_ref().and_then(|child| child.shard_from(uuid, depth + 1));
+                found.or_else(|| later.iter().flatten().next()?.shard_from(Uuid::nil(), depth + 1))
+            }
         }
     }
+}
 
-    /// Removes a shard, and returns its files; `None` if there are none left.
-    pub(super) fn pop_shard(&mut self) -> Option<Vec<(Uuid, Rc<File>)>> {
-        let shard = self.shards.iter_mut().find_map(Option::take)?;
-        self.len -= shard.len();
-        Some(shard.iter().map(|(&uuid, file)| (Uuid::from_u128(uuid), Rc::clone(file))).collect())
+/// Returns whether the uuid is new.
+fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
+    let node = Rc::make_mut(node.get_or_insert_with(|| Rc::new(Node::Shard(Vec::new()))));
+    let shard = match node {
+        Node::Branch(children) => {
+            return insert(&mut children[digit(entry.0, depth)], entry, depth + 1);
+        }
+        Node::Shard(shard) => shard,
+    };
+    let place = match search(shard, entry.0) {
+        Ok(place) => {
+            shard[place] = entry;
+            return false;
+        }
+        Err(place) => place,
+    };
+    if shard.len() == shard.capacity() {
+        // Doubling would leave a quarter of all this memory unused.
+        shard.reserve_exact(4 + shard.len() / 8);
     }
+    shard.insert(place, entry);
+    if shard.len() > SHARD_FILES {
+        let mut children = [const { None }; 16];
+        for entry in shard.drain(..) {
+            insert(&mut children[digit(entry.0, depth)], entry, depth + 1);
+        }
+        *node = Node::Branch(children);
+    }
+    true
+}
+
+fn remove(node: &mut Option<Rc<Node>>, uuid: Uuid, depth: u32) -> Option<Rc<File>> {
+    let (file, is_empty) = match Rc::make_mut(node.as_mut()?) {
+        Node::Shard(shard) => (shard.remove(search(shard, uuid).ok()?).1, shard.is_empty()),
+        Node::Branch(children) => {
+            let file = remove(&mut children[digit(uuid, depth)], uuid, depth + 1)?;
+            (file, children.iter().all(Option::is_none))
+        }
+    };
+    node.take_if(|_| is_empty);
+    Some(file)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
     use super::super::content::Content;
     use super::super::name::FileName;
+    use super::super::testing::cases;
     use super::*;
 
     fn file(name: &str) -> Rc<File> {
         Rc::new(File::new(FileName::new(name).unwrap(), Content::default(), 1))
     }
 
-    fn uuid(shard: u128, number: u128) -> Uuid {
-        Uuid::from_u128(shard << 116 | number)
+    fn uuid(number: u128) -> Uuid {
+        Uuid::from_u128(number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
     }
 
     #[test]
-    fn clones_do_not_see_later_writes() {
+    fn clones_do_not_see_later_writes_and_share_the_rest() {
         let mut files = Shards::default();
-        for shard in 0..3 {
-            files.insert(uuid(shard, 1), file("a"));
-        }
+        (0..20_000).for_each(|number| files.insert(uuid(number), file("a")));
         let copy = files.clone();
-        files.get_mut(uuid(0, 1)).unwrap().rename(FileName::new("b").unwrap(), 2);
-        files.remove(uuid(1, 1));
-        files.insert(uuid(2, 2), file("c"));
-        assert_eq!((copy.len(), files.len()), (3, 3));
-        let names: Vec<_> = copy.range(Uuid::nil(), Uuid::max()).map(|(_, f)| &f.name).collect();
-        assert!(names.iter().all(|name| name.as_str() == "a"));
-        // What was not written to is still shared.
-        assert!(Rc::ptr_eq(copy.get(uuid(2, 1)).unwrap(), files.get(uuid(2, 1)).unwrap()));
+        files.get_mut(uuid(0)).unwrap().rename(FileName::new("b").unwrap(), 2);
+        files.remove(uuid(1));
+        files.insert(uuid(20_000), file("c"));
+        assert_eq!((copy.len(), files.len()), (20_000, 20_000));
+        let all = || copy.range(Uuid::nil(), Uuid::max()).map(|(_, file)| file);
+        assert_eq!(all().filter(|file| file.name.as_str() == "a").count(), 20_000);
+        let in_copied_shards = all().filter(|file| Rc::strong_count(file) > 1).count();
+        assert!(in_copied_shards <= 3 * SHARD_FILES, "{in_copied_shards}");
     }
 
-    #[test]
-    fn files_are_in_order_across_shards() {
-        let mut files = Shards::default();
-        let uuids = [uuid(0, 5), uuid(0, 6), uuid(7, 0), uuid(4095, 1)];
-        for uuid in uuids.into_iter().rev() {
-            files.insert(uuid, file("a"));
+    proptest! {
+        #![proptest_config(cases(32))]
+
+        /// The uuids differ in their first digits, in their last ones, or in both.
+        #[test]
+        fn behaves_like_an_ordered_map(
+            changes in prop::collection::vec((0..600_u128, 0..3_usize, 0..4), 0..2000),
+            bounds in (0..600_u128, 0..600_u128, 0..3_usize),
+        ) {
+            let uuid = |number: u128, kind: usize| {
+                [uuid(number), Uuid::from_u128(number), Uuid::from_u128(!number)][kind]
+            };
+            let (mut files, mut model) = (Shards::default(), BTreeSet::new());
+            for (number, kind, action) in changes {
+                let uuid = uuid(number, kind);
+                prop_assert_eq!(files.get(uuid).is_some(), model.contains(&uuid));
+                if action == 0 {
+                    prop_assert_eq!(files.remove(uuid).is_some(), model.remove(&uuid));
+                } else {
+                    files.insert(uuid, file("a"));
+                    model.insert(uuid);
+                }
+            }
+            prop_assert_eq!(files.len(), model.len());
+            let (one, other) = (uuid(bounds.0, bounds.2), uuid(bounds.1, bounds.2));
+            for (from, to) in [(one.min(other), one.max(other)), (Uuid::nil(), Uuid::max())] {
+                let found = files.range(from, to).map(|(uuid, _)| uuid);
+                prop_assert!(found.eq(model.range(from..=to).copied()));
+            }
+            model.into_iter().for_each(|uuid| drop(files.remove(uuid)));
+            prop_assert!(files.root.is_none());
         }
-        let found = |from, to| files.range(from, to).map(|(uuid, _)| uuid).collect::<Vec<_>>();
-        assert_eq!(found(Uuid::nil(), Uuid::max()), uuids);
-        assert_eq!(found(uuids[1], uuids[2]), uuids[1..3]);
-        let walked = std::iter::from_fn(|| files.pop_shard()).flatten();
-        let walked: Vec<_> = walked.map(|(uuid, _)| uuid).collect();
-        assert_eq!(walked, uuids);
     }
 }

@@ -15,13 +15,13 @@ use super::capacity::{Capacity, Usage};
 use super::checksum;
 use super::chunk_cache::{ChunkCache, ChunkStore, LostChunk};
 use super::command::{Command, IdempotencyKey, Request};
-use super::content::{Content, HASH_STEP_BYTES};
+use super::content::{Content, HASH_STEP_BYTES, Piece};
 use super::execute::{Entry, Files, file_name};
 use super::file::{ContentHash, File};
 use super::history::{Change, History};
 use super::idempotency::IdempotencyKeys;
 use super::level::FeatureLevel;
-use super::limits::{HistoryLimits, Limits, MAX_PAGE, MAX_READ, bounded};
+use super::limits::{CHUNK_BYTES, HistoryLimits, Limits, MAX_PAGE, MAX_READ, bounded};
 use super::listing::{Excerpt, Span};
 use super::locks::LockInfo;
 use super::name::FileName;
@@ -30,8 +30,9 @@ use super::query::Query;
 use super::refusal::Refusal;
 use super::reply::{Answer, EncodedReply, PendingUploads, Reply, encode, encode_inline};
 use super::session::Sessions;
-use super::snapshot::{DurableBlocks, FrozenStore, Record, Restore, records};
+use super::snapshot::{DurableBlocks, FrozenStore, ListFormat, Record, Restore, records};
 use super::timestamp::Timestamp;
+use super::tree_hash::TreeHash;
 use super::upload::Uploads;
 use super::versions::{Version, Versions};
 
@@ -198,7 +199,33 @@ impl FileStore {
     /// Returns the store in its current state, for a snapshot, while this one continues. Takes less
     /// than a millisecond for a million files, and shares all content.
     pub fn freeze(&self) -> FrozenStore {
-        FrozenStore::new(self)
+        FrozenStore::new(self, None)
+    }
+
+    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
+    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
+    /// what is in them, and those of the last durable snapshot without what is in them.
+    #[doc(hidden)]
+    pub fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
+        FrozenStore::new(self, Some(ListFormat { length, id }))
+    }
+
+    /// Frees part of a store that is no longer used. Returns whether there is more.
+    #[doc(hidden)]
+    pub fn dismantle(&mut self) -> bool {
+        self.files.catalogue.dismantle()
+    }
+
+    /// Adds a file that claims to have [`CHUNK_BYTES`] in each of these chunks of the chunk store,
+    /// and cannot be read. This is for measuring stores that no disk at hand would hold.
+    #[doc(hidden)]
+    pub fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
+        let mut content = Content::default();
+        for id in chunks {
+            content.restore_stored_piece(Piece::stored(*id, CHUNK_BYTES, 0));
+        }
+        content.set_hash_of_pieces(TreeHash::unknown());
+        self.files.catalogue.insert(uuid, File::new(name, content, self.applied));
     }
 
     /// Evicts some of the small contents that a snapshot holds, now that it [is

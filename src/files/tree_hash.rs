@@ -58,6 +58,11 @@ impl TreeHash {
         self.is_known().then(|| self.start * CHUNK_LEN as u64)
     }
 
+    /// Returns how many bytes were hashed; 0 if it is unknown.
+    pub(super) fn size(&self) -> u64 {
+        self.chunks.saturating_sub(self.start) * CHUNK_LEN as u64 + self.rest.len() as u64
+    }
+
     /// Adds the hash of a part that begins where this one ends.
     pub(super) fn append(&mut self, part: &Self) {
         if !self.is_known() {

@@ -24,7 +24,7 @@ pub(super) struct Upload {
     pub(super) base: Base,
     /// The hash of the content that its own hash continues: that of the base, unless this has
     /// changed.
-    hashed_after: ContentHash,
+    pub(super) hashed_after: ContentHash,
     /// The gapless beginning.
     pub(super) content: Content,
     /// Chunks after a gap, by offset. They do not overlap, and are never evicted, because they are
@@ -162,8 +162,7 @@ impl Upload {
     /// Returns whether it has to be hashed before it is appended to `base`. Without pieces, there
     /// is nothing to hash.
     fn is_unhashed(&self, base: &Content) -> bool {
-        self.content.piece(0).is_some()
-            && (self.hashed_after != base.hash() || !self.content.is_hashed())
+        self.content.has_pieces() && (self.hashed_after != base.hash() || !self.content.is_hashed())
     }
 
     /// Adds a copy of a chunk after a gap. It may stay in memory for long, and a slice would keep

@@ -40,6 +40,7 @@ mod orders;
 mod pauses;
 mod rates;
 mod reads;
+mod size;
 mod snapshots;
 mod support;
 mod turns;

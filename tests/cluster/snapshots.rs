@@ -187,7 +187,7 @@ fn lagging_server_receives_only_missing_chunks() {
         let installs = installed(sandbox);
         let [(server, (sent, all))] = installs[..] else { panic!("{installs:?}") };
         assert_eq!(server, late);
-        assert!(sent < all / 2, "most of the large file was there: {sent} of {all} were sent");
+        assert!(sent < 12, "the 12 chunks of the large file were there: {sent} of {all} were sent");
     });
 }
 

@@ -12,7 +12,9 @@ use jangada_net::{Attachment, Audit, CallError, Consistency, LinkRule, Request};
 use jangada_raft::{
     Change, ChunkId, Configuration, HandoverRefusal, Index, Message, PersistentState,
 };
-use jangada_storage::{ChunkReader, DiskSpeed, MemoryDisk};
+use jangada_storage::{
+    ChunkReader, ChunkWalk, DiskFault, DiskKind, DiskSpeed, MemoryDisk, ServerDisk, is_list,
+};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -451,6 +453,38 @@ fn scrubbing_pauses_even_with_the_shortest_period() {
         server.handle().client().load_bytes("a.txt", "a").await.unwrap();
         compact(&server).await;
         server.clock().sleep(Duration::from_secs(1)).await;
+    });
+}
+
+/// Otherwise it would be found only at the next start, when the lists are no longer in memory.
+#[test]
+fn scrubbing_finds_damage_to_every_list() {
+    with_hub(async |hub| {
+        let identity = Identity { cluster: Uuid::from_u128(7), server: VOTERS[0] };
+        let founding = PersistentState::founding(Configuration::new(VOTERS));
+        let rng = crate::random::seeded_rng(1, &crate::random::RngStream::Client(0));
+        let mut disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
+        let server = start_with(&hub, VOTERS[0], &new_disk(&VOTERS), |it| {
+            (it.storage, it.scrub_period) = (disk.storage().unwrap(), Some(Duration::ZERO));
+        });
+        let other = start(&hub, VOTERS[1], &VOTERS);
+        let client = other.handle().client();
+        for number in 0..40 {
+            client.load_bytes(&format!("{number}"), vec![number; 20_000]).await.unwrap();
+        }
+        client.load_bytes("last", "last").await.unwrap();
+        replacement::until_it_has(&server, "last").await;
+        compact(&other).await;
+        compact(&server).await;
+        disk.inject_fault(DiskFault::Rot, true).unwrap();
+        let storage = disk.storage().unwrap();
+        let damaged_lists = || {
+            let mut walk = ChunkWalk::new(storage.snapshot().unwrap().chunks);
+            let all = std::iter::from_fn(|| walk.next_in(&*storage));
+            all.filter(|id| is_list(id) && storage.is_list_damaged(id)).count()
+        };
+        assert!(damaged_lists() > 10);
+        until(server.clock(), "its lists are sound", async || damaged_lists() == 0).await;
     });
 }
 

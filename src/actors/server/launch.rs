@@ -17,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Renewals, Repairs, Scratch, Server,
+    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Renewals, Repairs, Scratch, Scrub, Server,
     SnapshotPolicy, Snapshots,
 };
 use crate::clock::{Clock, LocalClock};
@@ -89,7 +89,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let machine = StateMachineActor::new(
         id,
         launch.machine,
-        storage.chunks(),
+        &*storage,
         Owner {
             applied: ctx.address().recipient(),
             snapshots: ctx.address().recipient(),
@@ -125,7 +125,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         applying,
         awaited_index: Index(0),
         durable: Durable::default(),
-        repairs: Repairs::new(launch.scrub_period, next_ticket.0),
+        repairs: Repairs::default(),
+        scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
         admin_calls: AdminCalls::default(),
         auditor: Auditor::default(),

@@ -14,6 +14,7 @@ mod orders;
 mod peers;
 mod renewals;
 mod repair;
+mod scrub;
 mod snapshots;
 mod timer;
 
@@ -43,6 +44,7 @@ pub(crate) use links::Links;
 pub(crate) use peers::deliver_rpc;
 use renewals::Renewals;
 use repair::Repairs;
+use scrub::Scrub;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
 
@@ -97,6 +99,7 @@ pub struct Server {
     durable: Durable,
     snapshots: Snapshots,
     repairs: Repairs,
+    scrub: Option<Scrub>,
     disk_space: DiskSpace,
     /// Operators that wait for an answer.
     admin_calls: AdminCalls,

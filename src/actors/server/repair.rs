@@ -11,8 +11,8 @@
 //! a chunk again. A chunk that the newest snapshot does not have is not needed, even if a client
 //! reads it: it is of a deleted file, which the state forgets when it is restored.
 //!
-//! To find damage while the others still have a copy, the server also scrubs: it reads all chunks
-//! once in a given time.
+//! A lost list of chunks is not repaired, because it also said where in the log they are. The
+//! snapshot is replaced at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,13 +20,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_net::Audit;
 use jangada_raft::{ChunkId, Input, RoleKind, ServerId, SnapshotPart, Time};
+use jangada_storage::{is_list, list_id};
 
 use super::{InputData, Server};
 use crate::event::EventKind;
 use crate::snapshot_transfer::BUSY_PATIENCE;
 
-/// The shortest time between two chunks that are scrubbed. Each may take some milliseconds to read.
-const MIN_SCRUB_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for an answer before asking the next server.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long to look for a chunk once a server has answered that it does not have it. The others may
@@ -38,7 +37,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 const MAX_LOST_CHUNKS: usize = 64;
 const MAX_REPAIRED_CHUNKS: usize = 1024;
 
-/// The state of repairs and of scrubbing.
+/// The state of repairs.
 #[derive(Default)]
 pub(super) struct Repairs {
     lost: BTreeMap<ChunkId, LostChunk>,
@@ -47,16 +46,6 @@ pub(super) struct Repairs {
     /// Whether the state machine has stopped because it could not read a chunk. It is restored when
     /// all chunks that something needs are repaired.
     pub(super) state_needs_restore: bool,
-    scrub: Option<Scrub>,
-}
-
-/// Reads the chunks of the latest snapshot in turn.
-struct Scrub {
-    /// The time in which all chunks are read once.
-    period: Duration,
-    /// The number of the next chunk, and when to read it.
-    next: usize,
-    due: Time,
 }
 
 struct LostChunk {
@@ -73,13 +62,6 @@ struct LostChunk {
 }
 
 impl Repairs {
-    /// With a `scrub_period`, all chunks are read once in that time, beginning with number `first`.
-    /// This should be random, or a server that restarts often would never read some chunks.
-    pub(super) fn new(scrub_period: Option<Duration>, first: u64) -> Self {
-        let scrub = |period| Scrub { period, next: first as usize, due: Time::default() };
-        Self { scrub: scrub_period.map(scrub), ..Self::default() }
-    }
-
     /// Forgets what was needed, because the state is being restored: it will miss that again.
     pub(super) fn start_over(&mut self) {
         self.lost.retain(|_, lost| !lost.needed);
@@ -88,26 +70,6 @@ impl Repairs {
 }
 
 impl Server {
-    /// Returns when the next chunk is to be scrubbed, if there is one.
-    pub(super) fn next_scrub(&self) -> Option<Time> {
-        let has_chunks = !self.snapshots.latest_chunks().is_empty();
-        self.repairs.scrub.as_ref().filter(|_| has_chunks).map(|scrub| scrub.due)
-    }
-
-    /// Reads the next chunk to find damage, if it is time.
-    pub(super) fn scrub(&mut self, now: Time) {
-        let Some(scrub) = self.repairs.scrub.as_mut().filter(|scrub| scrub.due <= now) else {
-            return;
-        };
-        let chunks = self.snapshots.latest_chunks();
-        let Some(place) = scrub.next.checked_rem(chunks.len()) else { return };
-        let chunk = chunks[place];
-        scrub.next = place + 1;
-        let interval = scrub.period / u32::try_from(chunks.len()).unwrap_or(u32::MAX);
-        scrub.due = now + interval.max(MIN_SCRUB_INTERVAL);
-        self.start_repair(chunk, false);
-    }
-
     /// Starts to repair a chunk that something needs.
     pub(super) fn repair(&mut self, chunk: ChunkId) {
         self.start_repair(chunk, true);
@@ -118,7 +80,7 @@ impl Server {
     pub(super) fn repair_state(&mut self, chunk: ChunkId) {
         self.snapshots.suspend();
         self.repairs.state_needs_restore = true;
-        match self.snapshots.needs(&chunk) {
+        match self.snapshots.needs(&chunk, &*self.storage) {
             true => self.repair(chunk),
             false => self.give_up(chunk, false),
         }
@@ -126,7 +88,7 @@ impl Server {
     }
 
     /// Starts to repair a chunk if it cannot be read.
-    fn start_repair(&mut self, chunk: ChunkId, needed: bool) {
+    pub(super) fn start_repair(&mut self, chunk: ChunkId, needed: bool) {
         if self.snapshots.is_being_replaced() {
             return;
         }
@@ -138,7 +100,7 @@ impl Server {
         if self.storage.chunk(&chunk).is_some() {
             return;
         }
-        if !self.can_repair(&chunk) {
+        if is_list(&chunk) || !self.can_repair(&chunk) {
             return self.give_up(chunk, needed);
         }
         let now = self.clock.now();
@@ -167,12 +129,13 @@ impl Server {
         self.repairs.lost.remove(&chunk);
         let error = self.storage.chunk_error(chunk);
         // There may be a newer snapshot by now, without it.
-        if !needed || !self.snapshots.needs(&chunk) {
+        if !needed || !self.snapshots.needs(&chunk, &*self.storage) {
             log::info!("{}: {error}. Nothing needs it now, but it cannot be repaired", self.id);
             self.restore_if_repaired();
         } else if self.can_repair(&chunk) {
             let id = self.id;
-            log::warn!("{id}: {error}. No other server has it, so {id} gets another snapshot");
+            let why = if is_list(&chunk) { "It lists others" } else { "No other server has it" };
+            log::warn!("{id}: {error}. {why}, so {id} gets another snapshot");
             self.repairs.lost.clear();
             self.replace_snapshot(chunk);
         } else {
@@ -279,6 +242,12 @@ impl Server {
     /// Writes a chunk that another server has sent: one that the disk has lost, or one of the
     /// snapshot that is to replace the latest one.
     pub(super) fn receive_lost_chunk(&mut self, from: ServerId, bytes: Bytes) {
+        // The message does not say which it is.
+        let list = (bytes.len().is_multiple_of(32) && self.snapshots.is_being_replaced())
+            .then(|| SnapshotPart::Chunk(list_id(&bytes)));
+        if let Some(list) = list.filter(|list| self.snapshots.has_requested(list)) {
+            return self.receive_replacement_part(list, &bytes);
+        }
         let chunk = ChunkId(blake3::hash(&bytes).into());
         if self.repairs.lost.remove(&chunk).is_none() {
             return self.receive_replacement_part(SnapshotPart::Chunk(chunk), &bytes);

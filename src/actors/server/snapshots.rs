@@ -1,8 +1,8 @@
 //! Snapshots: taken from the state machine, sent to followers, fetched from the leader, restored.
 //!
 //! Everything is done chunk by chunk, with one message for each, so that other work gets its turn
-//! in between: large contents delay neither heartbeats nor writes. Only the list of chunks is saved
-//! in one step.
+//! in between: large contents delay neither heartbeats nor writes. What is saved in one step is the
+//! top of a tree of lists, which is short however large the file store is.
 //!
 //! A small state is saved sooner, because its log would otherwise take many times its memory. An
 //! idle server takes a snapshot, too: otherwise the latest writes would stay in memory, and each
@@ -20,11 +20,12 @@ mod take;
 mod transfer;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
-use jangada_raft::{ChunkId, Index, Input, Position, ServerId, Time};
-use jangada_storage::{ChunkWrite, Snapshot, StorageError, WriteId};
+use jangada_raft::{ChunkId, Index, Input, Position, ServerId, SnapshotPart, Time};
+use jangada_storage::{ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, WriteId, is_list};
 
 pub use policy::SnapshotPolicy;
 use replacement::Replacement;
@@ -89,8 +90,9 @@ pub(super) struct Snapshots {
 struct BuildState {
     /// The last entry that it covers; `None` until the state machine has begun.
     index: Option<Index>,
+    /// The chunks and lists so far that are in no list.
     chunks: Vec<ChunkId>,
-    /// Whether a chunk was requested and has not come yet.
+    /// Whether chunks were requested and have not come yet.
     awaits_chunk: bool,
     /// Whether the last chunk has come.
     complete: bool,
@@ -108,29 +110,32 @@ struct SaveState {
 /// Chunks that were written and are not durable yet, with their sizes and the times of writing.
 /// They are not kept by snapshot: a new one may use chunks that were written for an aborted one.
 #[derive(Default)]
-struct Unsynced(VecDeque<(ChunkWrite, usize, Time)>);
+struct Unsynced {
+    chunks: VecDeque<(ChunkWrite, usize, Time)>,
+    bytes: usize,
+}
 
 impl Unsynced {
     fn put(&mut self, write: ChunkWrite, bytes: usize, now: Time) {
-        self.0.push_back((write, bytes, now));
+        self.chunks.push_back((write, bytes, now));
+        self.bytes += bytes;
     }
 
     /// Returns the bytes that are not durable yet, given that all chunks up to `durable` are.
     fn pending_bytes(&mut self, durable: ChunkWrite) -> usize {
-        while self.0.front().is_some_and(|(write, ..)| *write <= durable) {
-            self.0.pop_front();
-        }
-        self.0.iter().map(|(_, bytes, _)| bytes).sum()
+        let synced = self.chunks.partition_point(|(write, ..)| *write <= durable);
+        self.bytes -= self.chunks.drain(..synced).map(|(_, bytes, _)| bytes).sum::<usize>();
+        self.bytes
     }
 
     /// Whether every chunk is durable, given that all up to `durable` are.
     fn is_durable(&self, durable: ChunkWrite) -> bool {
-        self.0.back().is_none_or(|(write, ..)| *write <= durable)
+        self.chunks.back().is_none_or(|(write, ..)| *write <= durable)
     }
 
     /// Whether the oldest chunk has waited longer than it would for a disk with free space.
     fn is_stalled(&self, now: Time) -> bool {
-        self.0.front().is_some_and(|(.., put)| now.since(*put) >= DISK_FULL_AFTER)
+        self.chunks.front().is_some_and(|(.., put)| now.since(*put) >= DISK_FULL_AFTER)
     }
 }
 
@@ -149,8 +154,9 @@ impl Snapshots {
         Self { policy, latest, ..Self::default() }
     }
 
-    pub(super) fn latest_chunks(&self) -> &[ChunkId] {
-        self.latest.as_ref().map_or(&[], |snapshot| &snapshot.chunks)
+    /// Returns what the latest snapshot names, unless that is nothing.
+    pub(super) fn latest_chunks(&self) -> Option<&[ChunkId]> {
+        self.latest.as_ref().map(|snapshot| &*snapshot.chunks).filter(|chunks| !chunks.is_empty())
     }
 
     /// The snapshot that the state would be restored from. The log before one that is being saved
@@ -160,8 +166,13 @@ impl Snapshots {
     }
 
     /// Whether the state cannot be restored without this chunk, or not at all.
-    pub(super) fn needs(&self, chunk: &ChunkId) -> bool {
-        self.newest().is_none_or(|snapshot| snapshot.chunks.contains(chunk))
+    pub(super) fn needs(&self, chunk: &ChunkId, storage: &dyn Storage) -> bool {
+        self.newest().is_none_or(|snapshot| may_contain(snapshot, chunk, storage))
+    }
+
+    /// Whether this part of another server's snapshot is awaited.
+    pub(super) fn has_requested(&self, part: &SnapshotPart) -> bool {
+        self.fetching.as_ref().is_some_and(|it| it.fetch.has_requested(part))
     }
 
     /// This chunk was put beside all snapshots, to be durable before the next is saved.
@@ -189,10 +200,10 @@ impl Snapshots {
             Some(it) if it.source.is_none() && it.fetch.last_included() == last_included => {
                 it.offered = true;
             }
-            other => {
+            _ => {
                 self.taking = None;
-                let fetch = SnapshotDownload::new(last_included);
-                *other = Some(FetchState { fetch, source: None, offered: true });
+                let fetch = SnapshotDownload::new(last_included, self.lost_chunk());
+                self.fetching = Some(FetchState { fetch, source: None, offered: true });
             }
         }
     }
@@ -265,6 +276,13 @@ impl Snapshots {
     }
 }
 
+/// Whether a snapshot has this chunk, or a list that cannot be read. This visits all its chunks, and
+/// is only asked about one that the disk has lost.
+fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> bool {
+    let mut walk = ChunkWalk::new(Arc::clone(&snapshot.chunks));
+    std::iter::from_fn(|| walk.next_leaf(storage)).any(|id| id == *chunk || is_list(&id))
+}
+
 impl Server {
     /// Advances whatever is being done about snapshots, now that the disk may have made progress.
     pub(super) fn poll_snapshots(&mut self, now: Time) {
@@ -309,31 +327,8 @@ impl Server {
                     taking.index = index;
                 }
             }
-            SnapshotReply::Preparing => {
-                if let Some(taking) = self.snapshots.awaiting() {
-                    taking.awaits_chunk = false;
-                }
-            }
-            SnapshotReply::Chunk(chunk) => {
-                let Some(taking) = self.snapshots.awaiting() else { return };
-                taking.awaits_chunk = false;
-                let Some((id, bytes)) = chunk else {
-                    taking.complete = true;
-                    return;
-                };
-                taking.chunks.push(id);
-                if let Some(bytes) = bytes {
-                    let size = bytes.len();
-                    self.snapshots.state_bytes += size as u64;
-                    let write = self.storage.put_chunk(id, bytes);
-                    self.snapshots.unsynced.put(write, size, self.clock.now());
-                    self.needs_sync = true;
-                } else if !self.storage.has_chunk(&id) {
-                    self.snapshots.taking = None;
-                    self.repair(id);
-                }
-            }
-            SnapshotReply::WantsChunk(number) => self.feed_chunk(number),
+            SnapshotReply::Chunks { chunks, is_complete } => self.add_chunks(chunks, is_complete),
+            SnapshotReply::WantsChunk(index, id) => self.feed_chunk(index, id),
             SnapshotReply::Restored(index) => {
                 // Another snapshot may be being restored by now.
                 let done = |it: &mut Snapshot| it.meta.last_included.index == index;

@@ -17,7 +17,7 @@ use actix::prelude::{Actor, ActorContext, Context, Handler, MessageResult, Recip
 use bytes::Bytes;
 use jangada_net::Request;
 use jangada_raft::{ChunkId, Index, ServerId, Time};
-use jangada_storage::ChunkReader;
+use jangada_storage::{ChunkReader, ChunkWalk, Storage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -72,9 +72,11 @@ pub struct StateMachineActor {
     /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
     /// restored.
     restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
-    /// The chunks of that snapshot, and how many of them were fed or skipped.
-    chunks: Arc<[ChunkId]>,
-    restored_chunks: usize,
+    /// The chunk of that snapshot that is to be fed or skipped next, and those after it.
+    next_chunk: Option<ChunkId>,
+    later_chunks: ChunkWalk,
+    /// If the storage knows lists of chunks: their length, and where to read them.
+    lists: Option<(usize, Box<dyn ChunkReader>)>,
     /// When restoring last paused for other work.
     last_yield: Instant,
     /// Whether the state machine has read from the disk since the clock was last looked at.
@@ -122,14 +124,14 @@ impl StateMachineActor {
     pub(crate) fn new(
         id: ServerId,
         mut machine: Box<dyn StateMachine>,
-        chunks: Option<Box<dyn ChunkReader>>,
+        storage: &dyn Storage,
         server: Owner,
         shared: SharedStatus,
         recorder: Recorder,
         apply_delay: Option<Duration>,
     ) -> Self {
         let (lost, has_read) = (Rc::<Cell<_>>::default(), Rc::<Cell<_>>::default());
-        if let Some(chunks) = chunks {
+        if let Some(chunks) = storage.chunks() {
             let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
             machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
         }
@@ -157,8 +159,9 @@ impl StateMachineActor {
             lost,
             lost_at: Index(0),
             restoring: None,
-            chunks: Arc::default(),
-            restored_chunks: 0,
+            next_chunk: None,
+            later_chunks: ChunkWalk::default(),
+            lists: storage.list_length().zip(storage.chunks()),
             last_yield: Instant::now(),
             has_read,
             measured: 0,

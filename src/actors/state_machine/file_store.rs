@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_files::{Answer, ChunkStore, ContentHash, FileName, FileStore, RestoreError};
 use jangada_raft::{ChunkId, Index, Payload, Time};
-use jangada_storage::{ChunkReader, Snapshot, Storage, StorageError};
+use jangada_storage::{ChunkReader, ChunkWalk, Snapshot, Storage, StorageError, list_id};
 
 use super::chunk_reader::TrackingChunkReader;
 use super::{StateMachine, StateRestorer, StateSnapshot};
@@ -64,6 +64,14 @@ impl StateMachine for FileStore {
 
     fn snapshot(&self) -> Option<Box<dyn StateSnapshot>> {
         Some(Box::new(FileStore::freeze(self)))
+    }
+
+    fn snapshot_with_lists(&self, length: usize) -> Option<Box<dyn StateSnapshot>> {
+        Some(Box::new(self.freeze_with_lists(length, |list| ContentHash(list_id(list).0))))
+    }
+
+    fn dismantle(&mut self) -> bool {
+        FileStore::dismantle(self)
     }
 
     fn release(&mut self) -> bool {
@@ -165,7 +173,8 @@ pub fn recover_files(
     }
     let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
     let (mut restore, mut skipped) = (FileStore::restore(&store), None);
-    for id in &*chunks {
+    let mut walk = ChunkWalk::new(chunks);
+    while let Some(id) = &walk.next_leaf(storage) {
         let hash = ContentHash(id.0);
         if restore.skip(hash).map_err(invalid)? {
             continue;

@@ -144,6 +144,19 @@ pub trait StateMachine: 'static {
         None
     }
 
+    /// Like [`snapshot`](Self::snapshot), for a storage that knows lists of chunks. They should
+    /// have this many IDs on average.
+    #[doc(hidden)]
+    fn snapshot_with_lists(&self, _length: usize) -> Option<Box<dyn StateSnapshot>> {
+        self.snapshot()
+    }
+
+    /// Frees part of a state that has been replaced, and returns whether there is more.
+    #[doc(hidden)]
+    fn dismantle(&mut self) -> bool {
+        false
+    }
+
     /// Does part of the work that follows when a snapshot is durable, such as dropping from memory
     /// what can be read from its chunks, and returns whether there is more. It is called
     /// repeatedly, as [`prepare`](Self::prepare) is, and completed before the next snapshot is
@@ -241,6 +254,10 @@ pub trait StateRestorer {
 
 /// Takes a snapshot of a state machine, if it can be restored from one. Otherwise no server could
 /// start again once its log is compacted.
-pub(crate) fn restorable_snapshot(machine: &dyn StateMachine) -> Option<Box<dyn StateSnapshot>> {
-    machine.restore().and_then(|_| machine.snapshot())
+pub(crate) fn restorable_snapshot(
+    machine: &dyn StateMachine,
+    list_length: Option<usize>,
+) -> Option<Box<dyn StateSnapshot>> {
+    machine.restore()?;
+    list_length.map_or_else(|| machine.snapshot(), |length| machine.snapshot_with_lists(length))
 }

@@ -224,7 +224,7 @@ impl Supervisor {
 
     fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
         for server in self.resolve_awake(servers)? {
-            if restorable_snapshot(&*(self.options.machine)()).is_none() {
+            if restorable_snapshot(&*(self.options.machine)(), None).is_none() {
                 return Err(OrderError::NoSnapshots);
             }
             server.address.do_send(TakeSnapshot);

@@ -57,10 +57,10 @@ impl Joining {
                 continue;
             };
             if !fits && self.hash.is_known() {
-                self.hash.update(&cache.bytes_to_hash(piece));
+                self.hash.update(&cache.bytes_to_hash(&piece));
                 work += piece.len();
             }
-            self.content.share_piece(Rc::clone(piece));
+            self.content.share_piece(piece);
             (self.added, work) = (self.added + 1, work + PIECE_COST);
         }
         !self.parts.is_empty()

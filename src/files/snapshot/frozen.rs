@@ -1,5 +1,6 @@
 //! A store that no longer changes, and is handed out chunk by chunk.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::iter;
@@ -11,22 +12,31 @@ use jangada_museum::{Bug, enabled};
 use uuid::Uuid;
 
 use super::super::access_keys::AccessKey;
+use super::super::checksum;
 use super::super::chunk_cache::{ChunkCache, DurableBlock};
 use super::super::content::{Content, Piece};
 use super::super::execute::Files;
 use super::super::file::{ContentHash, File};
 use super::super::idempotency::IdempotencyKeys;
 use super::super::level::FeatureLevel;
+use super::super::limits::CHUNK_BYTES;
 use super::super::locks::Lock;
 use super::super::multipart::{OpenMultipart, Part};
+use super::super::pieces::{RUN_PIECES, Run};
 use super::super::session::Sessions;
 use super::super::store::FileStore;
 use super::super::upload::{Base, Upload, Uploads};
-use super::order::FilesInOrder;
+use super::layout::{Contents, Group, Layout};
+use super::order::{FilesInOrder, Key};
+use super::parts::{Item, PartBlock, PartBlocks, PartKey};
 use super::record::{
-    ContentSummary, LIST_PIECES, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, add_piece_hash,
-    counts_of, durable_block, is_block_boundary,
+    ContentSummary, LIST_LENGTH, MAGIC, MAX_CHUNK, PieceHashes, PieceSummary, Record, TREE_VERSION,
+    Totals, counts_of, durable_block, ends_block, is_block_boundary,
 };
+use super::tree::{ListFormat, Subtree, Tree};
+
+/// A chunk, and its bytes unless the chunk store has them.
+type Chunk = (ContentHash, Option<Bytes>);
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
 /// content with the live store, and releases what it has handed out.
@@ -40,7 +50,7 @@ pub struct FrozenStore {
     uploads: Uploads,
     keys: IdempotencyKeys,
     locks: VecDeque<Lock>,
-    multiparts: VecDeque<(Uuid, Rc<OpenMultipart>)>,
+    multiparts: VecDeque<Item>,
     /// The access keys, each with its place among them.
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
     /// The version of the format.
@@ -49,16 +59,21 @@ pub struct FrozenStore {
     level: Option<Record<'static>>,
     /// The record of the limits, at the levels at which they can change.
     capacity: Option<Record<'static>>,
-    /// How many records of the first session, client or upload in parts were written: one for
-    /// itself, then one for each of its answers or parts.
+    /// How many records of the first session, or else of the first client, were written: one for
+    /// itself, then one for each of its answers.
     records_written: usize,
     /// What the last block describes that has pieces to be handed out.
     pending: VecDeque<PieceSource>,
-    /// How many pieces of the first of them were handed out, and how many full lists of its pieces.
+    /// How many pieces of the first of them were handed out, and the run that has begun, with its end.
     pieces_sent: usize,
-    lists_sent: usize,
+    run: Option<(Rc<Run>, usize)>,
     /// The checksum of the hashes of all pieces that were handed out.
-    piece_hashes: u64,
+    piece_hashes: PieceHashes,
+    /// How many IDs a list has on average, which also determines the size of blocks of files.
+    list_length: usize,
+    lists: Option<Lists>,
+    /// The runs whose pieces were handed out.
+    sent_runs: Vec<(Weak<Run>, Option<Subtree>)>,
     /// The pieces that were handed out with their bytes, except for those after a gap.
     sent_pieces: Vec<Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
@@ -68,6 +83,28 @@ pub struct FrozenStore {
     cache: ChunkCache,
     /// What the end says; `None` once that was handed out.
     totals: Option<Totals>,
+}
+
+/// What a snapshot with lists has besides.
+#[derive(Debug)]
+struct Lists {
+    tree: Tree,
+    /// The subtree that has begun, other than a run.
+    open: Option<OpenSubtree>,
+    /// The blocks of parts in the previous snapshot.
+    previous_parts: PartBlocks,
+    /// What this one consists of, so far.
+    contents: Contents,
+    /// Where the next snapshot finds that, and how many changes this one includes.
+    layout: (Layout, u64),
+}
+
+#[derive(Debug)]
+enum OpenSubtree {
+    /// A group with these files so far, and whether it ends with the last block.
+    Files(Vec<Key>, bool),
+    /// A block of parts, if it can be reused.
+    Parts(Option<(PartKey, Vec<Weak<dyn Any>>)>),
 }
 
 #[derive(Debug)]
@@ -80,10 +117,8 @@ enum PieceSource {
 #[derive(Default)]
 struct BlockBuilder {
     bytes: Vec<u8>,
-    /// How many files it describes, and the log index of their last change.
-    files: (usize, u64),
-    /// The last of them.
-    last_file: Option<Uuid>,
+    /// The files that it describes.
+    files: Vec<Key>,
 }
 
 /// The blocks of files in a durable snapshot that the live store has yet to evict.
@@ -98,24 +133,14 @@ impl PieceSource {
         }
     }
 
-    /// Returns the block with the full list of this number.
-    fn full_list(&self, number: usize) -> Option<Vec<u8>> {
-        let first = number * LIST_PIECES;
-        self.content().piece(first + LIST_PIECES - 1)?;
-        let list = PieceSummary::list(self.content().pieces_from(first).take(LIST_PIECES));
-        let mut block = BlockBuilder::default();
-        block.push(&[Record::Pieces { list: &list, hash: &[] }]);
-        Some(block.bytes)
-    }
-
     /// Returns the piece with this number, and whether it is after a gap.
-    fn get(&self, number: usize) -> Option<(&Rc<Piece>, bool)> {
+    fn get(&self, number: usize) -> Option<(Rc<Piece>, bool)> {
         if let Some(piece) = self.content().piece(number) {
             return Some((piece, false));
         }
         let Self::Upload(upload) = self else { return None };
         let (pieces, ..) = upload.content.frozen();
-        upload.ahead.values().nth(number - pieces as usize).map(|piece| (piece, true))
+        upload.ahead.values().nth(number - pieces as usize).map(|piece| (Rc::clone(piece), true))
     }
 }
 
@@ -135,13 +160,35 @@ impl BlockBuilder {
         fits
     }
 
+    /// Adds the records of an upload in parts, or of one of its parts, if there is space.
+    fn push_item(&mut self, item: &Item) -> bool {
+        match *item {
+            Item::Upload(id, ref upload) => {
+                let (name, attributes) = (upload.name.clone(), (*upload.attributes).clone().into());
+                let OpenMultipart { began, touched, .. } = **upload;
+                self.push(&[Record::Multipart { id, name, attributes, began, touched }])
+            }
+            Item::Part(upload, ref part) => {
+                let (info, content) = (part.info.clone(), ContentSummary::of(&part.content, &[]));
+                let (hash, list) = (part.content.hash_of_pieces(), last_list(&part.content));
+                let (at, hash) = (hash.offset(), hash.to_bytes());
+                let records = [
+                    Record::Part { upload, info, at, hash: &hash, content },
+                    Record::Pieces { list: &list, hash: &[] },
+                ];
+                self.push(&records[..1 + usize::from(part.info.size > 0)])
+            }
+        }
+    }
+
     fn ends_at(&self, id: (u64, u64)) -> bool {
         is_block_boundary(self.bytes.len(), id)
     }
 }
 
 impl FrozenStore {
-    pub(in super::super) fn new(store: &FileStore) -> Self {
+    /// Freezes a store, for a chunk store that may know lists.
+    pub(in super::super) fn new(store: &FileStore, format: Option<ListFormat>) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, locks, cache, .. } = files;
         let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());
@@ -151,21 +198,34 @@ impl FrozenStore {
         if enabled(Bug::SnapshotWithoutUploads) {
             uploads = Uploads::default();
         }
+        let version = store.level.snapshot_format();
+        let (mut lists, mut previous) = (None, None);
+        if let Some(format) = format.filter(|it| version >= TREE_VERSION && needs_lists(store, it))
+        {
+            let (changes, last) = catalogue.layout.begin(version);
+            let mut previous_parts = PartBlocks::new();
+            if let Some((Contents { groups, parts, .. }, changes)) = last {
+                (previous, previous_parts) = (Some((groups, changes)), parts);
+            }
+            let contents = Contents { version, ..Contents::default() };
+            let (tree, layout) = (Tree::new(format), (catalogue.layout.clone(), changes));
+            lists = Some(Lists { tree, open: None, previous_parts, contents, layout });
+        }
         Self {
             totals: Some(Totals::of(store, &uploads, &sessions)),
             has_begun: false,
-            files: FilesInOrder::new(catalogue.files().clone()),
+            files: FilesInOrder::new(catalogue.files().clone(), previous),
             sessions,
             uploads,
             keys: keys.clone(),
             locks: locks.iter().copied().collect(),
-            multiparts: files.multiparts.iter().map(|(id, it)| (id, Rc::clone(it))).collect(),
+            multiparts: Item::all(&files.multiparts),
             access_keys: (0..).zip(files.access_keys.iter().cloned()).collect(),
             capacity: (store.level >= FeatureLevel::ATTRIBUTES).then(|| Record::Capacity {
                 capacity: files.limits.capacity(),
                 counts: counts_of(store),
             }),
-            version: store.level.snapshot_format(),
+            version,
             level: (store.level > FeatureLevel::FIRST).then(|| Record::Level {
                 level: store.level,
                 locks: locks.len() as u64,
@@ -174,8 +234,11 @@ impl FrozenStore {
             records_written: 0,
             pending: VecDeque::new(),
             pieces_sent: 0,
-            lists_sent: 0,
-            piece_hashes: 0,
+            run: None,
+            piece_hashes: PieceHashes::default(),
+            list_length: format.map_or(LIST_LENGTH, |format| format.length),
+            lists,
+            sent_runs: Vec::new(),
             sent_pieces: Vec::new(),
             sent_blocks: Vec::new(),
             durable_blocks: Rc::clone(durable_blocks),
@@ -194,13 +257,31 @@ impl FrozenStore {
     /// done so. Content that was [evicted](Self::mark_durable) comes without its bytes: the chunk
     /// store has them.
     pub fn next_chunk(&mut self) -> Option<(ContentHash, Option<Bytes>)> {
-        if let Some(piece) = self.next_piece() {
-            return Some(piece);
+        loop {
+            if let Some((id, list)) = self.lists.as_mut().and_then(|it| it.tree.next_list()) {
+                return Some((id, Some(list)));
+            }
+            if self.end_subtree() {
+                continue;
+            }
+            let chunk = match self.pending.is_empty() {
+                true => Some(self.next_block()?),
+                false => self.next_piece(),
+            };
+            let Some((id, bytes)) = chunk else { continue };
+            if let Some(lists) = &mut self.lists {
+                lists.tree.add(id);
+            }
+            return Some((id, bytes));
         }
+    }
+
+    /// Returns the next block, or a subtree that begins with it; `None` after the last.
+    fn next_block(&mut self) -> Option<Chunk> {
         let mut block = BlockBuilder::default();
         if !mem::replace(&mut self.has_begun, true) {
             block.push(&[Record::Header { magic: MAGIC, version: self.version }]);
-        } else if let Some(known) = self.reuse_block() {
+        } else if let Some(known) = self.reuse_group().or_else(|| self.reuse_block()) {
             return Some((known, None));
         }
         let sections = [
@@ -209,8 +290,6 @@ impl FrozenStore {
             Self::write_uploads,
             Self::write_clients,
             Self::write_locks,
-            Self::write_multiparts,
-            Self::write_access_keys,
         ];
         for write in sections {
             if block.bytes.is_empty() {
@@ -218,15 +297,25 @@ impl FrozenStore {
             }
         }
         if block.bytes.is_empty() {
-            let (checksum, totals) = (self.piece_hashes, self.totals.take()?);
+            if let Some(known) = self.reuse_parts() {
+                return Some((known, None));
+            }
+            self.write_multiparts(&mut block);
+        }
+        if block.bytes.is_empty() {
+            self.write_access_keys(&mut block);
+        }
+        if block.bytes.is_empty() {
+            let (checksum, totals) = (self.piece_hashes.checksum, self.totals.take()?);
             block.push(self.level.as_slice());
             block.push(self.capacity.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
-        let BlockBuilder { bytes, files, last_file } = block;
+        let BlockBuilder { bytes, files } = block;
         let id = blake3::hash(&bytes).into();
-        if let Some(last) = last_file {
-            self.sent_blocks.push(durable_block(id, &bytes, files, last));
+        if let Some(&(last_change, last)) = files.last() {
+            let described = (files.len(), last_change);
+            self.sent_blocks.push(durable_block((id, &bytes), described, last, self.version));
         }
         Some((id, Some(bytes.into())))
     }
@@ -240,55 +329,163 @@ impl FrozenStore {
             self.sent_pieces.iter().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
+            for (run, subtree) in self.sent_runs {
+                let Some(run) = run.upgrade() else { continue };
+                run.shrink();
+                run.subtree.set(subtree);
+            }
+            if let Some(Lists { contents, layout: (layout, changes), .. }) = self.lists {
+                layout.set(contents, changes);
+            }
         }
     }
 
-    fn next_piece(&mut self) -> Option<(ContentHash, Option<Bytes>)> {
-        loop {
-            let source = self.pending.front()?;
-            if self.pieces_sent == self.lists_sent * LIST_PIECES
-                && let Some(list) = source.full_list(self.lists_sent)
-            {
-                self.lists_sent += 1;
-                return Some((blake3::hash(&list).into(), Some(list.into())));
-            }
-            if let Some((piece, ahead)) = source.get(self.pieces_sent) {
-                self.pieces_sent += 1;
-                self.piece_hashes = add_piece_hash(self.piece_hashes, &piece.hash());
-                let bytes = piece.bytes();
-                if bytes.is_some() && !ahead {
-                    self.sent_pieces.push(Rc::downgrade(piece));
+    /// Returns the next chunk of the first content that is pending: a piece, the block that describes
+    /// a run, or the subtree of a whole run. `None` if that content has no more.
+    fn next_piece(&mut self) -> Option<Chunk> {
+        let source = self.pending.front()?;
+        if self.run.is_none()
+            && let Some(run) = source.content().run(self.pieces_sent / RUN_PIECES)
+        {
+            if let Some(lists) = &mut self.lists {
+                if let Some(Subtree { id, pieces }) = run.subtree.get() {
+                    self.pieces_sent += RUN_PIECES;
+                    self.piece_hashes.extend(pieces);
+                    return Some((id, None));
                 }
-                return Some((piece.hash(), bytes));
+                lists.tree.begin(self.piece_hashes);
             }
-            self.pending.pop_front();
-            (self.pieces_sent, self.lists_sent) = (0, 0);
+            self.run = Some((Rc::clone(run), self.pieces_sent + RUN_PIECES));
+            let pieces = source.content().pieces_from(self.pieces_sent).take(RUN_PIECES);
+            let mut block = BlockBuilder::default();
+            block.push(&[Record::Pieces { list: &PieceSummary::list(pieces), hash: &[] }]);
+            return Some((blake3::hash(&block.bytes).into(), Some(block.bytes.into())));
         }
+        let Some((piece, ahead)) = source.get(self.pieces_sent) else {
+            self.pending.pop_front();
+            self.pieces_sent = 0;
+            return None;
+        };
+        self.pieces_sent += 1;
+        self.piece_hashes.add(&piece.hash(), self.version);
+        let bytes = piece.bytes();
+        if bytes.is_some() && !ahead {
+            self.sent_pieces.push(Rc::downgrade(&piece));
+        }
+        Some((piece.hash(), bytes))
+    }
+
+    /// Ends a run, a group or a block of parts of which all was handed out. Returns whether there
+    /// was one.
+    fn end_subtree(&mut self) -> bool {
+        if let Some((run, _)) = self.run.take_if(|(_, end)| *end == self.pieces_sent) {
+            let subtree = self.lists.as_mut().map(|lists| lists.tree.end(self.piece_hashes));
+            self.sent_runs.push((Rc::downgrade(&run), subtree));
+            return true;
+        }
+        let Some(lists) = self.lists.as_mut().filter(|_| self.pending.is_empty()) else {
+            return false;
+        };
+        let Some(open) = lists.open.take_if(|open| match open {
+            OpenSubtree::Files(_, is_complete) => *is_complete || self.files.peek(0).is_none(),
+            OpenSubtree::Parts(_) => true,
+        }) else {
+            return false;
+        };
+        let (subtree, contents) = (lists.tree.end(self.piece_hashes), &mut lists.contents);
+        match open {
+            OpenSubtree::Files(keys, is_complete) => {
+                let files = keys.iter().map(|(_, uuid)| *uuid).collect();
+                let last = *keys.last().expect("invariant: a group begins with a block");
+                let subtree = is_complete.then_some(subtree);
+                contents.groups.push(Rc::new(Group { files, last, subtree }));
+            }
+            OpenSubtree::Parts(Some((first, items))) => {
+                contents.parts.insert(first, Rc::new(PartBlock { items, subtree }));
+            }
+            OpenSubtree::Parts(None) => {}
+        }
+        true
+    }
+
+    /// Adds the files of the next block to their group, once their pieces are pending. The more it
+    /// takes to visit these, the more likely the group ends there, if the block ends regardless of
+    /// what follows.
+    fn add_to_group(&mut self, block: &[Key], may_end: bool) {
+        let (Some(lists), Some((_, last))) = (&mut self.lists, block.last()) else { return };
+        if lists.open.is_none() {
+            lists.tree.begin(self.piece_hashes);
+        }
+        let open = lists.open.get_or_insert_with(|| OpenSubtree::Files(Vec::new(), false));
+        let OpenSubtree::Files(files, is_complete) = open else { return };
+        files.extend(block);
+        let pieces = self.pending.iter().map(|source| source.content().frozen().0 as usize);
+        let visits =
+            block.len() + pieces.map(|it| it / RUN_PIECES + it % RUN_PIECES).sum::<usize>();
+        let (average, (high, low)) = (2 + self.list_length.pow(2) / 8, last.as_u64_pair());
+        let draw = checksum::of_words(&[low, high, 1]) % average as u64;
+        *is_complete = may_end && draw < visits as u64;
+    }
+
+    /// Skips the next files if they are a group of the previous snapshot, and returns its ID.
+    fn reuse_group(&mut self) -> Option<ContentHash> {
+        let lists = self.lists.as_mut().filter(|lists| lists.open.is_none())?;
+        let group = self.files.skip_group()?;
+        let Subtree { id, pieces } = group.subtree?;
+        lists.contents.groups.push(group);
+        self.piece_hashes.extend(pieces);
+        Some(id)
+    }
+
+    /// Skips the next uploads and parts if they are a block of the previous snapshot, and returns
+    /// the ID of its subtree.
+    fn reuse_parts(&mut self) -> Option<ContentHash> {
+        let (lists, first) = (self.lists.as_mut()?, self.multiparts.front()?.key());
+        let block =
+            lists.previous_parts.remove(&first).filter(|it| it.describes(&self.multiparts))?;
+        let Subtree { id, pieces } = block.subtree;
+        self.multiparts.drain(..block.items.len());
+        lists.contents.parts.insert(first, block);
+        self.piece_hashes.extend(pieces);
+        Some(id)
     }
 
     /// Skips the next files if they are exactly one block that the chunk store has, and returns its
-    /// ID.
+    /// ID. The larger blocks of an earlier format stay until one of their files changes: writing all
+    /// again would take as much time and space as the store has.
     fn reuse_block(&mut self) -> Option<ContentHash> {
         let (_, first) = self.files.peek(0)?;
-        let block = Rc::clone(first.content().block().filter(|block| block.is_complete)?);
+        let block = Rc::clone(first.content().block()?);
         let is_as_described = |file: &File| {
             let described = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
             described && file.index() <= block.last_change
         };
-        let mut pending = Vec::new();
+        let (mut pending, mut keys) = (Vec::new(), Vec::with_capacity(block.files));
         for place in 0..block.files {
-            let (_, file) = self.files.peek(place).filter(|(_, file)| is_as_described(file))?;
-            if file.content().piece(0).is_some() {
+            let (uuid, file) = self.files.peek(place).filter(|(_, file)| is_as_described(file))?;
+            let ends_here = || block.version >= TREE_VERSION && self.ends_block(uuid, &file);
+            if place + 1 == block.files && !block.is_complete && !ends_here() {
+                return None;
+            }
+            keys.push((file.index(), uuid));
+            if file.content().has_pieces() {
                 pending.push(PieceSource::File(file));
             }
         }
         self.files.skip(block.files);
         self.pending.extend(pending);
+        self.add_to_group(&keys, true);
         Some(block.id)
     }
 
+    /// Whether a block ends after this file, whatever comes before it.
+    fn ends_block(&self, uuid: Uuid, file: &File) -> bool {
+        self.version >= TREE_VERSION && ends_block(uuid, file, self.list_length)
+    }
+
     fn write_files(&mut self, block: &mut BlockBuilder) {
-        while let Some((uuid, file)) = self.files.peek(0) {
+        let mut is_last = false;
+        while !is_last && let Some((uuid, file)) = self.files.peek(0) {
             // If it is missing, the chunk store has declared this store unusable.
             let tail = file.content().tail(&self.cache).unwrap_or_default();
             let content = ContentSummary::of(file.content(), &tail);
@@ -296,7 +493,7 @@ impl FrozenStore {
             let (list, hash) = (last_list(file.content()), file.content().tree_hash_bytes());
             let (modified, (others, layout)) =
                 (file.attributes.modified, file.attributes.encoded());
-            let has_pieces = file.content().piece(0).is_some();
+            let has_pieces = file.content().has_pieces();
             let records = [
                 Some(Record::File { uuid, name, revision, index, content }),
                 has_pieces.then_some(Record::Pieces { list: &list, hash: &hash }),
@@ -307,19 +504,18 @@ impl FrozenStore {
                 }),
             ];
             if !block.push(records.iter().flatten()) {
-                return;
+                break;
             }
             drop(records);
             self.files.skip(1);
-            block.last_file = Some(uuid);
-            block.files = (block.files.0 + 1, block.files.1.max(index));
+            block.files.push((index, uuid));
+            is_last = self.ends_block(uuid, &file)
+                || self.version < TREE_VERSION && block.ends_at(uuid.as_u64_pair());
             if has_pieces {
                 self.pending.push_back(PieceSource::File(file));
             }
-            if block.ends_at(uuid.as_u64_pair()) {
-                return;
-            }
         }
+        self.add_to_group(&block.files, is_last);
     }
 
     fn write_sessions(&mut self, block: &mut BlockBuilder) {
@@ -349,14 +545,18 @@ impl FrozenStore {
             let content = ContentSummary::of(&upload.content, &tail);
             let ahead = upload.ahead.keys().copied().collect();
             let (session, uuid) = key;
-            // The hash depends on the content that it will be appended to.
             let list = last_list(&upload.content);
+            let (hashed, after) = (upload.content.hash_of_pieces(), upload.hashed_after);
+            let (at, size, hash) = (hashed.offset(), hashed.size(), hashed.to_bytes());
+            let pieces = upload.content.hashed_pieces() as u64;
             let records = [
                 Record::Upload { session, upload: uuid, onto, base, content, ahead },
                 Record::Pieces { list: &list, hash: &[] },
+                Record::UploadHash { after, pieces, at, size, hash: &hash },
             ];
-            let has_pieces = upload.content.piece(0).is_some();
-            if !block.push(&records[..1 + usize::from(has_pieces)]) {
+            let of_pieces = if self.version < TREE_VERSION { 1 } else { 2 };
+            if !block.push(&records[..1 + if upload.content.has_pieces() { of_pieces } else { 0 }])
+            {
                 return;
             }
             self.pending.push_back(PieceSource::Upload(Rc::clone(upload)));
@@ -401,38 +601,22 @@ impl FrozenStore {
     }
 
     fn write_multiparts(&mut self, block: &mut BlockBuilder) {
-        while let Some((id, upload)) = self.multiparts.front().cloned() {
-            if self.records_written == 0 {
-                let (name, attributes) =
-                    (upload.name.clone(), Box::new((*upload.attributes).clone()));
-                let OpenMultipart { began, touched, .. } = *upload;
-                if !block.push(&[Record::Multipart { id, name, attributes, began, touched }]) {
-                    return;
-                }
-                self.records_written = 1;
+        let Some(first) = self.multiparts.front().map(Item::key) else { return };
+        let (mut items, mut is_complete) = (Vec::new(), false);
+        while !is_complete
+            && self.multiparts.front().is_some_and(|item| block.push_item(item))
+            && let Some(item) = self.multiparts.pop_front()
+        {
+            let (id, number) = item.key();
+            is_complete = block.ends_at((id.as_u64_pair().0, number.into()));
+            items.push(item.identity());
+            if let Item::Part(_, part) = item {
+                self.pending.push_back(PieceSource::Part(part));
             }
-            for (&number, part) in upload.parts.iter().skip(self.records_written - 1) {
-                let (info, content) = (part.info.clone(), ContentSummary::of(&part.content, &[]));
-                let (hash, list) = (part.content.hash_of_pieces(), last_list(&part.content));
-                let (at, hash) = (hash.offset(), hash.to_bytes());
-                let records = [
-                    Record::Part { upload: id, info, at, hash: &hash, content },
-                    Record::Pieces { list: &list, hash: &[] },
-                ];
-                if !block.push(&records[..1 + usize::from(part.info.size > 0)]) {
-                    return;
-                }
-                self.records_written += 1;
-                self.pending.push_back(PieceSource::Part(Rc::clone(part)));
-                if block.ends_at((id.as_u64_pair().0, number.into())) {
-                    return;
-                }
-            }
-            self.records_written = 0;
-            self.multiparts.pop_front();
-            if block.ends_at(id.as_u64_pair()) && !block.bytes.is_empty() {
-                return;
-            }
+        }
+        if let Some(lists) = &mut self.lists {
+            lists.tree.begin(self.piece_hashes);
+            lists.open = Some(OpenSubtree::Parts(is_complete.then_some((first, items))));
         }
     }
 
@@ -445,9 +629,17 @@ impl FrozenStore {
     }
 }
 
-/// Returns the list of the pieces that are not in a full list.
+/// Whether a store is so large that naming all its chunks would take much, or has been. Runs rely on
+/// their lists being in every later snapshot.
+fn needs_lists(store: &FileStore, format: &ListFormat) -> bool {
+    let (files, bytes) = store.size();
+    let is_large = files + bytes / CHUNK_BYTES as u64 >= format.length.pow(2) as u64 / 4;
+    is_large || store.files.catalogue.layout.is_recording()
+}
+
+/// Returns the list of the pieces that are not in a run.
 fn last_list(content: &Content) -> Vec<u8> {
     let (pieces, ..) = content.frozen();
-    let full = pieces as usize / LIST_PIECES * LIST_PIECES;
+    let full = pieces as usize / RUN_PIECES * RUN_PIECES;
     PieceSummary::list(content.pieces_from(full))
 }

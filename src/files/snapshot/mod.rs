@@ -20,6 +20,10 @@
 //! changes only the block that it leaves, the last one, and perhaps a piece. All other chunks are
 //! the same as in the previous snapshot.
 //!
+//! For a chunk store that knows lists of chunks, a large store gathers the same sequence in a tree
+//! (`tree.rs`). Then a snapshot does not even look at what has not changed: groups of files
+//! (`layout.rs`), runs of pieces and blocks of parts (`parts.rs`) are each named by one ID.
+//!
 //! Blocks contain the length and the checksum of each piece, so a store whose chunk store has the
 //! pieces can be [restored](Restore::skip) without reading them. Blocks do not contain the hashes
 //! of pieces: each piece is hashed only when it is handed out, and only once. The list of chunks
@@ -38,9 +42,12 @@
 mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
+mod layout;
 mod order;
+mod parts;
 mod record;
 mod restore;
+mod tree;
 
 #[cfg(test)]
 mod tests;
@@ -49,5 +56,7 @@ pub(super) use frozen::DurableBlocks;
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
+pub(super) use layout::Layout;
 pub(super) use record::{Record, records};
 pub use restore::{Restore, RestoreError};
+pub(super) use tree::{ListFormat, Subtree};

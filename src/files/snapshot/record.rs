@@ -1,5 +1,7 @@
 //! The records of which blocks consist.
 
+use std::rc::Rc;
+
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
@@ -9,12 +11,13 @@ use super::super::capacity::Capacity;
 use super::super::checksum;
 use super::super::chunk_cache::DurableBlock;
 use super::super::content::{Content, Piece};
-use super::super::file::ContentHash;
+use super::super::file::{ContentHash, File};
 use super::super::level::FeatureLevel;
 use super::super::limits::MAX_DATA;
 use super::super::locks::Lock;
 use super::super::multipart::PartInfo;
 use super::super::name::FileName;
+use super::super::pieces::RUN_PIECES;
 use super::super::session::Sessions;
 use super::super::store::FileStore;
 use super::super::timestamp::Timestamp;
@@ -27,7 +30,7 @@ pub(super) const VERSION: u32 = 5;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
-/// On average, a block ends after this many files, sessions or uploads. Their uuids or IDs decide.
+/// On average, a block ends after this many files (before [`TREE_VERSION`]), sessions or uploads. Their uuids or IDs decide.
 const BLOCK_ITEMS: u64 = 256;
 
 /// A block that has reached this size ends sooner, after this many on average: all of it is written
@@ -35,9 +38,16 @@ const BLOCK_ITEMS: u64 = 256;
 /// begin wherever the contents of this one happened to end.
 const LARGE_BLOCK: (usize, u64) = (32 << 10, 4);
 
-/// How many pieces a full list describes. Full lists are blocks of their own, because the largest
-/// files have more pieces than one block can describe. They do not change when the file grows.
-pub(super) const LIST_PIECES: usize = 1024;
+/// From this version on, blocks of files are smaller, and a snapshot may have lists of chunks.
+pub(super) const TREE_VERSION: u32 = 5;
+
+/// From that version on, a block of files has about this many bytes for each ID that a list has on
+/// average: 4 KiB, unless the chunk store asks for lists of another length.
+const BLOCK_BYTES_PER_ID: usize = 64;
+pub(super) const LIST_LENGTH: usize = 64;
+
+/// About the size of the records of a file, without its name, content and attributes.
+const FILE_BYTES: usize = 48;
 
 /// A record of a block, encoded with postcard. New variants are only ever added at the end.
 #[derive(Debug, Serialize, Deserialize)]
@@ -147,6 +157,18 @@ pub(in super::super) enum Record<'a> {
         /// How many uploads in parts, parts and access keys there are.
         counts: [u64; 3],
     },
+    /// How far the upload before it is hashed, if it has pieces. Otherwise a server that restores it
+    /// would read them all.
+    UploadHash {
+        /// The hash of the content that it continues.
+        after: ContentHash,
+        pieces: u64,
+        /// The offset that it was hashed for, if it was, how many bytes, and their `TreeHash`.
+        at: Option<u64>,
+        size: u64,
+        #[serde(serialize_with = "raw")]
+        hash: &'a [u8],
+    },
 }
 
 /// Returns the counts of [`Record::Capacity`].
@@ -199,9 +221,9 @@ impl PieceSummary {
         Self { length: bytes.len(), checksum: checksum::of(bytes) }
     }
 
-    pub(super) fn list<'a>(pieces: impl Iterator<Item = &'a Piece>) -> Vec<u8> {
+    pub(super) fn list(pieces: impl Iterator<Item = Rc<Piece>>) -> Vec<u8> {
         let mut list = Vec::new();
-        for Self { length, checksum } in pieces.map(Self::of) {
+        for Self { length, checksum } in pieces.map(|piece| Self::of(&piece)) {
             list.extend((length as u32).to_le_bytes());
             list.extend(checksum.to_le_bytes());
         }
@@ -220,9 +242,42 @@ impl PieceSummary {
     }
 }
 
-/// Adds a hash to the checksum of the hashes of pieces.
-pub(super) fn add_piece_hash(checksum: u64, ContentHash(name): &ContentHash) -> u64 {
-    checksum::mix(checksum, checksum::of(name))
+/// The checksum of the hashes of consecutive pieces. From [`TREE_VERSION`] on it is a polynomial,
+/// so that a snapshot can add that of many pieces at once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PieceHashes {
+    pub(super) checksum: u64,
+    /// How many they are, modulo 2^32, which no subtree reaches.
+    count: u32,
+}
+
+impl PieceHashes {
+    const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
+
+    /// Adds a piece, in a snapshot with this version of the format.
+    pub(super) fn add(&mut self, ContentHash(name): &ContentHash, version: u32) {
+        let checksum = checksum::of(name);
+        if version < TREE_VERSION {
+            self.checksum = checksum::mix(self.checksum, checksum);
+        } else {
+            self.extend(Self { checksum, count: 1 });
+        }
+    }
+
+    pub(super) fn extend(&mut self, more: Self) {
+        self.checksum = self.shifted(more.count).wrapping_add(more.checksum);
+        self.count = self.count.wrapping_add(more.count);
+    }
+
+    /// Returns those that were added to `before`.
+    pub(super) fn since(self, before: Self) -> Self {
+        let count = self.count.wrapping_sub(before.count);
+        Self { checksum: self.checksum.wrapping_sub(before.shifted(count)), count }
+    }
+
+    fn shifted(self, count: u32) -> u64 {
+        self.checksum.wrapping_mul(Self::BASE.wrapping_pow(count))
+    }
 }
 
 /// Content, except for the pieces that follow the block.
@@ -264,15 +319,30 @@ pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
     checksum::of_words(&[high, low]).is_multiple_of(length)
 }
 
+/// Returns whether a block ends after this file, from [`TREE_VERSION`] on: the more likely, the
+/// larger its records are. It does not depend on the files before, so one that leaves a block
+/// changes no other.
+pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
+    let (pieces, in_pieces, _) = file.content().frozen();
+    let tail = (file.size() - in_pieces) as usize;
+    let list = pieces as usize % RUN_PIECES * PieceSummary::BYTES;
+    let bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes() + tail + list;
+    let (average, (high, low)) = (BLOCK_BYTES_PER_ID * list_length, uuid.as_u64_pair());
+    // Each block takes memory, so on average it has two files at least.
+    checksum::of_words(&[high, low]) % (average as u64) < bytes.min(average / 2) as u64
+}
+
 /// Returns what to remember of a block that describes this many files, the last with this uuid.
 pub(super) fn durable_block(
-    id: ContentHash,
-    bytes: &[u8],
+    (id, bytes): (ContentHash, &[u8]),
     (files, last_change): (usize, u64),
     last: Uuid,
+    version: u32,
 ) -> DurableBlock {
-    let is_complete = is_block_boundary(bytes.len(), last.as_u64_pair());
-    DurableBlock { id, files, last_change, is_complete }
+    // Earlier formats order files differently, and later ones tell by the last file.
+    let is_complete =
+        (3..TREE_VERSION).contains(&version) && is_block_boundary(bytes.len(), last.as_u64_pair());
+    DurableBlock { id, files, last_change, version, is_complete }
 }
 
 /// Serializes bytes as a whole, not one by one.

@@ -23,7 +23,7 @@ use super::super::store::FileStore;
 use super::super::tree_hash::TreeHash;
 use super::super::upload::{Base, Upload, UploadKey};
 use super::record::{
-    ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, add_piece_hash,
+    ContentSummary, MAGIC, MAX_CHUNK, PieceHashes, PieceSummary, Record, Totals, VERSION,
     counts_of, durable_block, records,
 };
 
@@ -41,7 +41,7 @@ pub struct Restore {
     /// The block that describes it, if the chunk store has that.
     block: Option<Rc<DurableBlock>>,
     /// The checksum of the hashes of all pieces so far.
-    piece_hashes: u64,
+    piece_hashes: PieceHashes,
     /// Whether pieces were skipped, and the snapshot has not confirmed their hashes yet.
     has_unconfirmed: bool,
     /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
@@ -138,7 +138,8 @@ struct AnnouncedPieces {
 enum ContentOwner {
     /// A file, and the offset of its tail in the block.
     File(Uuid, File, usize),
-    Upload(UploadKey, Upload),
+    /// An upload, and the hash of so many of its pieces.
+    Upload(UploadKey, Upload, Option<(TreeHash, usize)>),
     /// A part of the upload with this ID, and its hash.
     Part(Uuid, Part, TreeHash),
 }
@@ -178,6 +179,7 @@ impl Position {
             }
             (
                 Record::Attributes { .. }
+                | Record::UploadHash { .. }
                 | Record::Multipart { .. }
                 | Record::AccessKey { .. }
                 | Record::Capacity { .. },
@@ -199,7 +201,7 @@ impl Position {
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
                 return Err("it has locks, and no feature level");
             }
-            (Record::Pieces { .. }, _) => return Ok(()),
+            (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
             (Record::PieceHashes { .. }, _) => Self::PieceHashes,
             (Record::End(_), _) => Self::End,
         };
@@ -215,7 +217,7 @@ impl PendingContent {
     fn content(&self) -> &Content {
         match &self.owner {
             ContentOwner::File(_, file, _) => file.content(),
-            ContentOwner::Upload(_, upload) => &upload.content,
+            ContentOwner::Upload(_, upload, _) => &upload.content,
             ContentOwner::Part(_, part, _) => &part.content,
         }
     }
@@ -223,7 +225,7 @@ impl PendingContent {
     fn content_mut(&mut self) -> &mut Content {
         match &mut self.owner {
             ContentOwner::File(_, file, _) => file.content_mut(),
-            ContentOwner::Upload(_, upload) => &mut upload.content,
+            ContentOwner::Upload(_, upload, _) => &mut upload.content,
             ContentOwner::Part(_, part, _) => &mut part.content,
         }
     }
@@ -322,7 +324,7 @@ impl PendingContent {
         let offset = self.ahead.pop_front().ok_or("it is one piece too many")?;
         let end = offset.checked_add(piece.len() as u64);
         end.ok_or("it lies beyond the largest possible size")?;
-        if let ContentOwner::Upload(_, upload) = &mut self.owner {
+        if let ContentOwner::Upload(_, upload, _) = &mut self.owner {
             upload.insert_ahead(offset, piece);
         }
         Ok(())
@@ -338,7 +340,7 @@ impl Restore {
             last: Position::Start,
             pending: VecDeque::new(),
             block: None,
-            piece_hashes: 0,
+            piece_hashes: PieceHashes::default(),
             has_unconfirmed: false,
             has_lost: false,
             locks: 0,
@@ -362,7 +364,7 @@ impl Restore {
             return Ok(false);
         }
         self.chunks = number;
-        self.piece_hashes = add_piece_hash(self.piece_hashes, &id);
+        self.piece_hashes.add(&id, self.version);
         self.has_unconfirmed = true;
         self.complete_pending().map_err(bad)?;
         Ok(true)
@@ -407,7 +409,7 @@ impl Restore {
                 return pending.take_list(chunk).map_err(bad);
             }
             pending.take(id, chunk, &self.store.files.cache).map_err(bad)?;
-            self.piece_hashes = add_piece_hash(self.piece_hashes, &id);
+            self.piece_hashes.add(&id, self.version);
             return self.complete_pending().map_err(bad);
         }
         if self.has_lost && !self.is_next_block(chunk) {
@@ -431,10 +433,7 @@ impl Restore {
         }
         self.block = match self.last {
             Position::File(_, last) if only_files && self.store.files.cache.has_store() => {
-                let mut block = durable_block(id, chunk, files, last);
-                // Earlier formats order files differently: the next snapshot needs other blocks.
-                block.is_complete &= self.version >= 3;
-                Some(Rc::new(block))
+                Some(Rc::new(durable_block((id, chunk), files, last, self.version)))
             }
             _ => None,
         };
@@ -511,7 +510,22 @@ impl Restore {
                 let following = file.map(|it| Content::based_on(it.content(), cache));
                 let base = Base { file: onto, hash: base };
                 let upload = Upload::resume(base, following.unwrap_or_default());
-                self.await_pieces(&parts, ContentOwner::Upload(key, upload), ahead.into())?;
+                self.await_pieces(&parts, ContentOwner::Upload(key, upload, None), ahead.into())?;
+            }
+            Record::UploadHash { after, pieces, at, size, hash } => {
+                let Some(PendingContent {
+                    owner: ContentOwner::Upload(_, upload, hashed),
+                    frozen,
+                    ..
+                }) = self.pending.back_mut()
+                else {
+                    return Err("it has the hash of no upload");
+                };
+                let decode = |at| TreeHash::part_from_bytes(at, size, hash);
+                let hash = at.map_or(Some(TreeHash::unknown()), decode);
+                let hash = hash.filter(|_| pieces <= frozen.0 && size < 1 << 62);
+                *hashed = Some((hash.ok_or("it has no hash of its pieces")?, pieces as usize));
+                upload.hashed_after = after;
             }
             Record::Client { client, last_used, first } => {
                 self.store.keys.restore(client, last_used, first);
@@ -529,7 +543,9 @@ impl Restore {
                     self.version,
                 )?;
             }
-            Record::PieceHashes { checksum } if checksum == self.piece_hashes || self.has_lost => {
+            Record::PieceHashes { checksum }
+                if checksum == self.piece_hashes.checksum || self.has_lost =>
+            {
                 self.has_unconfirmed = false;
             }
             Record::PieceHashes { .. } => {
@@ -628,7 +644,10 @@ impl Restore {
                     }
                     self.store.files.catalogue.insert(uuid, file);
                 }
-                ContentOwner::Upload(key, upload) => {
+                ContentOwner::Upload(key, mut upload, hashed) => {
+                    if let Some((hash, pieces)) = hashed {
+                        upload.content.resume_hash(hash, pieces);
+                    }
                     self.store.files.uploads.insert(key, Rc::new(upload));
                 }
                 ContentOwner::Part(id, mut part, hash) => {

@@ -1,6 +1,7 @@
 //! A restored store equals the one that was frozen, and nothing else is accepted as a snapshot.
 
 mod golden;
+mod lists;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -182,7 +183,9 @@ impl ChunkStore for Counter {
     }
 
     fn chunk_range(&self, id: &ContentHash, place: Range<usize>) -> Option<Bytes> {
-        self.0.chunk(id).map(|chunk| chunk.slice(place))
+        let chunk = self.0.chunk(id)?;
+        self.1.set(self.1.get() + usize::from(place.len() == chunk.len()));
+        Some(chunk.slice(place))
     }
 
     fn has_chunk(&self, id: &ContentHash) -> bool {
@@ -287,13 +290,44 @@ fn restored_upload_is_hashed_incrementally() {
     assert_eq!(harness.stat("a").unwrap().hash, blake3::hash(&plain).into());
 }
 
+/// A follower that installed one snapshot after the other read all of a large upload each time.
+#[test]
+fn restored_upload_is_not_read_again() {
+    for onto in [None, Some(uuid(1))] {
+        let mut harness = Harness::new();
+        harness.apply(crate::raise_level(crate::FeatureLevel::NEWEST)).unwrap();
+        harness.create(1, "a", b"").unwrap();
+        let mut plain = if onto.is_some() { pattern(30_001, 9) } else { Vec::new() };
+        harness.append("a", &plain).unwrap();
+        let (chunk_store, _) = count_reads(&mut harness);
+        for number in 0..5 {
+            let data = pattern(20_000, number);
+            let stage = Command::Stage { upload: uuid(9), offset: number as u64 * 20_000, onto };
+            harness.run(stage, &data).unwrap();
+            plain.extend(data);
+            chunk_store.take_snapshot(&mut harness.store);
+            harness.store = chunk_store.restored(&harness.store, harness.log.len() as u64);
+            // Reading any of its pieces would give a wrong hash.
+            let is_staged = |bytes: &Bytes| bytes.len() == 20_000;
+            let mut chunks = chunk_store.chunks.borrow_mut();
+            chunks
+                .values_mut()
+                .filter(|it| is_staged(it))
+                .for_each(|it| *it = vec![0; 20_000].into());
+        }
+        let append = Command::AppendStaged { file: "a".into(), upload: uuid(9), size: 100_000 };
+        harness.run(append, b"").unwrap();
+        assert_eq!(harness.stat("a").unwrap().hash, blake3::hash(&plain).into());
+    }
+}
+
 /// Returns a store with a file that has two full lists of pieces, and one with a single piece.
 fn many_pieces() -> Harness {
     let mut harness = Harness::new();
     harness.create(1 << 100, "many", b"").unwrap();
     harness.create(2 << 100, "few", &pattern(20_000, 1)).unwrap();
     // A large append makes two pieces: one of the bytes before it, and one of its own.
-    for number in 0..record::LIST_PIECES + 50 {
+    for number in 0..crate::pieces::RUN_PIECES + 50 {
         harness.append("many", &[number as u8]).unwrap();
         harness.append("many", &pattern(16 << 10, number)).unwrap();
     }

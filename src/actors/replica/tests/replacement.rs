@@ -5,7 +5,7 @@ use jangada_storage::{DiskFault, DiskKind, ServerDisk};
 use super::*;
 
 /// Waits until a server has this file, with its own name as its content.
-async fn until_it_has(server: &Replica, name: &str) {
+pub(super) async fn until_it_has(server: &Replica, name: &str) {
     let client = server.handle().client().at(server.id()).with(Consistency::Stale);
     let has =
         async || client.read_bytes(name).await.is_ok_and(|content| content == name.as_bytes());

@@ -80,7 +80,7 @@ impl Snapshots {
             && self.fetching.as_ref().is_none_or(|it| it.source == Some(source));
         if self.is_being_replaced() && is_free && last_included.index >= self.end() {
             self.taking = None;
-            let fetch = SnapshotDownload::new(last_included);
+            let fetch = SnapshotDownload::new(last_included, self.lost_chunk());
             self.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jangada_invariants::Fact;
-use jangada_raft::SnapshotMeta;
+use jangada_raft::{ChunkId, Index, SnapshotMeta};
 use jangada_storage::Snapshot;
 
 use crate::event::EventKind;
@@ -53,12 +53,13 @@ impl Server {
         self.machine.do_send(SnapshotRequest::Restore(index, chunks));
     }
 
-    /// Sends the state machine the chunk with this number of the snapshot that it restores.
-    pub(super) fn feed_chunk(&mut self, number: usize) {
-        let Some(restoring) = &self.snapshots.restoring else { return };
-        let Some(&id) = restoring.chunks.get(number) else {
-            return self.machine.do_send(SnapshotRequest::Feed(None));
-        };
+    /// Sends the state machine a chunk of the snapshot that ends at `index`, if it still restores
+    /// that.
+    pub(super) fn feed_chunk(&mut self, index: Index, id: Option<ChunkId>) {
+        if self.snapshots.restoring.as_ref().is_none_or(|it| it.meta.last_included.index != index) {
+            return;
+        }
+        let Some(id) = id else { return self.machine.do_send(SnapshotRequest::Feed(None)) };
         match self.storage.chunk(&id) {
             Some(bytes) => {
                 self.snapshots.state_bytes += bytes.len() as u64;

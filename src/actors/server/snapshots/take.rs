@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use jangada_raft::{ChunkId, Index, Input, ServerId, Time};
-use jangada_storage::Snapshot;
+use jangada_storage::{Snapshot, is_list, listed};
 
 use super::{BuildState, FULL_PEER_INTERVAL, IDLE_AFTER, MAX_UNSYNCED, SaveState, Snapshots};
 use crate::event::EventKind;
@@ -80,7 +81,7 @@ impl Server {
         }
     }
 
-    /// Requests the next chunk if the disk keeps up, and saves the snapshot when it is complete.
+    /// Requests the next chunks if the disk keeps up, and saves the snapshot when it is complete.
     pub(super) fn poll_taking(&mut self, now: Time) {
         let left = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
         let (cleared, applied) = (self.disk_space.cleared(), self.shared.applied());
@@ -102,6 +103,29 @@ impl Server {
         let chunks = std::mem::take(&mut taking.chunks).into();
         self.snapshots.taking = None;
         self.save_snapshot(index, chunks, None);
+    }
+
+    /// Stores the next chunks of the snapshot that is being taken.
+    pub(super) fn add_chunks(&mut self, chunks: Vec<(ChunkId, Option<Bytes>)>, is_complete: bool) {
+        let Some(taking) = self.snapshots.awaiting() else { return };
+        (taking.awaits_chunk, taking.complete) = (false, is_complete);
+        let now = self.clock.now();
+        for (id, bytes) in chunks {
+            let Some(BuildState { chunks, .. }) = &mut self.snapshots.taking else { return };
+            if let Some(list) = bytes.as_ref().filter(|_| is_list(&id)) {
+                chunks.truncate(chunks.len() - listed(list).len());
+            }
+            chunks.push(id);
+            if let Some(bytes) = bytes {
+                let size = bytes.len();
+                self.snapshots.state_bytes += size as u64;
+                self.snapshots.unsynced.put(self.storage.put_chunk(id, bytes), size, now);
+                self.needs_sync = true;
+            } else if !self.storage.has_chunk(&id) {
+                self.snapshots.taking = None;
+                self.repair(id);
+            }
+        }
     }
 
     /// Saves a snapshot that ends with the entry at `index`, and was taken by `source` if not by

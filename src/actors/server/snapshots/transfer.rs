@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use jangada_net::Attachment;
-use jangada_raft::{ChunkId, Input, InstallSnapshot, SnapshotPart, Time};
+use jangada_raft::{Input, InstallSnapshot, SnapshotPart, Time};
 use jangada_storage::Snapshot;
 
-use super::MAX_UNSYNCED;
+use super::{MAX_UNSYNCED, may_contain};
 use crate::server::{InputData, Server};
-use crate::snapshot_transfer::{ReceivedPart, encode_page};
+use crate::snapshot_transfer::encode_page;
 
 impl Server {
     /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or
@@ -26,6 +26,9 @@ impl Server {
             return self.abort();
         }
         let keeps_up = self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
+        if self.snapshots.unsynced.is_stalled(now) {
+            fetching.fetch.discard_others(&mut *self.storage);
+        }
         let wants = fetching.fetch.next_requests(local, keeps_up);
         if let Some(peer) = source {
             self.request_parts(peer, last_included.index, &wants);
@@ -55,23 +58,11 @@ impl Server {
         bytes: &Bytes,
         now: Time,
     ) {
-        let (local, lost) = (self.local.at(now), self.snapshots.lost_chunk());
+        let local = self.local.at(now);
         let Some(fetching) = &mut self.snapshots.fetching else { return };
-        match fetching.fetch.receive(part, bytes, local) {
-            ReceivedPart::Ignored => {}
-            ReceivedPart::List(ids) => {
-                // These chunks are kept, whatever happens to this server's own snapshots.
-                self.storage.discard_chunks(ids.clone());
-                // The storage may still have the one that is lost, but cannot read it.
-                let has = |id: &ChunkId| Some(*id) != lost && self.storage.has_chunk(id);
-                fetching.fetch.set_missing(ids.into_iter().filter(|id| !has(id)));
-            }
-            ReceivedPart::Chunk(id, bytes) => {
-                let size = bytes.len();
-                let write = self.storage.replace_chunk(id, bytes);
-                self.snapshots.unsynced.put(write, size, now);
-                self.needs_sync = true;
-            }
+        for (write, size) in fetching.fetch.receive(part, bytes, local, &mut *self.storage) {
+            self.snapshots.unsynced.put(write, size, now);
+            self.needs_sync = true;
         }
     }
 
@@ -90,7 +81,10 @@ impl Server {
                 .and_then(|snapshot| encode_page(snapshot, number)),
             Some(SnapshotPart::Chunk(id)) => {
                 let bytes = self.storage.chunk(&id);
-                let needs = |it: &Snapshot| bytes.is_none() && it.chunks.contains(&id);
+                // The chunks of an older snapshot have been dropped.
+                let is_lost =
+                    bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
+                let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
                 if self.snapshots.latest.as_ref().is_some_and(needs) {
                     // It is asked for again.
                     self.repair(id);

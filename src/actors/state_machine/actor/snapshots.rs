@@ -7,12 +7,16 @@ use actix::prelude::{AsyncContext, Context, Handler, WrapFuture};
 use bytes::Bytes;
 use jangada_invariants::Fact;
 use jangada_raft::{ChunkId, Index};
-use jangada_storage::MAX_CHUNK_BYTES;
-use tokio::time::sleep;
+use jangada_storage::{ChunkWalk, MAX_CHUNK_BYTES, is_list, is_named};
+use tokio::time::{Instant, sleep};
 
 use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
 use crate::messages::{SnapshotReply, SnapshotRequest};
-use crate::state_machine::restorable_snapshot;
+use crate::state_machine::{StateMachine, restorable_snapshot};
+
+/// One message has this many chunks at most, and no further one after this many bytes. Each message
+/// waits for the other work of a busy server, and most chunks are small or have no bytes.
+const BATCH: (usize, usize) = (1024, 256 << 10);
 
 impl Handler<SnapshotRequest> for StateMachineActor {
     type Result = ();
@@ -27,30 +31,7 @@ impl Handler<SnapshotRequest> for StateMachineActor {
                 self.snapshot_requested = Some(now);
                 self.release(ctx);
             }
-            SnapshotRequest::Next => {
-                let began = self.work_time();
-                if let Some(snapshot) = &mut self.snapshot {
-                    let chunk = (!snapshot.prepare()).then(|| snapshot.next_chunk());
-                    let took = self.work_time() - began;
-                    self.snapshot_time += took;
-                    if self.report_lost_chunk() {
-                        return;
-                    }
-                    debug_assert!(
-                        chunk.iter().flatten().all(is_valid_chunk),
-                        "a chunk of a snapshot has at most 1 MiB, and its blake3 hash as its name"
-                    );
-                    self.server
-                        .snapshots
-                        .do_send(chunk.map_or(SnapshotReply::Preparing, SnapshotReply::Chunk));
-                    if self.snapshot_time >= TIME_SLICE {
-                        self.snapshot_time = Duration::ZERO;
-                        // The mailbox waits, too: a late request would take a chunk of the next
-                        // snapshot.
-                        ctx.wait(sleep(YIELD_DELAY).into_actor(self));
-                    }
-                }
-            }
+            SnapshotRequest::Next => self.send_next_chunks(ctx),
             SnapshotRequest::Saved { outdated } => {
                 if let Some(snapshot) = self.snapshot.take() {
                     snapshot.mark_durable();
@@ -68,12 +49,45 @@ impl Handler<SnapshotRequest> for StateMachineActor {
 }
 
 impl StateMachineActor {
+    fn send_next_chunks(&mut self, ctx: &mut Context<Self>) {
+        let (began, wall) = (self.work_time(), Instant::now());
+        let Some(snapshot) = &mut self.snapshot else { return };
+        let (mut chunks, mut bytes, mut is_complete) = (Vec::new(), 0, false);
+        while chunks.len() < BATCH.0 && bytes < BATCH.1 && !snapshot.prepare() {
+            let Some(chunk) = snapshot.next_chunk() else {
+                is_complete = true;
+                break;
+            };
+            bytes += chunk.1.as_ref().map_or(0, Bytes::len);
+            chunks.push(chunk);
+            if wall.elapsed() >= TIME_SLICE / 4 {
+                break;
+            }
+        }
+        let took = self.work_time() - began;
+        self.snapshot_time += took;
+        if self.report_lost_chunk() {
+            return;
+        }
+        debug_assert!(
+            chunks.iter().all(is_valid_chunk),
+            "a chunk of a snapshot has at most 1 MiB, and its blake3 hash as its name"
+        );
+        self.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+        if self.snapshot_time >= TIME_SLICE {
+            self.snapshot_time = Duration::ZERO;
+            // The mailbox waits, too: a late request would take chunks of the next snapshot.
+            ctx.wait(sleep(YIELD_DELAY).into_actor(self));
+        }
+    }
+
     fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context<Self>) {
         (self.snapshot, self.snapshot_requested) = (None, None);
         // The snapshot covers everything that is still in the queue.
         self.queue.clear();
         self.restoring = Some((index, self.machine.restore()));
-        (self.chunks, self.restored_chunks) = (chunks, 0);
+        self.later_chunks = ChunkWalk::new(chunks);
+        self.advance_restore();
         self.last_yield = self.work_time();
         match &self.restoring {
             Some((_, None)) => {
@@ -83,20 +97,25 @@ impl StateMachineActor {
         }
     }
 
+    /// Moves on to the next chunk to restore. That is a list only if the disk has lost it.
+    fn advance_restore(&mut self) {
+        self.next_chunk = match &self.lists {
+            Some((_, stored)) => self.later_chunks.next_leaf(&**stored),
+            None => self.later_chunks.advance(),
+        };
+    }
+
     /// Skips chunks to restore, and asks the server for the next one that cannot be skipped. The
     /// runtime polls connections and timers only when it is idle, or after dozens of chunks, when
     /// the leader would already be considered lost. So this pauses now and then.
     fn request_next_chunk(&mut self, ctx: &mut Context<Self>) {
         while self.work_time() - self.last_yield < TIME_SLICE {
-            let Some((_, Some(restoring))) = &mut self.restoring else { return };
-            let next = self.chunks.get(self.restored_chunks);
-            match next.map_or(Ok(false), |id| restoring.skip(*id)) {
-                Ok(true) => self.restored_chunks += 1,
+            let Some((index, Some(restoring))) = &mut self.restoring else { return };
+            let next = self.next_chunk;
+            match next.filter(|id| !is_list(id)).map_or(Ok(false), |id| restoring.skip(id)) {
+                Ok(true) => self.advance_restore(),
                 Ok(false) => {
-                    return self
-                        .server
-                        .snapshots
-                        .do_send(SnapshotReply::WantsChunk(self.restored_chunks));
+                    return self.server.snapshots.do_send(SnapshotReply::WantsChunk(*index, next));
                 }
                 Err(reason) => return self.fail_restore(reason),
             }
@@ -108,12 +127,18 @@ impl StateMachineActor {
     fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context<Self>) {
         let Some((index, Some(restoring))) = &mut self.restoring else { return };
         // It may have been requested while another snapshot was being restored.
-        if self.chunks.get(self.restored_chunks) != chunk.as_ref().map(|(id, _)| id) {
+        if self.next_chunk != chunk.as_ref().map(|(id, _)| *id) {
             return;
         }
         if let Some((id, chunk)) = chunk {
-            self.restored_chunks += 1;
-            match restoring.feed(id, &chunk) {
+            let fed = if is_list(&id) {
+                self.later_chunks.enter(&chunk, 0);
+                Ok(())
+            } else {
+                restoring.feed(id, &chunk)
+            };
+            self.advance_restore();
+            match fed {
                 _ if self.report_lost_chunk() => {}
                 Ok(()) => self.request_next_chunk(ctx),
                 Err(reason) => self.fail_restore(reason),
@@ -124,7 +149,10 @@ impl StateMachineActor {
         let Some((_, Some(restoring))) = self.restoring.take() else { return };
         match restoring.finish(index) {
             _ if self.report_lost_chunk() => return,
-            Ok(machine) => self.machine = machine,
+            Ok(machine) => {
+                let replaced = std::mem::replace(&mut self.machine, machine);
+                Self::dismantle(replaced, ctx);
+            }
             Err(reason) => return self.fail_restore(reason),
         }
         self.shared.set_applied(index);
@@ -138,6 +166,13 @@ impl StateMachineActor {
         self.server.snapshots.do_send(SnapshotReply::Restored(index));
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
+    }
+
+    /// Frees a state that was replaced, a part at a time: millions of files take a second.
+    fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context<Self>) {
+        if machine.dismantle() {
+            ctx.run_later(YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
+        }
     }
 
     /// Releases what a durable snapshot contains, one time slice after the other. Then begins the
@@ -157,7 +192,7 @@ impl StateMachineActor {
             return;
         }
         if let Some(now) = self.snapshot_requested.take() {
-            self.snapshot = restorable_snapshot(&*self.machine);
+            self.snapshot = restorable_snapshot(&*self.machine, self.lists.as_ref().map(|it| it.0));
             let index = self.snapshot.as_ref().map(|_| self.shared.applied());
             let in_use = self.machine.chunks_in_use(now);
             self.server.snapshots.do_send(SnapshotReply::Began { index, in_use });
@@ -173,8 +208,7 @@ impl StateMachineActor {
 
 /// Whether other servers would accept this chunk, and this server could start from it.
 fn is_valid_chunk((id, bytes): &(ChunkId, Option<Bytes>)) -> bool {
-    let is_named = |bytes: &Bytes| *blake3::hash(bytes).as_bytes() == id.0;
-    bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && is_named(bytes))
+    bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && is_named(id, bytes))
 }
 
 #[cfg(test)]

@@ -1,0 +1,65 @@
+//! The uploads in parts of a frozen store. They may have a TiB, of which a part or two are new, so
+//! their blocks are reused like groups of files.
+
+use std::any::Any;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::{Rc, Weak};
+
+use uuid::Uuid;
+
+use super::super::multipart::{Multiparts, OpenMultipart, Part};
+use super::tree::Subtree;
+
+/// The ID of an upload, and the number of a part, or 0 for the upload itself.
+pub(super) type PartKey = (Uuid, u32);
+
+/// The blocks of a snapshot that end regardless of what follows, by their first records.
+pub(super) type PartBlocks = BTreeMap<PartKey, Rc<PartBlock>>;
+
+/// What a record describes. Either is replaced by another allocation when it changes.
+#[derive(Clone, Debug)]
+pub(super) enum Item {
+    Upload(Uuid, Rc<OpenMultipart>),
+    Part(Uuid, Rc<Part>),
+}
+
+/// A block with its pieces.
+#[derive(Debug)]
+pub(super) struct PartBlock {
+    pub(super) items: Vec<Weak<dyn Any>>,
+    pub(super) subtree: Subtree,
+}
+
+impl Item {
+    /// Returns all of them, in the order of a snapshot.
+    pub(super) fn all(multiparts: &Multiparts) -> VecDeque<Self> {
+        let mut items = VecDeque::new();
+        for (id, upload) in multiparts.iter() {
+            items.push_back(Self::Upload(id, Rc::clone(upload)));
+            items.extend(upload.parts.values().map(|part| Self::Part(id, Rc::clone(part))));
+        }
+        items
+    }
+
+    pub(super) fn key(&self) -> PartKey {
+        match self {
+            Self::Upload(id, _) => (*id, 0),
+            Self::Part(id, part) => (*id, part.info.label.number),
+        }
+    }
+
+    pub(super) fn identity(&self) -> Weak<dyn Any> {
+        match self {
+            Self::Upload(_, upload) => Rc::downgrade(upload) as _,
+            Self::Part(_, part) => Rc::downgrade(part) as _,
+        }
+    }
+}
+
+impl PartBlock {
+    /// Returns whether it describes the first of these items.
+    pub(super) fn describes(&self, items: &VecDeque<Item>) -> bool {
+        let mut pairs = self.items.iter().zip(items);
+        self.items.len() <= items.len() && pairs.all(|(old, item)| old.ptr_eq(&item.identity()))
+    }
+}
