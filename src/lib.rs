@@ -118,10 +118,11 @@ pub mod blackbox {
 pub mod client {
     pub use jangada_client::{
         AccessKey, Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client,
-        ClusterLevel, Content, DEFAULT_ENDPOINTS, Download, Endpoint, EndpointError, Error,
-        FileInfo, FileList, Holder, KeyRequest, Lock, Member, MemberLevel, Membership, NewMember,
-        Options, Precondition, Priority, Progress, ReadOptions, Refusal, Renamed, RestoreSummary,
-        Status, Watch, for_each, read_token, run,
+        ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download, Endpoint, EndpointError,
+        Error, FileDetails, FileInfo, FileList, Holder, KeyRequest, ListPage, Lock, Member,
+        MemberLevel, Membership, NewLimits, NewMember, Options, Part, Precondition, Priority,
+        Progress, PutOptions, ReadOptions, Refusal, Renamed, RestoreSummary, Status, StoreLimits,
+        Upload, Watch, for_each, read_token, run,
     };
 }
 

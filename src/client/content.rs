@@ -3,12 +3,13 @@
 use std::env;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_files::{ByteSize, Limits};
+use jangada_files::{ByteSize, Capacity};
+use tokio::task::yield_now;
 
 use super::error::Error;
 
@@ -19,6 +20,8 @@ pub struct Content {
     size: u64,
     /// Names the source in errors.
     what: String,
+    /// When the status of its file last changed before it was opened, if others can change it.
+    changed: Option<(i64, i64)>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,12 +35,15 @@ enum Source {
 const SMALL: u64 = 4 << 20;
 /// The largest memory page of any machine, in bytes.
 const PAGE: u64 = 64 << 10;
+/// How much is hashed before anything else may run, such as the handling of Ctrl+C.
+const HASHED_AT_ONCE: usize = 256 << 10;
 
 impl Content {
     /// A content from memory.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        Self { size: bytes.len() as u64, source: Source::Memory(bytes), what: "memory".to_owned() }
+        let size = bytes.len() as u64;
+        Self { size, source: Source::Memory(bytes), what: "memory".to_owned(), changed: None }
     }
 
     /// The content of a file. A pipe or a small file is read at once, as by
@@ -57,21 +63,23 @@ impl Content {
         if !metadata.is_file() || metadata.len() <= PAGE {
             return Self::from_reader(file, what);
         }
-        Ok(Self { source: Source::File(Rc::new(file), 0), size: metadata.len(), what })
+        let changed = Some((metadata.ctime(), metadata.ctime_nsec()));
+        Ok(Self { changed, ..Self::from_part(Rc::new(file), 0, metadata.len(), what) })
     }
 
     /// The `size` bytes of a file that begin at `start`.
     pub(super) fn from_part(file: Rc<File>, start: u64, size: u64, what: String) -> Self {
-        Self { source: Source::File(file, start), size, what }
+        Self { source: Source::File(file, start), size, what, changed: None }
     }
 
     /// Reads `reader` to its end at once. More than 4 MiB is spooled to an unnamed file in the
     /// directory for temporary files.
     ///
     /// # Errors
-    /// If it cannot be read or spooled, or is larger than files may be.
+    /// If it cannot be read or spooled, is larger than 1 TiB, or would take more than nine
+    /// tenths of the free space there.
     pub fn from_reader(reader: impl Read, what: impl Into<String>) -> Result<Self, Error> {
-        Self::read_limited(Limits::default().file_bytes, reader, what.into())
+        Self::read_limited(Capacity::default().file_bytes, reader, what.into())
     }
 
     /// The same with a limit of `most` bytes: an endless stream would fill the disk.
@@ -81,25 +89,27 @@ impl Content {
             return Err(Error::Local { what, error });
         }
         if bytes.len() as u64 <= SMALL {
-            let bytes = Bytes::from(bytes);
-            return Ok(Self { size: bytes.len() as u64, source: Source::Memory(bytes), what });
+            return Ok(Self { what, ..Self::from_bytes(bytes) });
         }
         let spool = || {
             let mut file = tempfile::tempfile()?;
+            let most = most.min(spare_bytes(&file)).max(SMALL);
             file.write_all(&bytes)?;
             // `bytes` has one byte more than `SMALL`, so this copies up to one more than allowed,
             // which shows that the content is too large.
             io::copy(&mut reader.take(most - SMALL), &mut file)?;
             let size = file.stream_position()?;
             if size > most {
-                let reason =
-                    format!("it has more than {}, which is the limit of a file", ByteSize(most));
+                let reason = format!(
+                    "it has more than {}, which is the limit of a file or of the space there",
+                    ByteSize(most)
+                );
                 return Err(io::Error::other(reason));
             }
             Ok((file, size))
         };
         match spool() {
-            Ok((file, size)) => Ok(Self { source: Source::File(Rc::new(file), 0), size, what }),
+            Ok((file, size)) => Ok(Self::from_part(Rc::new(file), 0, size, what)),
             Err(error) => {
                 let what = format!("{what}, kept in {}", env::temp_dir().display());
                 Err(Error::Local { what, error })
@@ -114,6 +124,47 @@ impl Content {
 
     pub(super) fn what(&self) -> &str {
         &self.what
+    }
+
+    /// Its BLAKE3 hash.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub async fn hash(&self) -> Result<blake3::Hash, Error> {
+        let mut hasher = blake3::Hasher::new();
+        while hasher.count() < self.size {
+            let piece = self.read(hasher.count(), HASHED_AT_ONCE);
+            hasher.update(&piece.map_err(|error| Error::Local { what: self.what.clone(), error })?);
+            yield_now().await;
+        }
+        Ok(hasher.finalize())
+    }
+
+    /// Cuts it into pieces of `most` bytes, and a last one.
+    pub(super) fn split(&self, most: u64) -> Vec<Self> {
+        let piece = |number: u64| {
+            let (at, size) = (number * most, most.min(self.size - number * most));
+            let source = match &self.source {
+                Source::Memory(all) => Source::Memory(all.slice(at as usize..(at + size) as usize)),
+                Source::File(file, start) => Source::File(Rc::clone(file), start + at),
+            };
+            Self { source, size, ..self.clone() }
+        };
+        (0..self.size.div_ceil(most)).map(piece).collect()
+    }
+
+    /// Whether somebody has touched its file since it was opened.
+    pub(super) fn may_have_changed(&self) -> bool {
+        let (Source::File(file, _), Some(then)) = (&self.source, self.changed) else {
+            return false;
+        };
+        !file.metadata().is_ok_and(|now| (now.ctime(), now.ctime_nsec()) == then)
+    }
+
+    /// The error if a server has stored something else under this name.
+    pub(super) fn differs_from(&self, name: &str) -> Error {
+        let what = &self.what;
+        Error::Damaged(format!("{name}: the stored content differs from what was read from {what}"))
     }
 
     /// Reads `most` bytes at offset `at`, or what is left if that is less.
@@ -136,6 +187,12 @@ impl Content {
             }
         }
     }
+}
+
+/// How much a temporary file may take, so that other programs have some space left.
+fn spare_bytes(file: &File) -> u64 {
+    let volume = rustix::fs::fstatvfs(file).ok().filter(|volume| volume.f_blocks > 0);
+    volume.map_or(u64::MAX, |volume| (volume.f_bavail / 10 * 9).saturating_mul(volume.f_frsize))
 }
 
 #[cfg(test)]

@@ -6,13 +6,14 @@ use awc::http::StatusCode;
 use awc::http::header::{IF_MATCH, RANGE};
 use bytes::Bytes;
 use jangada_actors::Consistency;
-use jangada_files::Limits;
+use jangada_files::Timestamp;
 use uuid::Uuid;
 
 use super::answer::Answer;
 use super::call::{Client, Media, Request};
 use super::error::{Error, Refusal};
 use super::files::{consistency_parameter, target, with_query};
+use crate::api::attributes::{MODE, MODIFIED, PARTS, parse_mode, parse_time};
 use crate::api::etag;
 
 /// What to read of a file.
@@ -43,7 +44,7 @@ pub struct Download<'a> {
     /// The range that has not been received yet.
     left: Range<u64>,
     /// The hash of all bytes of the download. Only a server that does not know `Prefer: hash` leaves
-    /// it out, for a range or an earlier version.
+    /// it out, for a range or an earlier version; and a file from parts may have none.
     expected: Option<String>,
     hasher: blake3::Hasher,
     length: u64,
@@ -73,11 +74,12 @@ impl Client {
         let index = answer.number("x-jangada-index").ok_or_else(|| missing("X-Jangada-Index"))?;
         let (of_file, of_body) =
             (answer.header("x-jangada-hash"), answer.header("x-jangada-body-hash"));
-        if options.at.is_none() && of_file.is_none() {
+        let is_joined = answer.header(PARTS).is_some();
+        if options.at.is_none() && of_file.is_none() && !is_joined {
             return Err(missing("X-Jangada-Hash"));
         }
         let expected = if is_part { of_body } else { of_file };
-        if expected.is_none() {
+        if expected.is_none() && !is_joined {
             log::warn!(
                 "{name}: {} sends no hash of this part or version; upgrade it",
                 answer.endpoint
@@ -103,6 +105,16 @@ impl Download<'_> {
     /// The total number of bytes of this download.
     pub fn length(&self) -> u64 {
         self.length
+    }
+
+    /// The time of the file's last change, if it has one.
+    pub fn modified(&self) -> Option<Timestamp> {
+        parse_time(self.answer.header(MODIFIED)?).ok()
+    }
+
+    /// The file's Unix permissions, if it has some.
+    pub fn mode(&self) -> Option<u32> {
+        parse_mode(self.answer.header(MODE)?).ok()
     }
 
     /// The hash of the bytes received so far.
@@ -203,7 +215,7 @@ fn check(
     }
     let length = answer.number("content-length");
     let length = length.ok_or_else(|| answer.invalid("there is no length"))?;
-    if length > Limits::default().file_bytes {
+    if i64::try_from(length).is_err() {
         return Err(answer.invalid("it is longer than a file can be"));
     }
     let first = range.map_or(0, |range| range.start);

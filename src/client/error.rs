@@ -175,8 +175,17 @@ impl Refusal {
     /// and `too_large` if its `http-body` is lower than that of the others.
     pub(super) fn is_final(&self) -> bool {
         let code = self.code.as_str();
-        ["no_such_file", "name_exists", "precondition_failed", "changed", "lock_held", "lock_lost"]
-            .contains(&code)
+        [
+            "no_such_file",
+            "name_exists",
+            "precondition_failed",
+            "changed",
+            "lock_held",
+            "lock_lost",
+            "no_such_upload",
+            "no_such_part",
+        ]
+        .contains(&code)
     }
 }
 

@@ -1,12 +1,12 @@
-//! Operations on files: put, append, rename, delete, stat, list.
+//! Operations on files: append, copy, rename, delete, stat.
 
 use std::fmt::Write;
 use std::rc::Rc;
 
 use awc::http::Method;
-use awc::http::header::{IF_MATCH, IF_NONE_MATCH};
+use awc::http::header::IF_NONE_MATCH;
 use jangada_actors::Consistency;
-use jangada_files::FileName;
+use jangada_files::{Attributes, FileName};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -16,19 +16,9 @@ use super::body::ProgressFn;
 use super::call::{Client, Request};
 use super::content::Content;
 use super::error::{Error, Refusal};
-use super::{Appended, FileInfo, Renamed};
-use crate::api::{Page, Stat, encode, etag, file_target};
-
-/// A list of files, read page by page. See [`Client::list`].
-pub struct FileList<'a> {
-    client: &'a Client,
-    prefix: String,
-    consistency: Consistency,
-    after: Option<String>,
-    over: bool,
-    /// The log indices of the first page and of the latest one.
-    indices: Option<(u64, u64)>,
-}
+use super::{Appended, Deleted, FileDetails, FileInfo, Renamed};
+use crate::api::attributes::to_parameters;
+use crate::api::{ATTRIBUTES, COPY, DELETE, Names, encode, encode_path, file_target};
 
 /// The condition under which a change is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -45,52 +35,7 @@ pub enum Precondition {
     Version(Uuid, u64),
 }
 
-const PAGE: usize = 500;
-
 impl Client {
-    /// Stores a content under a name, and replaces the file that has that name. `progress` is
-    /// called with the number of bytes sent.
-    ///
-    /// # Errors
-    /// See [`Error`]: `name_exists` or `precondition_failed` if the precondition does not hold, and
-    /// [`Error::InvalidRequest`] if it is a [`Precondition::Revision`].
-    pub async fn put(
-        &self,
-        name: &str,
-        content: &Content,
-        precondition: Precondition,
-        progress: impl Fn(u64) + 'static,
-    ) -> Result<FileInfo, Error> {
-        let target = match precondition {
-            Precondition::Absent => {
-                with_query(&target(name, "")?, &[("replace", Some("false".to_owned()))])
-            }
-            // It could hold by accident for a file that another put has created since.
-            Precondition::Revision(_) => {
-                let reason = "a put may depend on a file's version, not on its revision alone";
-                return Err(Error::InvalidRequest(reason.to_owned()));
-            }
-            Precondition::Always | Precondition::Version(..) => target(name, "")?,
-        };
-        let request = self.changing(Method::PUT, target);
-        let request = match precondition {
-            Precondition::Absent => request,
-            precondition => self.with_precondition(request, name, precondition).await?,
-        };
-        let progress: ProgressFn = Rc::new(progress);
-        let answer = self.call(request.content(content, progress)).await?;
-        let sent = answer.sent.to_string();
-        let stored: FileInfo = answer.json()?;
-        check_name(&answer, &stored.name, name)?;
-        if stored.hash != Some(sent) {
-            let what = content.what();
-            let reason =
-                format!("{name}: the stored content differs from what was read from {what}");
-            return Err(Error::Damaged(reason));
-        }
-        Ok(stored)
-    }
-
     /// Appends a content to a file.
     pub async fn append(
         &self,
@@ -99,7 +44,7 @@ impl Client {
         precondition: Precondition,
         progress: impl Fn(u64) + 'static,
     ) -> Result<Appended, Error> {
-        let request = self.changing(Method::POST, target(name, "/append")?);
+        let request = self.acting_on(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
         let progress: ProgressFn = Rc::new(progress);
         let answer = self.call(request.content(content, progress)).await?;
@@ -110,6 +55,49 @@ impl Client {
             return Err(Error::Damaged(format!("{name}: {added} bytes were appended, not {size}")));
         }
         Ok(appended)
+    }
+
+    /// Gives the content of a file another name, too, without moving it. The copy has the
+    /// `attributes`, or else those of the file with a new time. The precondition is about `to`.
+    ///
+    /// # Errors
+    /// As for [`put`](Self::put). It needs feature level 3.
+    pub async fn copy(
+        &self,
+        from: &str,
+        to: &str,
+        attributes: Option<&Attributes>,
+        precondition: Precondition,
+    ) -> Result<FileInfo, Error> {
+        let parameters = [
+            ("from", Some(valid_name(from)?.to_owned())),
+            ("attributes", attributes.map(|_| "given".to_owned())),
+        ];
+        let target = with_query(&format!("{COPY}{}", encode_path(valid_name(to)?)), &parameters);
+        let target = with_attributes(&target, attributes.unwrap_or(&Attributes::default()))?;
+        self.write(self.creating(Method::POST, &target, precondition)?, to).await
+    }
+
+    /// Replaces all attributes of a file. Without a time, it gets that of the leader.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs feature level 3.
+    pub async fn set_attributes(
+        &self,
+        name: &str,
+        attributes: &Attributes,
+        precondition: Precondition,
+    ) -> Result<FileInfo, Error> {
+        let target = format!("{ATTRIBUTES}{}", encode_path(valid_name(name)?));
+        let request = self.changing(Method::PUT, with_attributes(&target, attributes)?);
+        self.write(self.with_precondition(request, name, precondition).await?, name).await
+    }
+
+    async fn write(&self, request: Request, name: &str) -> Result<FileInfo, Error> {
+        let answer = self.call_new(request).await?;
+        let written: FileInfo = answer.json()?;
+        check_name(&answer, &written.name, name)?;
+        Ok(written)
     }
 
     /// Renames a file. No other file may have the new name.
@@ -166,7 +154,7 @@ impl Client {
         new_name: &Value,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
-        let request = self.changing(Method::POST, target(name, "/rename")?);
+        let request = self.acting_on(name, "/rename").await?;
         let request = self.with_precondition(request, name, precondition).await?;
         let answer = self.call(request.json(new_name)).await?;
         let renamed: Renamed = answer.json()?;
@@ -179,6 +167,20 @@ impl Client {
         let request = self.changing(Method::DELETE, target(name, "")?);
         let request = self.with_precondition(request, name, precondition).await?;
         self.change(request).await
+    }
+
+    /// Deletes up to 1,000 files in one step, also if the disks are full.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs feature level 3. A missing file is no error.
+    pub async fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
+        let request = self.changing(Method::POST, DELETE.to_owned());
+        let answer = self.call_new(request.json(&Names { names: names.to_vec() })).await?;
+        let done: Deleted = answer.json()?;
+        if done.deleted.len() != names.len() {
+            return Err(answer.invalid("it does not have an answer for each name"));
+        }
+        Ok(done)
     }
 
     /// Makes a change that is answered with its log index alone.
@@ -197,43 +199,39 @@ impl Client {
         at: Option<u64>,
         consistency: Consistency,
     ) -> Result<FileInfo, Error> {
-        Ok(self.stat_with_ttl(name, at, consistency).await?.file)
+        Ok(self.details(name, at, consistency).await?.file)
     }
 
-    /// The same with its time to live.
-    #[doc(hidden)]
-    pub async fn stat_with_ttl(
+    /// The same with its attributes and its time to live.
+    pub async fn details(
         &self,
         name: &str,
         at: Option<u64>,
         consistency: Consistency,
-    ) -> Result<Stat, Error> {
+    ) -> Result<FileDetails, Error> {
         let parameters = [("at", at.map(|at| at.to_string())), consistency_parameter(consistency)];
         let answer =
             self.call(Request::get(with_query(&target(name, "/stat")?, &parameters))).await?;
-        let stat: Stat = answer.json()?;
+        let stat: FileDetails = answer.json()?;
         check_name(&answer, &stat.file.name, name)?;
         Ok(stat)
     }
 
-    /// Lists the files whose names begin with `prefix`, by name.
-    pub fn list(&self, prefix: &str, consistency: Consistency) -> FileList<'_> {
-        FileList {
-            client: self,
-            prefix: prefix.to_owned(),
-            consistency,
-            after: lower_bound(prefix),
-            over: false,
-            indices: None,
-        }
-    }
-
     /// A request that changes a file, under the lock of this client if it has one.
-    fn changing(&self, method: Method, target: String) -> Request {
+    pub(super) fn changing(&self, method: Method, target: String) -> Request {
         let Some(token) = self.fence else { return Request::keyed(method, target) };
         // A server from before locks would ignore the header, but refuses this parameter.
         let target = with_query(&target, &[("fenced", Some("true".to_owned()))]);
         Request::keyed(method, target).if_lock(token)
+    }
+
+    /// A request for an action on a file.
+    async fn acting_on(&self, name: &str, action: &str) -> Result<Request, Error> {
+        if name.ends_with('/') {
+            // A proxy that merges slashes would make it an action on another file.
+            self.stat(name, None, Consistency::Linearizable).await?;
+        }
+        Ok(self.changing(Method::POST, target(name, action)?))
     }
 
     async fn with_precondition(
@@ -252,58 +250,7 @@ impl Client {
                 (file.uuid, revision)
             }
         };
-        Ok(request.header(IF_MATCH, etag(version)))
-    }
-}
-
-impl FileList<'_> {
-    /// Returns the next files; none at the end.
-    pub async fn next(&mut self) -> Result<Vec<FileInfo>, Error> {
-        Ok(self.next_stats().await?.into_iter().map(|stat| stat.file).collect())
-    }
-
-    /// The same with their times to live.
-    pub(super) async fn next_stats(&mut self) -> Result<Vec<Stat>, Error> {
-        while !self.over {
-            let limit = Some(PAGE.to_string());
-            let after = self.after.clone();
-            let target = with_query(
-                "/v1/files",
-                &[("after", after), ("limit", limit), consistency_parameter(self.consistency)],
-            );
-            let answer = self.client.call(Request::get(target)).await?;
-            let page: Page = answer.json()?;
-            check_page(&page, self.after.as_deref()).map_err(|reason| answer.invalid(reason))?;
-            let Page { files, next, index } = page;
-            self.indices = Some((self.indices.map_or(index, |(first, _)| first), index));
-            let prefix = self.prefix.as_str();
-            let beyond = |name: &str| name > prefix && !name.starts_with(prefix);
-            self.over = next.is_none() || files.last().is_some_and(|it| beyond(&it.file.name));
-            self.after = next;
-            let here: Vec<_> =
-                files.into_iter().filter(|it| it.file.name.starts_with(prefix)).collect();
-            if !here.is_empty() {
-                return Ok(here);
-            }
-        }
-        Ok(Vec::new())
-    }
-
-    /// Returns all remaining files.
-    pub async fn all(&mut self) -> Result<Vec<FileInfo>, Error> {
-        let mut all = Vec::new();
-        loop {
-            let files = self.next().await?;
-            if files.is_empty() {
-                return Ok(all);
-            }
-            all.extend(files);
-        }
-    }
-
-    /// The log indices of the first page and of the latest one, once there is one.
-    pub(super) fn indices(&self) -> Option<(u64, u64)> {
-        self.indices
+        Ok(request.if_match(version))
     }
 }
 
@@ -317,7 +264,7 @@ pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
 /// # Errors
 /// If no file can have the name. A proxy would make another one of it: `b` of `a/../b`.
 pub(super) fn valid_name(name: &str) -> Result<&str, Error> {
-    match FileName::new(name) {
+    match FileName::extended(name) {
         Ok(_) => Ok(name),
         Err(reason) => {
             Err(Refusal::foreseen(400, "bad_name", format!("the file name is not valid: {reason}")))
@@ -334,19 +281,6 @@ pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(
     Err(answer.invalid(format!(
         "its answer is about `{found}`, not `{wanted}`; does a proxy rewrite paths?"
     )))
-}
-
-/// Checks a page of files after this name. Names are printed and become paths, and a list that does
-/// not advance never ends.
-fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
-    for Stat { file, .. } in &page.files {
-        FileName::new(&file.name)
-            .map_err(|reason| format!("a file's name is invalid: {reason}"))?;
-    }
-    match page.next.as_deref() {
-        Some(next) if Some(next) <= after => Err("its list of files does not advance".to_owned()),
-        _ => Ok(()),
-    }
 }
 
 pub(super) fn consistency_parameter(consistency: Consistency) -> (&'static str, Option<String>) {
@@ -370,26 +304,21 @@ pub(super) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) ->
     target
 }
 
-/// A string that sorts before all strings with this prefix, but not long before. `None` for an
-/// empty prefix.
-fn lower_bound(prefix: &str) -> Option<String> {
-    let (last_start, last) = prefix.char_indices().next_back()?;
-    let lower = match u32::from(last) {
-        0xe000 => Some('\u{d7ff}'),
-        code => code.checked_sub(1).and_then(char::from_u32),
+/// Adds the parameters for these attributes to a target.
+///
+/// # Errors
+/// If no file can have them.
+pub(super) fn with_attributes(target: &str, attributes: &Attributes) -> Result<String, Error> {
+    attributes.check().map_err(|refusal| Error::InvalidRequest(refusal.to_string()))?;
+    let add = |target: String, (name, value): (String, String)| {
+        with_query(&target, &[(&encode(&name), Some(value))])
     };
-    let front = &prefix[..last_start];
-    Some(match lower {
-        Some(lower) => format!("{front}{lower}\u{10ffff}"),
-        None => front.to_owned(),
-    })
+    Ok(to_parameters(attributes).into_iter().fold(target.to_owned(), add))
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use proptest::prelude::*;
 
     use super::*;
     use crate::api::without_verbatim;
@@ -418,18 +347,5 @@ mod tests {
             client.put("a", &Content::from_bytes("x"), Precondition::Revision(1), |_| {}).await
         });
         assert!(matches!(put, Err(Error::InvalidRequest(_))), "{put:?}");
-    }
-
-    proptest! {
-        #[test]
-        fn lower_bound_precedes_all_names_with_the_prefix(
-            prefix in "\\PC{1,8}",
-            rest in "\\PC{0,8}",
-        ) {
-            let before = lower_bound(&prefix).unwrap();
-            prop_assert!(before < prefix);
-            let name = prefix + &rest;
-            prop_assert!(before < name);
-        }
     }
 }

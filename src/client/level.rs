@@ -1,5 +1,6 @@
 //! The feature level of the cluster, which may have servers that know nothing of levels.
 
+use super::answer::Answer;
 use super::api::{ClusterLevel, MemberLevel, NewLevel, Status};
 use super::call::{Client, Request};
 use super::cluster::CLUSTER;
@@ -53,6 +54,22 @@ impl Client {
         }
         let detail = "the servers that answer understand only feature level 1: upgrade them first";
         Err(Refusal::foreseen(409, "refused", detail))
+    }
+
+    /// Sends a request whose path or parameters came with feature level 3. The refusal of an older
+    /// server becomes `needs_upgrade`.
+    pub(super) async fn call_new(&self, request: Request) -> Result<Answer, Error> {
+        self.call(request).await.map_err(|error| match &error {
+            Error::Refused(Refusal { code, detail, .. })
+                if code == TOO_OLD
+                    || code == "bad_parameter" && detail.contains("unknown field") =>
+            {
+                let detail = "the server is of an older version, which cannot do this: upgrade all \
+                              servers, then run `jangada upgrade --raise`";
+                Refusal::foreseen(409, "needs_upgrade", detail)
+            }
+            _ => error,
+        })
     }
 }
 

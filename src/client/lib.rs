@@ -62,11 +62,15 @@ mod guard;
 mod ipv6;
 mod keys;
 mod level;
+mod limits;
+mod list;
 mod locks;
 mod probe;
 mod proxy;
+mod put;
 mod request;
 mod retry;
+mod uploads;
 mod watch;
 
 pub use backup::{Archive, Backup, BackupEntry, RestoreSummary};
@@ -77,16 +81,19 @@ pub use content::Content;
 pub use download::{Download, ReadOptions};
 pub use endpoint::{DEFAULT_ENDPOINTS, Endpoint, EndpointError};
 pub use error::{Error, FailureKind, Refusal};
-pub use files::{FileList, Precondition};
+pub use files::Precondition;
 pub use guard::Lock;
+pub use list::{FileList, ListPage};
+pub use put::PutOptions;
 pub use watch::Watch;
 
 #[doc(inline)]
 pub use api::{AccessKey, KeyRequest};
 #[doc(inline)]
 pub use api::{
-    Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, File as FileInfo, Holder, Member,
-    MemberLevel, Membership, NewMember, Priority, Progress, Renamed, Status,
+    Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, Deleted, File as FileInfo,
+    Holder, Member, MemberLevel, Membership, NewLimits, NewMember, Part, Priority, Progress,
+    Renamed, Stat as FileDetails, Status, StoreLimits, Upload,
 };
 use jangada_actors::ClockKind;
 

@@ -66,8 +66,8 @@ impl Client {
     /// Returns the holders of the locks whose names begin with `prefix`, by name.
     pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
         let (mut list, mut holders) = (self.list(prefix, Consistency::Linearizable), Vec::new());
-        while let files @ [_, ..] = &list.next_stats().await?[..] {
-            for lock in files.iter().filter(|it| it.ttl_ms.is_some()) {
+        while let Some(page) = list.next_page().await? {
+            for lock in page.files.iter().filter(|it| it.ttl_ms.is_some()) {
                 holders.extend(self.holder(&lock.file.name).await?);
             }
         }

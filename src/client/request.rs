@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use awc::http::Method;
-use awc::http::header::{CONTENT_TYPE, HeaderName};
+use awc::http::header::{CONTENT_TYPE, HeaderName, IF_MATCH};
 use jangada_files::LockToken;
 use tokio::time::Instant;
 
-use super::api::{IF_LOCK, without_verbatim};
+use super::api::{IF_LOCK, Version, etag, without_verbatim};
 use super::body::{AttemptState, ProgressFn};
 use super::content::Content;
 use super::error::Error;
@@ -127,6 +127,10 @@ impl Request {
 
     pub(super) fn if_lock(self, token: LockToken) -> Self {
         self.header(HeaderName::from_static(IF_LOCK), token.to_string())
+    }
+
+    pub(super) fn if_match(self, version: Version) -> Self {
+        self.header(IF_MATCH, etag(version))
     }
 
     /// The path and the query for an attempt that begins now.

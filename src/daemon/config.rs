@@ -175,7 +175,12 @@ pub const KEYS: &[Key] = &[
         "The maximum requests per second for each token, or for all clients if there are no tokens",
         None,
     ),
-    key("http-body", "SIZE", "The largest request body", Some("1GiB")),
+    key(
+        "http-body",
+        "SIZE",
+        "The largest request body of unannounced length; below 1GiB, of any",
+        Some("1GiB"),
+    ),
     key("http-headers-timeout", "TIME", "How long the headers of a request may take", Some("5s")),
     key(
         "http-silence",

@@ -73,6 +73,6 @@ fn a_manifest_is_read_as_editors_save_it() {
     let utf16 = "\u{feff}".encode_utf16().chain(text.encode_utf16());
     fs::write(&path, utf16.flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     sh("jangada restore saved; jangada get -r files got; diff -r files got");
-    let said = sh("truncate -s 5G saved/manifest.json; jangada restore saved 2>&1 || true");
-    assert!(said.contains("larger than 2 GiB"), "{said}");
+    let said = sh("truncate -s 40G saved/manifest.json; jangada restore saved 2>&1 || true");
+    assert!(said.contains("larger than 16 GiB"), "{said}");
 }

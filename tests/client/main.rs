@@ -12,6 +12,7 @@
 mod process;
 
 mod archives;
+mod attributes;
 mod commands;
 mod downloads;
 mod failures;
@@ -25,5 +26,6 @@ mod program;
 mod shell;
 mod signals;
 mod support;
+mod sync;
 mod unreachable;
 mod wrapper;

@@ -10,6 +10,7 @@
     reason = "processes take real time, and are waited for"
 )]
 
+mod attributes;
 mod auth;
 mod cluster;
 mod files;
@@ -23,4 +24,5 @@ mod process;
 mod properties;
 mod protocol;
 mod raw_client;
+mod uploads;
 mod watch;

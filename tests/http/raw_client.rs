@@ -194,8 +194,13 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
             format!("/v1/files/{{name}}/{action}")
         }
         Some(_) => "/v1/files/{name}".to_owned(),
-        None if path.starts_with("/v1/locks/") => "/v1/locks/{name}".to_owned(),
-        None => path.to_owned(),
+        None => match path.splitn(4, '/').collect::<Vec<_>>()[..] {
+            ["", "v1", "upload", _] => "/v1/upload/{id}/{name}".to_owned(),
+            ["", "v1", kind @ ("locks" | "copy" | "attributes" | "uploads" | "keys"), _] => {
+                format!("/v1/{kind}/{{name}}")
+            }
+            _ => path.to_owned(),
+        },
     };
     let operations = &DOCUMENT["paths"][path];
     let operation = match &operations[method.to_lowercase()] {
@@ -223,8 +228,10 @@ fn check_documented(method: &str, target: &str, answer: &Answer) {
     for name in DOCUMENT["components"]["headers"].as_object().unwrap().keys() {
         let sent = answer.header(&name.to_lowercase()).is_some();
         // The hash of a file is missing for older versions, that of a body unless it is asked for.
-        let fits =
-            sent == listed["headers"].get(name).is_some() || (!sent && name.ends_with("-Hash"));
+        // Not every file has every attribute.
+        let is_optional =
+            ["-Hash", "-Modified", "-Mode", "-Parts"].iter().any(|it| name.ends_with(it));
+        let fits = sent == listed["headers"].get(name).is_some() || (!sent && is_optional);
         assert!(fits, "{method} {target}, {name}: {answer:?}");
     }
 }

@@ -18,6 +18,17 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("POST", "/v1/files/a/b/rename?by=any&redirect=true", r#"{"to":"a/c"}"#, 200),
     ("POST", "/v1/files/a/rename", r#"{"to":"d","folder":true}"#, 204),
     ("DELETE", "/v1/files/d/c?by=any&redirect=true", "", 204),
+    ("PUT", "/v1/files/e?modified=2026-05-01T12:00:00Z&mode=644&type=a/b&meta.a=b", "", 201),
+    ("PUT", "/v1/attributes/e?s3_etag=a&s3_checksum=b&s3_header.expires=0", "", 200),
+    ("POST", "/v1/copy/f?from=e&attributes=given&replace=false", "", 201),
+    ("GET", "/v1/files?prefix=e&delimiter=/", "", 200),
+    ("POST", "/v1/delete", r#"{"names":["e","f"]}"#, 200),
+    ("POST", "/v1/uploads/e?size=1&mode=644", "", 201),
+    ("GET", "/v1/uploads?prefix=e&after=e&after_id=00000000000000000000000000000001", "", 200),
+    // There is no such upload.
+    ("PUT", "/v1/upload/00000000000000000000000000000001/e?part=1&at=0", "x", 404),
+    ("GET", "/v1/cluster/limits", "", 200),
+    ("POST", "/v1/cluster/limits", r#"{"file_bytes":9999,"store_bytes":9999,"files":99}"#, 200),
     ("PUT", "/v1/locks/a/b?ttl=1h&wait=1s&replace=false", "value", 201),
     ("GET", "/v1/locks/a/b?wait=1s", "", 200),
     // They lack a token.

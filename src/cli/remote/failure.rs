@@ -59,12 +59,13 @@ impl Failure {
 pub(super) fn code_of(error: &Error) -> u8 {
     match error {
         Error::Refused(refusal) => match refusal.code.as_str() {
-            "no_such_file" | "not_yet" | "history_gone" => NOT_FOUND,
+            "no_such_file" | "no_such_upload" | "not_yet" | "history_gone" => NOT_FOUND,
             "name_exists"
             | "changed"
             | "precondition_failed"
             | "refused"
             | "key_reused"
+            | "no_such_part"
             | "lock_held"
             | "lock_lost" => CONFLICT,
             "bad_name" | "bad_parameter" | "bad_body" | "range_not_satisfiable" | "wrong_port" => {

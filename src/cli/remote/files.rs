@@ -1,18 +1,18 @@
-//! `jangada ls`, `rm`, `mv` and `stat`.
+//! `jangada ls`, `mv` and `stat`.
 
 use std::io::{self, Write};
 use std::slice;
 use std::time::Duration;
 
 use clap::Args;
-use jangada::actors::Consistency;
-use jangada::client::{Client, Error, Precondition, Refusal};
-use jangada::files::escape_control;
+use jangada::client::{Client, Error, FileDetails, ListPage, Precondition, Refusal};
+use jangada::files::{Timestamp, escape_control};
+use jangada_client::api::attributes::{format_mode, format_time};
 use serde_json::json;
 
-use super::failure::{Failure, code_of};
+use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
-use super::{ClientCommand, Names, Screen, folder, print_error};
+use super::{ClientCommand, Names, Screen, folder};
 
 #[derive(Args)]
 pub(crate) struct Ls {
@@ -22,20 +22,14 @@ pub(crate) struct Ls {
     /// Print only the names, one per line
     #[arg(long)]
     names: bool,
+    /// Also show mode, time and type
+    #[arg(short, long, conflicts_with = "names")]
+    long: bool,
+    /// Show folders instead of the files in them
+    #[arg(short = 'd', long)]
+    one_level: bool,
     #[command(flatten)]
     reads: ConsistencyArguments,
-}
-
-#[derive(Args)]
-pub(crate) struct Rm {
-    /// The files
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-    /// Delete all files whose names begin with `NAME/`
-    #[arg(short, long, conflicts_with = "if_revision")]
-    recursive: bool,
-    #[command(flatten)]
-    condition: PreconditionArguments,
 }
 
 #[derive(Args)]
@@ -62,6 +56,8 @@ pub(crate) struct Stat {
     reads: ConsistencyArguments,
 }
 
+const COLUMNS: [&str; 5] = ["SIZE", "REVISION", "MODE", "MODIFIED", "TYPE"];
+
 impl ClientCommand for Ls {
     fn only_prints(&self) -> bool {
         true
@@ -69,95 +65,71 @@ impl ClientCommand for Ls {
 
     /// Prints the files page by page, so that any number fits into memory.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let mut list = client.list(&self.prefix, self.reads.consistency());
+        let mut list = match self.one_level {
+            true => client.list_level(&self.prefix, self.reads.consistency()),
+            false => client.list(&self.prefix, self.reads.consistency()),
+        };
         let mut out = screen.out();
         let (mut first, json) = (true, screen.is_json() && !self.names);
-        loop {
-            let files = list.next().await?;
-            if first && json {
-                write!(out, "[")?;
-            } else if first && !self.names && !files.is_empty() {
-                writeln!(out, "{:>12}  {:>8}  NAME", "SIZE", "REVISION")?;
-            }
-            if files.is_empty() {
-                break;
-            }
-            for file in files {
+        while let Some(ListPage { files, folders, .. }) = list.next_page().await? {
+            let files = files.iter().map(|details| (&details.file.name, Some(details)));
+            let mut entries: Vec<_> =
+                folders.iter().map(|name| (name, None)).chain(files).collect();
+            entries.sort_by_key(|(name, _)| *name);
+            for (name, details) in entries {
                 if self.names {
-                    writeln!(out, "{}", file.name)?;
+                    writeln!(out, "{name}")?;
                 } else if json {
-                    out.write_all(if first { b"\n" } else { b",\n" })?;
-                    serde_json::to_writer(&mut out, &file).map_err(io::Error::from)?;
+                    out.write_all(if first { b"[\n" } else { b",\n" })?;
+                    let written = match details {
+                        Some(details) => serde_json::to_writer(&mut out, details),
+                        None => serde_json::to_writer(
+                            &mut out,
+                            &json!({ "name": name, "folder": true }),
+                        ),
+                    };
+                    written.map_err(io::Error::from)?;
                 } else {
-                    let name = escape_control(&file.name);
-                    writeln!(out, "{:>12}  {:>8}  {name}", file.size, file.revision)?;
+                    if first {
+                        writeln!(out, "{}", self.row(COLUMNS.map(str::to_owned), "NAME"))?;
+                    }
+                    writeln!(out, "{}", self.row(cells(details), name))?;
                 }
                 first = false;
             }
         }
         if json {
-            writeln!(out, "{}]", if first { "" } else { "\n" })?;
+            writeln!(out, "{}]", if first { "[" } else { "\n" })?;
         }
         out.flush()?;
         Ok(())
     }
 }
 
-impl ClientCommand for Rm {
-    fn names(&self) -> Names<'_> {
-        Names::wanted(&self.names)
+impl Ls {
+    fn row(&self, [size, revision, mode, modified, kind]: [String; 5], name: &str) -> String {
+        let more = match self.long {
+            true => format!("{mode:<4}  {modified:<20}  {kind:<24}  "),
+            false => String::new(),
+        };
+        escape_control(&format!("{size:>12}  {revision:>8}  {more}{name}")).into_owned()
     }
+}
 
-    /// Continues after a file that cannot be deleted, unless the others would fail for the same
-    /// reason.
-    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let mut failed = None;
-        if self.recursive {
-            let mut names = Vec::new();
-            for name in &self.names {
-                let prefix = folder::prefix(name)?;
-                match folder::names(client, &prefix, Consistency::Linearizable).await {
-                    Ok(found) => names.extend(found),
-                    Err(error) if error.code() == "no_such_file" => {
-                        print_error(&format!("jangada: {error}"));
-                        failed = Some(code_of(&error));
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            // One of the directories may contain another.
-            names.sort();
-            names.dedup();
-            let deleted = folder::for_each_file(screen, "deleted", &names, async |name: &str| {
-                client.delete(name, Precondition::Always).await.map(|_| ())
-            })
-            .await;
-            return failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)));
-        }
-        let mut shown = Ok(());
-        for name in &self.names {
-            match client.delete(name, self.condition.precondition()).await {
-                Ok(index) => {
-                    let summary = json!({ "name": name, "index": index });
-                    // The other files are deleted even if nobody reads the output.
-                    shown = shown.and(screen.show(&summary, format!("deleted {name}")));
-                }
-                Err(error) => {
-                    let advice = folder::USE_RECURSIVE;
-                    let error = folder::explain_not_found(client, name, error, advice).await;
-                    print_error(&format!("jangada: {name}: {error}"));
-                    failed.get_or_insert(code_of(&error));
-                    if folder::affects_all_files(&error) {
-                        break;
-                    }
-                }
-            }
-        }
-        match failed {
-            Some(code) => Err(Failure::AlreadyReported(code)),
-            None => shown.map_err(Failure::from),
-        }
-    }
+/// The [`COLUMNS`] of a file, or of a folder. None has a blank.
+fn cells(details: Option<&FileDetails>) -> [String; 5] {
+    let cells = details.map(|FileDetails { file, attributes, .. }| {
+        let modified = attributes.modified.map(|time| Timestamp::from_seconds(time.seconds()));
+        let kind = attributes.content_type.as_deref().and_then(|it| it.split([';', ' ']).next());
+        [
+            Some(file.size.to_string()),
+            Some(file.revision.to_string()),
+            attributes.mode.map(format_mode),
+            modified.map(format_time),
+            kind.filter(|kind| !kind.is_empty()).map(str::to_owned),
+        ]
+    });
+    cells.unwrap_or_default().map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
 impl ClientCommand for Mv {
@@ -221,7 +193,7 @@ impl ClientCommand for Stat {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let stat = client.stat_with_ttl(&self.name, self.at, self.reads.consistency()).await?;
+        let stat = client.details(&self.name, self.at, self.reads.consistency()).await?;
         if screen.is_json() {
             screen.print_json(&stat)?;
             return Ok(());
@@ -235,6 +207,18 @@ impl ClientCommand for Stat {
         writeln!(out, "revision  {}", file.revision)?;
         writeln!(out, "version   {}", file.version())?;
         writeln!(out, "index     {}", file.index)?;
+        let attributes = stat.attributes;
+        let single = [
+            ("modified", attributes.modified.map(format_time)),
+            ("mode", attributes.mode.map(format_mode)),
+            ("type", attributes.content_type),
+        ];
+        let single = single.into_iter().filter_map(|(label, value)| Some((label, value?)));
+        let meta =
+            attributes.metadata.iter().map(|(name, value)| ("meta", format!("{name}={value}")));
+        for (label, value) in single.chain(meta) {
+            writeln!(out, "{label:<10}{}", escape_control(&value))?;
+        }
         if let Some(ttl) = stat.ttl_ms {
             writeln!(out, "ttl       {:?}", Duration::from_millis(ttl))?;
         }

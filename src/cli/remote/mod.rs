@@ -1,17 +1,24 @@
 //! The commands that use a cluster over HTTP.
 
+mod attributes;
 mod backup;
 mod cluster;
+mod copy;
+mod delete;
+mod destination;
 mod failure;
 mod files;
 mod folder;
 pub(super) mod keys;
+mod limits;
 pub(super) mod lock;
 mod options;
 mod screen;
+mod sync;
 mod transfer;
 mod twins;
 mod upgrade;
+mod walk;
 mod watch;
 
 use std::process::ExitCode;
@@ -67,9 +74,15 @@ pub(crate) enum Remote {
     /// Append to a file.
     Append(Fenced<transfer::Append>),
     /// Delete files.
-    Rm(Fenced<files::Rm>),
+    Rm(Fenced<delete::Rm>),
     /// Rename a file, or a folder.
     Mv(Fenced<files::Mv>),
+    /// Copy a file, or a folder, inside the cluster; no bytes are moved.
+    Cp(Fenced<copy::Cp>),
+    /// Make a stored folder like a local one, or the reverse; only what differs is sent.
+    Sync(Fenced<sync::Synchronize>),
+    /// List the unfinished uploads, or abort them.
+    Uploads(WithOptions<limits::Uploads>),
     /// Show the metadata of a file.
     Stat(WithOptions<files::Stat>),
     /// Print the changes of files as they happen.
@@ -100,6 +113,8 @@ pub(crate) enum Remote {
     Snapshot(WithOptions<cluster::Snapshot>),
     /// Show the feature level and what each member understands, or raise it after an upgrade.
     Upgrade(WithOptions<upgrade::Upgrade>),
+    /// Show the limits of the store and what is used of them, or change them.
+    Limits(WithOptions<limits::Limits>),
     /// Save all files in a folder or a tar archive, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
     /// Restore all files of a backup.
@@ -157,6 +172,10 @@ pub(crate) fn run(remote: Remote) -> ExitCode {
         Remote::Append(with) => with.run(),
         Remote::Rm(with) => with.run(),
         Remote::Mv(with) => with.run(),
+        Remote::Cp(with) => with.run(),
+        Remote::Sync(with) => with.run(),
+        Remote::Uploads(with) => with.run(),
+        Remote::Limits(with) => with.run(),
         Remote::Stat(with) => with.run(),
         Remote::Watch(with) => with.run(),
         Remote::Lock(with) => with.run(),

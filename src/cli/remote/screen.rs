@@ -47,6 +47,10 @@ impl Screen {
         self.json
     }
 
+    pub(super) fn is_quiet(&self) -> bool {
+        self.quiet
+    }
+
     /// Whether no endpoints were given. Some of the default ones may not exist.
     pub(super) fn uses_default_endpoints(&self) -> bool {
         self.default_endpoints

@@ -1,21 +1,20 @@
 //! `jangada put`, `append`, `get` and `cat`.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs;
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::slice;
 
 use clap::Args;
-use jangada::client::{Client, Content, Download, Error, Precondition, ReadOptions};
-use rustix::fs::{AtFlags, CWD, linkat};
-use tempfile::TempPath;
+use jangada::client::{Client, Content, Download, Error, Precondition, PutOptions, ReadOptions};
 
+use super::attributes::{AttributeArguments, Stamp, with_guessed_type};
+use super::destination::Destination;
 use super::folder::{self, Tree};
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
+use super::walk::local;
 use super::{ClientCommand, Failure, Names, Screen};
 
 /// What is sent: a file, or standard input.
@@ -47,6 +46,16 @@ pub(crate) struct Put {
     /// name
     #[arg(long, value_name = "UUID.N", value_parser = parse_put_precondition)]
     if_revision: Option<Precondition>,
+    /// Keep the time and the permissions; with -r, also those of folders
+    #[arg(short, long)]
+    preserve: bool,
+    #[command(flatten)]
+    attributes: AttributeArguments,
+    /// Send a larger file in parts of this size, which outlast an interruption [default: 64 MiB]
+    #[arg(long, value_name = "SIZE", value_parser = jangada_text::size)]
+    part_size: Option<u64>,
+    #[arg(skip)]
+    stamp: Stamp,
 }
 
 #[derive(Args)]
@@ -82,6 +91,9 @@ pub(crate) struct Get {
     /// Fetch all files whose names begin with `NAME/` into the folder DEST
     #[arg(short, long, conflicts_with_all = ["at", "range"])]
     recursive: bool,
+    /// Keep the stored time and permissions, but never set-user-ID and the like
+    #[arg(short, long)]
+    preserve: bool,
     #[command(flatten)]
     part: ReadArguments,
 }
@@ -97,16 +109,6 @@ pub(crate) struct Cat {
 
 /// Stands for standard input or output.
 const STANDARD: &str = "-";
-/// The temporary names of downloads begin with this.
-const PREFIX: &str = ".jangada-";
-/// The folder with a link to each open file of this process.
-const OPEN_FILES: &str = "/dev/fd";
-/// Creates a file without a name.
-#[cfg(target_os = "linux")]
-const WITHOUT_NAME: i32 = rustix::fs::OFlags::TMPFILE.bits() as i32;
-/// Other systems have no such files, and refuse to open a folder for writing.
-#[cfg(not(target_os = "linux"))]
-const WITHOUT_NAME: i32 = 0;
 /// A hint for users who name the stored file first.
 const APPEND_ORDER: &str = "the local file comes first: jangada append FILE NAME";
 
@@ -138,6 +140,11 @@ impl ClientCommand for Put {
             let reason = "-r stores the files of a folder, not standard input";
             return Err(Failure::Usage(reason.to_owned()));
         }
+        if self.preserve && standard {
+            let reason = "-p keeps the time and the mode of a file, not of standard input";
+            return Err(Failure::Usage(reason.to_owned()));
+        }
+        self.attributes.check()?;
         if !self.recursive && !standard && path.is_dir() {
             let reason = format!("{} is a folder: use -r to store the files in it", path.display());
             return Err(Failure::Usage(reason));
@@ -161,8 +168,11 @@ impl ClientCommand for Put {
         }
         if self.recursive {
             let name = self.name.as_deref().unwrap_or_default();
-            self.tree = Some(Tree::read(&self.source.path, name)?);
+            self.tree = Some(Tree::read(&self.source.path, name, self.preserve)?);
             return Ok(());
+        }
+        if self.preserve {
+            self.stamp = Stamp::of_local(&path.metadata().map_err(|error| local(path, error))?);
         }
         self.source.prepare()
     }
@@ -172,20 +182,23 @@ impl ClientCommand for Put {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let precondition = if self.no_replace {
+        let mut options = PutOptions::default();
+        options.attributes = self.attributes.over(self.stamp.over(options.attributes));
+        options.part_bytes = self.part_size.unwrap_or(options.part_bytes);
+        options.precondition = if self.no_replace {
             Precondition::Absent
         } else {
             self.if_revision.unwrap_or_default()
         };
         if let Some(tree) = &self.tree {
-            return tree.put(client, screen, precondition).await;
+            return tree.put(client, screen, &options, self.preserve).await;
         }
         let name = self.name.as_deref().unwrap_or_default();
-        let content = self.source.content();
+        let (content, options) = (self.source.content(), with_guessed_type(options, name));
         let bar = screen.bytes(name, content.size());
         let shown = bar.clone();
         let stored =
-            client.put(name, content, precondition, move |sent| shown.set_position(sent)).await;
+            client.put_with(name, content, &options, move |sent| shown.set_position(sent)).await;
         bar.finish_and_clear();
         let file = stored?;
         let (size, revision) = (file.size, file.revision);
@@ -257,7 +270,19 @@ impl ClientCommand for Get {
                 let reason = "-r fetches into a folder, not to standard output";
                 return Err(Failure::Usage(reason.to_owned()));
             }
-            return folder::get(client, screen, &self.name, dest, &reading).await;
+            return folder::get(client, screen, &self.name, dest, &reading, self.preserve).await;
+        }
+        if self.name.ends_with('/') && !self.only_prints() {
+            // Its marker may exist, but is not what is meant.
+            let absent = folder::nothing_below(&self.name);
+            return Err(folder::explain_not_found(
+                client,
+                &self.name,
+                absent,
+                folder::USE_RECURSIVE,
+            )
+            .await
+            .into());
         }
         let last = self.name.rsplit('/').next().unwrap_or(&self.name);
         let is_folder = |dest: &&Path| dest.as_os_str().as_bytes().ends_with(b"/");
@@ -283,7 +308,7 @@ impl ClientCommand for Get {
                 .map_err(|error| Error::Local { what: into.display().to_string(), error })?;
         }
         let bar = screen.bytes(&self.name, download.length());
-        let saved = save(&mut download, &dest, |length| bar.inc(length)).await;
+        let saved = save(&mut download, &dest, self.preserve, |length| bar.inc(length)).await;
         bar.finish_and_clear();
         saved?;
         let (length, hash) = (download.length(), download.hash());
@@ -331,15 +356,18 @@ async fn print(
     Ok(())
 }
 
-/// Writes a download to a file, which appears only when it is complete. Calls `progress` with the
-/// size of each piece.
+/// Writes a download to a file, which appears only when it is complete, and may `preserve` the
+/// stored time and mode. Calls `progress` with the size of each piece.
 pub(super) async fn save(
     download: &mut Download<'_>,
     dest: &Path,
+    preserve: bool,
     progress: impl Fn(u64),
 ) -> Result<(), Error> {
-    let failed = |error| Error::Local { what: dest.display().to_string(), error };
-    let mut destination = Destination::open(dest).map_err(failed)?;
+    let failed = |error| local(dest, error);
+    let stamp =
+        if preserve { Stamp::new(download.modified(), download.mode()) } else { Stamp::default() };
+    let mut destination = Destination::open(dest, stamp).map_err(failed)?;
     copy(download, destination.file(), progress).await?.map_err(failed)?;
     destination.commit().map_err(failed)
 }
@@ -360,87 +388,6 @@ async fn copy(
     Ok(Ok(()))
 }
 
-enum Destination {
-    /// A file that replaces `dest` when it is complete. Until then it has no name, so that nothing
-    /// is left of it if the program is killed; or a temporary one, if the file system requires one.
-    File { file: File, name: Option<TempPath>, dest: PathBuf },
-    /// A device or a pipe, which is written to directly, and never replaced.
-    Stream(File),
-}
-
-impl Destination {
-    /// Opens the destination. Follows links: their target is written, and they stay.
-    fn open(dest: &Path) -> io::Result<Self> {
-        let there = match fs::metadata(dest) {
-            Ok(there) => Some(there),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
-        if there.as_ref().is_some_and(|there| !there.is_file()) {
-            return OpenOptions::new().write(true).open(dest).map(Self::Stream);
-        }
-        let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
-        // A new file gets the default permissions, subject to the umask.
-        let mode = if there.is_some() { 0o600 } else { 0o666 };
-        let (file, name) = create_in(folder_of(&dest), mode)?;
-        if let Some(there) = there {
-            // Take over the owner and the permissions of the old file, as far as this process may.
-            // The owner changes last, because only the owner can set permissions.
-            let _ = fchown(&file, None, Some(there.gid()));
-            file.set_permissions(there.permissions())?;
-            let _ = fchown(&file, Some(there.uid()), None);
-        }
-        Ok(Self::File { file, name, dest })
-    }
-
-    fn file(&mut self) -> &mut File {
-        match self {
-            Self::File { file, .. } | Self::Stream(file) => file,
-        }
-    }
-
-    /// Completes the download: the file appears under its name.
-    fn commit(self) -> io::Result<()> {
-        let Self::File { file, name, dest } = self else { return Ok(()) };
-        file.sync_all()?;
-        // Only a file that has a name can replace another one.
-        let name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
-        name.persist(dest).map_err(|error| error.error)
-    }
-}
-
-/// Creates a file in a folder, without a name if the file system supports that.
-fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
-    match OpenOptions::new().write(true).mode(mode).custom_flags(WITHOUT_NAME).open(folder) {
-        // It gets its name through this folder.
-        Ok(file) if Path::new(OPEN_FILES).exists() => Ok((file, None)),
-        _ => {
-            let named = tempfile::Builder::new()
-                .prefix(PREFIX)
-                .permissions(Permissions::from_mode(mode))
-                .tempfile_in(folder)?;
-            let (file, name) = named.into_parts();
-            Ok((file, Some(name)))
-        }
-    }
-}
-
-/// Gives a file without a name a temporary one.
-fn name_in(folder: &Path, file: &File) -> io::Result<TempPath> {
-    let open = format!("{OPEN_FILES}/{}", file.as_raw_fd());
-    let named = tempfile::Builder::new().prefix(PREFIX).make_in(folder, |path| {
-        linkat(CWD, open.as_str(), CWD, path, AtFlags::SYMLINK_FOLLOW).map_err(io::Error::from)
-    })?;
-    Ok(named.into_temp_path())
-}
-
-fn folder_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(folder) if folder != Path::new("") => folder,
-        _ => Path::new("."),
-    }
-}
-
 /// Whether a download to this path goes to standard output. If that is redirected to a file,
 /// `/dev/stdout` is a link to it: the file would be replaced, with all that the shell has written
 /// there.
@@ -450,18 +397,6 @@ pub(super) fn is_standard_output(dest: &Path) -> bool {
 
 pub(super) fn is_stream(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|there| !there.is_file() && !there.is_dir())
-}
-
-/// Resolves a chain of links whose target does not exist. Returns the path itself if it is no link.
-fn end_of_links(path: &Path) -> PathBuf {
-    let mut end = path.to_owned();
-    // The system follows at most 40 links, too.
-    for _ in 0..40 {
-        let Ok(next) = fs::read_link(&end) else { break };
-        end.pop();
-        end.push(next);
-    }
-    end
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {

@@ -1,8 +1,12 @@
 //! Files as the API has them: their metadata, changes, versions and paths.
 
-use jangada_files::{Change, ChangeKind, FileInfo};
+use std::time::Duration;
+
+use jangada_files::{Attributes, Change, ChangeKind, FileDetails, FileInfo};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use super::attributes;
 
 /// The metadata of a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -15,10 +19,10 @@ pub struct File {
     /// Its size in bytes.
     pub size: u64,
     /// The BLAKE3 hash of its content, in hexadecimal, as `b3sum` prints it. Missing for older
-    /// versions.
+    /// versions, and for some files that were uploaded in parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
-    /// 1 for a new file; each append and each rename adds 1.
+    /// 1 for a new file; each append, rename and change of attributes adds 1.
     pub revision: u64,
     /// The log index of its last change.
     pub index: u64,
@@ -27,8 +31,9 @@ pub struct File {
     pub replaced: Option<Uuid>,
 }
 
-/// The metadata of a file, as `stat` and lists have it.
-#[derive(Debug, Serialize, Deserialize)]
+/// The metadata of a file, with its attributes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Stat {
     /// What every file has.
     #[serde(flatten)]
@@ -36,6 +41,30 @@ pub struct Stat {
     /// Its time to live in milliseconds, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Its time, type, mode and user metadata, as far as it has them.
+    #[serde(flatten, with = "attributes")]
+    pub attributes: Attributes,
+}
+
+/// The files to be deleted.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Names {
+    /// Their names.
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
+    pub names: Vec<String>,
+}
+
+/// The result of deleting many files in one step.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Deleted {
+    /// For each name, in their order: whether a file had it, and is deleted now.
+    pub deleted: Vec<bool>,
+    /// A log index whose state includes the change.
+    pub index: u64,
 }
 
 /// The result of an append.
@@ -79,6 +108,9 @@ pub struct Page {
     /// The files, sorted by name.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<File>))]
     pub files: Vec<Stat>,
+    /// With `delimiter`: the folders, each with the delimiter at its end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<String>,
     /// Where the next page starts: the value for `after`. `null` on the last page.
     pub next: Option<String>,
     /// The log index that the page reflects.
@@ -95,8 +127,28 @@ impl File {
 impl From<FileInfo> for File {
     fn from(file: FileInfo) -> Self {
         let FileInfo { uuid, name, size, hash, revision, index } = file;
-        let (name, hash) = (name.to_string(), Some(hash.to_string()));
+        let (name, hash) = (name.to_string(), hash.is_known().then(|| hash.to_string()));
         Self { uuid, name, size, hash, revision, index, replaced: None }
+    }
+}
+
+impl Stat {
+    #[doc(hidden)]
+    pub fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
+        Self { file, ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64), attributes }
+    }
+}
+
+impl From<FileDetails> for Stat {
+    fn from(file: FileDetails) -> Self {
+        Self::new(file.info.into(), file.lock.map(|lock| lock.ttl), file.attributes)
+    }
+}
+
+impl Deleted {
+    #[doc(hidden)]
+    pub fn new(deleted: Vec<bool>, index: u64) -> Self {
+        Self { deleted, index }
     }
 }
 
@@ -106,7 +158,7 @@ impl From<FileInfo> for File {
 pub struct ChangeEvent {
     /// The log index of the change.
     pub index: u64,
-    /// `created`, `appended`, `renamed` or `deleted`.
+    /// `created`, `appended`, `renamed`, `deleted`, or `attributes` for new attributes.
     pub kind: String,
     /// The file.
     pub uuid: Uuid,
@@ -160,6 +212,7 @@ impl From<&Change> for ChangeEvent {
                 event.size = Some(*size);
                 "deleted"
             }
+            ChangeKind::AttributesSet => "attributes",
             _ => unreachable!("invariant: the lint finds a variant that is not listed"),
         }
         .to_owned();
@@ -177,6 +230,12 @@ pub fn etag((uuid, revision): Version) -> String {
 
 /// The beginning of the path of every file.
 pub const FILES: &str = "/v1/files/";
+/// The beginning of the path that copies a file to a name.
+pub const COPY: &str = "/v1/copy/";
+/// The beginning of the path of a file's attributes.
+pub const ATTRIBUTES: &str = "/v1/attributes/";
+/// The path that deletes many files.
+pub const DELETE: &str = "/v1/delete";
 const VERBATIM: &str = "?verbatim=true";
 
 /// Encodes a name for use in a path. Everything but letters, digits and `-._~` is percent-encoded,
@@ -218,10 +277,10 @@ pub fn without_verbatim(target: &str) -> Option<String> {
     Some(format!("{front}%2F{last}{}", more.replacen('&', "?", 1)))
 }
 
-/// The query that keeps the end of a name from being taken for an action, if it could be.
+/// The query that keeps the end of a name from being taken for an action or a mistake, if needed.
 fn verbatim(name: &str) -> &'static str {
     match name.rsplit_once('/') {
-        Some((_, "append" | "rename" | "stat")) => VERBATIM,
+        Some((_, "" | "append" | "rename" | "stat")) => VERBATIM,
         _ => "",
     }
 }

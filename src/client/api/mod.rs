@@ -1,16 +1,21 @@
 //! What the HTTP client and the HTTP server agree on: the JSON types, ETags and paths.
 
+pub mod attributes;
 mod cluster;
 mod files;
 mod keys;
 mod level;
+mod limits;
 mod locks;
+mod uploads;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
 pub use files::{
-    Appended, ChangeEvent, FILES, File, Page, Renamed, Stat, Version, encode, encode_path, etag,
-    file_location, file_target, without_verbatim,
+    ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, Names, Page, Renamed,
+    Stat, Version, encode, encode_path, etag, file_location, file_target, without_verbatim,
 };
 pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
+pub use limits::{LIMITS, NewLimits, StoreLimits};
 pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW};
+pub use uploads::{BEGIN, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

@@ -3,7 +3,8 @@
 //! Format 1 has these entries, in this order: `format` with the line `jangada-archive-1`, each
 //! content as `contents/HASH`, and `manifest.json`. So `tar -x` makes a backup directory of it, and
 //! an archive that was cut short has no manifest. What has been written cannot be taken back, so
-//! there may be contents of earlier passes that the manifest does not list.
+//! there may be contents of earlier passes that the manifest does not list. The manifest has a format
+//! of its own.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +15,12 @@ use std::rc::Rc;
 use std::{env, thread};
 
 use jangada_actors::Consistency;
-use jangada_files::Limits;
+use jangada_files::Capacity;
 use tar::{EntryType, Header};
 use tempfile::SpooledTempFile;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, PASSES, Target};
+use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, PASSES, Target};
 use crate::call::Client;
 use crate::content::Content;
 use crate::download::Download;
@@ -28,7 +29,7 @@ use crate::error::Error;
 /// A backup in a tar archive, which has been checked.
 #[derive(Debug)]
 pub struct Archive {
-    backup: Backup,
+    pub(super) manifest: Manifest,
     file: Rc<File>,
     what: String,
     contents: Contents,
@@ -80,11 +81,11 @@ impl Client {
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
         let gather = async {
             let writer = Writer { entries, written: RefCell::default() };
-            let backup = self.gather(&writer, consistency, &progress).await?;
+            let gathered = self.gather(&writer, consistency, &progress).await?;
             let mut manifest = SpooledTempFile::new(IN_MEMORY);
-            backup.write(&mut manifest).map_err(temporary)?;
+            gathered.write(&mut manifest).map_err(temporary)?;
             writer.send((MANIFEST.to_owned(), manifest)).await;
-            Ok(backup)
+            Ok(gathered.backup)
         };
         let written = async {
             written.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked))).map_err(failed)
@@ -179,9 +180,9 @@ impl Archive {
         };
         let (manifest, mut contents) = found.map_err(failed)?;
         contents.values_mut().for_each(|(at, _)| *at += start);
-        let backup = Backup::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
-        let archive = Self { backup, file: Rc::new(file), what: what.to_owned(), contents };
-        for entry in &archive.backup.files {
+        let manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
+        let archive = Self { manifest, file: Rc::new(file), what: what.to_owned(), contents };
+        for entry in &archive.backup().files {
             if archive.content(&entry.hash).is_none_or(|content| content.size() != entry.size) {
                 return Err(entry.damaged(what));
             }
@@ -191,7 +192,7 @@ impl Archive {
 
     /// Its manifest.
     pub fn backup(&self) -> &Backup {
-        &self.backup
+        &self.manifest.backup
     }
 
     pub(super) fn content(&self, hash: &str) -> Option<Content> {
@@ -204,7 +205,7 @@ impl Archive {
 /// hashes, whatever their paths are. Nothing is ever created under a path of the archive.
 fn scan(input: impl Read) -> io::Result<(String, Contents)> {
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-    let most_entries = Limits::default().files * PASSES as usize;
+    let most_entries = Capacity::default().files as usize * PASSES as usize;
     let (mut manifest, mut contents) = (None, Contents::new());
     let mut archive = tar::Archive::new(BufReader::with_capacity(64 << 10, input));
     // Raw: otherwise a long name of any size would be read into memory.
@@ -265,10 +266,12 @@ impl Read for Tee<'_> {
 
 #[cfg(test)]
 mod tests {
+    use jangada_files::{Attributes, Timestamp};
+
     use super::*;
     use crate::BackupEntry;
 
-    /// Never change this file: archives like it exist.
+    /// Never change the files there: archives like them exist.
     const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/backup/1.tar");
 
     fn read(bytes: &[u8]) -> Result<Archive, String> {
@@ -278,27 +281,42 @@ mod tests {
         Archive::read(file, "a.tar").map_err(|error| error.to_string())
     }
 
-    #[test]
-    fn format_1_is_written_and_read_as_in_its_golden_file() {
+    /// Checks that a backup of one file is written and read as in a golden file.
+    fn assert_golden(path: &str, name: &str, attributes: Attributes) {
         let hash = blake3::hash(b"set sail\n").to_string();
-        let (name, uuid) = ("notes/\u{e4}.txt".to_owned(), uuid::Uuid::from_u128(7));
-        let files = vec![BackupEntry { name, size: 9, hash: hash.clone(), uuid, revision: 2 }];
-        let format = super::super::FORMAT.to_owned();
-        let backup = Backup { format, index: 5, files, incomplete: None };
+        let (name, uuid) = (name.to_owned(), uuid::Uuid::from_u128(7));
+        let entry = BackupEntry { name, size: 9, hash: hash.clone(), uuid, revision: 2 };
+        let manifest = Manifest::new(5, vec![(entry, attributes)]);
         let mut entries = [format!("{CONTENTS}/{hash}"), MANIFEST.to_owned()]
             .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
         entries[0].1.write_all(b"set sail\n").unwrap();
-        backup.write(&mut entries[1].1).unwrap();
+        manifest.write(&mut entries[1].1).unwrap();
         let mut written = Vec::new();
         write_archive(&mut written, entries.into_iter()).unwrap();
-        if env::var_os("JANGADA_BLESS").is_some() && !Path::new(GOLDEN).exists() {
-            std::fs::write(GOLDEN, &written).unwrap();
+        if env::var_os("JANGADA_BLESS").is_some() && !Path::new(path).exists() {
+            std::fs::write(path, &written).unwrap();
         }
-        let golden = std::fs::read(GOLDEN).unwrap();
+        let golden = std::fs::read(path).unwrap();
         assert!(written == golden);
         let archive = read(&golden).unwrap();
-        assert_eq!(archive.backup(), &backup);
+        assert_eq!(archive.manifest, manifest);
         assert_eq!(archive.content(&hash).unwrap().read(4, 99).unwrap(), "sail\n");
+    }
+
+    #[test]
+    fn format_1_is_written_and_read_as_in_its_golden_file() {
+        assert_golden(GOLDEN, "notes/\u{e4}.txt", Attributes::default());
+    }
+
+    #[test]
+    fn format_2_is_written_and_read_as_in_its_golden_file() {
+        let mut attributes = Attributes::default();
+        attributes.modified = Some(Timestamp::from_nanos(1_777_636_800_000_000_007));
+        (attributes.mode, attributes.content_type) = (Some(0o750), Some("text/plain".into()));
+        attributes.metadata.insert("author".into(), "Zo\u{eb}".into());
+        attributes.headers.insert("cache-control".into(), "no-store".into());
+        (attributes.etag, attributes.checksum) = (Some("ab-2".into()), Some("CRC32 x".into()));
+        assert_golden(&GOLDEN.replace("/1.tar", "/2.tar"), "notes/", attributes);
     }
 
     #[test]

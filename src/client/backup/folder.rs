@@ -13,7 +13,7 @@ use jangada_actors::Consistency;
 use tempfile::NamedTempFile;
 use tokio::task::yield_now;
 
-use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Target};
+use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, Target};
 use crate::call::Client;
 use crate::download::Download;
 use crate::error::Error;
@@ -52,18 +52,18 @@ impl Client {
         let _ = fs::set_permissions(&contents, Permissions::from_mode(0o700));
         let _ = manifest.set_permissions(Permissions::from_mode(0o600));
         remove_damaged(&contents).await.map_err(local)?;
-        let backup = self.gather(&Contents(&contents), consistency, &progress).await?;
-        remove_others(&contents, &backup).map_err(local)?;
+        let gathered = self.gather(&Contents(&contents), consistency, &progress).await?;
+        remove_others(&contents, &gathered.backup).map_err(local)?;
         sync_contents(&contents).await.map_err(local)?;
         let write = || {
             manifest.set_len(0)?;
-            backup.write(&manifest)?;
+            gathered.write(&manifest)?;
             manifest.sync_all()?;
             fs::rename(folder.join(UNFINISHED_MANIFEST), folder.join(MANIFEST))?;
             fs::File::open(folder)?.sync_all()
         };
         write().map_err(local)?;
-        Ok(backup)
+        Ok(gathered.backup)
     }
 }
 
@@ -90,6 +90,12 @@ impl Backup {
     /// # Errors
     /// If there is no valid manifest, or a content is damaged or missing.
     pub async fn open(folder: &Path) -> Result<Self, Error> {
+        Ok(Manifest::open(folder).await?.backup)
+    }
+}
+
+impl Manifest {
+    pub(super) async fn open(folder: &Path) -> Result<Self, Error> {
         let path = folder.join(MANIFEST);
         let wrong = |reason: String| Error::local(&path, io::Error::other(reason));
         let read = || Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?);
@@ -104,10 +110,10 @@ impl Backup {
             };
             wrong(format!("{error}; {what}"))
         })?;
-        let backup = Self::parse(&text).map_err(wrong)?;
+        let manifest = Self::parse(&text).map_err(wrong)?;
         drop(text);
         let mut checked = BTreeSet::new();
-        for entry in backup.files.iter().filter(|entry| checked.insert(&entry.hash)) {
+        for entry in manifest.backup.files.iter().filter(|entry| checked.insert(&entry.hash)) {
             let path = folder.join(CONTENTS).join(&entry.hash);
             match hash_file(&path).await {
                 Ok((size, hash)) if size == entry.size && *hash.to_hex() == *entry.hash => {}
@@ -117,7 +123,7 @@ impl Backup {
                 _ => return Err(entry.damaged(path.display())),
             }
         }
-        Ok(backup)
+        Ok(manifest)
     }
 }
 

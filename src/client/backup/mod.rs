@@ -4,6 +4,8 @@
 //! directory `contents`, which has each distinct content under its hash. So any file names work on
 //! any file system, and `b3sum` can check a content. The manifest is written last: without it,
 //! there is no backup. Files with a time to live are left out: nobody would renew them.
+//! So are access keys and limits: restoring takes only the right to write files, and must neither
+//! bring back a revoked key nor set limits that were made for other disks.
 //!
 //! The servers keep old versions only for a while, and a backup may take much longer. So it works
 //! in passes, like the live migration of a machine: each lists the files at one index, and fetches
@@ -12,20 +14,20 @@
 
 mod archive;
 mod folder;
+mod manifest;
 mod restore;
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::io::{self, Write};
+use std::collections::BTreeMap;
 
 use jangada_actors::Consistency;
-use jangada_files::FileName;
-use serde::{Deserialize, Serialize};
+use jangada_files::Attributes;
 use uuid::Uuid;
 
 pub use archive::Archive;
+use manifest::Manifest;
+pub use manifest::{Backup, BackupEntry};
 pub use restore::RestoreSummary;
 
 use super::call::{Client, Request};
@@ -33,37 +35,7 @@ use super::concurrent::for_each;
 use super::download::{Download, ReadOptions};
 use super::error::Error;
 use super::watch::WatchEvent;
-use super::{Change, FileInfo};
-
-/// The manifest of a backup, `manifest.json`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Backup {
-    /// The name and version of the format.
-    pub format: String,
-    /// The log index of the state.
-    pub index: u64,
-    /// The files, by name.
-    pub files: Vec<BackupEntry>,
-    /// Set if acknowledged changes may be missing, because the only server read from was not ready.
-    /// Says why it was not.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub incomplete: Option<String>,
-}
-
-/// A file of a backup.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct BackupEntry {
-    /// Its name.
-    pub name: String,
-    /// Its size in bytes.
-    pub size: u64,
-    /// The blake3 hash of its content, in hexadecimal, under which the content is stored.
-    pub hash: String,
-    /// Its uuid in the cluster.
-    pub uuid: Uuid,
-    /// Its revision at that index.
-    pub revision: u64,
-}
+use super::{Change, FileDetails, FileInfo};
 
 /// The version of a file that belongs into a backup.
 struct Version {
@@ -71,8 +43,8 @@ struct Version {
     revision: u64,
     /// The log index at which the file became this version.
     index: u64,
-    /// The size and the hash, if the version is from a list. A change does not tell the hash.
-    content: Option<(u64, String)>,
+    /// All about it, if it is from a list and not from a change.
+    listed: Option<FileDetails>,
 }
 
 /// Where a backup puts the contents.
@@ -83,10 +55,9 @@ trait Target {
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error>;
 }
 
-const FORMAT: &str = "jangada-backup-1";
 const MANIFEST: &str = "manifest.json";
-/// The largest manifest. A million files with the longest names take 1.2 GiB.
-const MAX_MANIFEST_BYTES: u64 = 2 << 30;
+/// The largest manifest. Ten million files take some 4 GiB.
+const MAX_MANIFEST_BYTES: u64 = 16 << 30;
 const CONTENTS: &str = "contents";
 /// The most passes before a backup gives up.
 const PASSES: u32 = 20;
@@ -98,7 +69,7 @@ impl Client {
         target: &impl Target,
         consistency: Consistency,
         progress: &impl Fn(usize, usize),
-    ) -> Result<Backup, Error> {
+    ) -> Result<Manifest, Error> {
         // Stale reads of different servers need not be of the same state.
         let one = match consistency {
             Consistency::Stale => Some(self.pinned_to_one().await?),
@@ -120,7 +91,11 @@ impl Client {
                          the backup when the cluster is less busy; a folder keeps what it has"
                     )));
                 }
-                gathered => return Ok(Backup { incomplete, ..gathered? }),
+                gathered => {
+                    let mut manifest = gathered?;
+                    manifest.backup.incomplete = incomplete;
+                    return Ok(manifest);
+                }
             }
         }
     }
@@ -132,7 +107,7 @@ impl Client {
         target: &impl Target,
         consistency: Consistency,
         progress: &impl Fn(usize, usize),
-    ) -> Result<Backup, Error> {
+    ) -> Result<Manifest, Error> {
         let (index, wanted) = self.files_at_one_index(consistency).await?;
         let mut wanted: Vec<_> = wanted.into_iter().collect();
         // What has changed lately is likely to change again.
@@ -141,12 +116,8 @@ impl Client {
         for_each(&wanted, async |(name, version): &(String, Version)| {
             progress(files.borrow().len(), wanted.len());
             let then = ReadOptions { at: Some(index), consistency, ..ReadOptions::default() };
-            match self.fetch(target, name, version, then).await {
-                Ok(None) => {}
-                Ok(Some((size, hash))) => {
-                    let (name, uuid, revision) = (name.clone(), version.uuid, version.revision);
-                    files.borrow_mut().push(BackupEntry { name, size, hash, uuid, revision });
-                }
+            match self.save(target, name, version, then).await {
+                Ok(saved) => files.borrow_mut().extend(saved),
                 Err(error) if error.is_history_gone() => gone.set(Some(error)),
                 Err(error) => return Err(error),
             }
@@ -154,9 +125,7 @@ impl Client {
         })
         .await?;
         gone.into_inner().map_or(Ok(()), Err)?;
-        let mut files = files.into_inner();
-        files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        Ok(Backup { format: FORMAT.to_owned(), index, files, incomplete: None })
+        Ok(Manifest::new(index, files.into_inner()))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still
@@ -176,11 +145,11 @@ impl Client {
     ) -> Result<(u64, BTreeMap<String, Version>), Error> {
         let mut list = self.list("", consistency);
         let mut wanted = BTreeMap::new();
-        while let Some(files) = Some(list.next_stats().await?).filter(|it| !it.is_empty()) {
-            for stat in files.into_iter().filter(|stat| stat.ttl_ms.is_none()) {
-                let FileInfo { name, uuid, revision, index, size, hash, .. } = stat.file;
-                let content = hash.map(|hash| (size, hash));
-                wanted.insert(name, Version { uuid, revision, index, content });
+        while let Some(page) = list.next_page().await? {
+            for details in page.files.into_iter().filter(|details| details.ttl_ms.is_none()) {
+                let FileInfo { uuid, revision, index, .. } = details.file;
+                let name = details.file.name.clone();
+                wanted.insert(name, Version { uuid, revision, index, listed: Some(details) });
             }
         }
         let (first, last) = list.indices().unwrap_or_default();
@@ -209,7 +178,7 @@ impl Client {
                 && change.index <= last
             {
                 let Change { name, from, kind, uuid, revision, index, .. } = *change;
-                let version = Version { uuid, revision, index, content: None };
+                let version = Version { uuid, revision, index, listed: None };
                 changed.extend(from.map(|old_name| (old_name, None)));
                 changed.insert(name, (kind != "deleted").then_some(version));
             }
@@ -217,41 +186,62 @@ impl Client {
         Ok(changed)
     }
 
-    /// Whether a file has a time to live, which a change does not tell. The history is asked only
-    /// if the file is gone.
-    async fn has_ttl(&self, name: &str, uuid: Uuid, then: &ReadOptions) -> Result<bool, Error> {
-        let stat = match self.stat_with_ttl(name, None, then.consistency).await {
-            Ok(stat) if stat.file.uuid == uuid => stat,
-            _ => self.stat_with_ttl(name, then.at, then.consistency).await?,
-        };
-        Ok(stat.ttl_ms.is_some())
+    /// What a change does not tell of a file. The history is asked only if the file has changed
+    /// again.
+    async fn details_of(
+        &self,
+        name: &str,
+        version: &Version,
+        then: &ReadOptions,
+    ) -> Result<FileDetails, Error> {
+        match self.details(name, None, then.consistency).await {
+            Ok(now) if (now.file.uuid, now.file.revision) == (version.uuid, version.revision) => {
+                Ok(now)
+            }
+            _ => self.details(name, then.at, then.consistency).await,
+        }
     }
 
-    /// Downloads a content, as of `then`, and stores it under its hash. Returns its size and hash;
-    /// `None` if the file has a time to live.
-    async fn fetch(
+    /// Saves a file as it was `then`, unless it has a time to live.
+    async fn save(
         &self,
         target: &impl Target,
         name: &str,
         version: &Version,
         then: ReadOptions,
-    ) -> Result<Option<(u64, String)>, Error> {
-        if version.content.is_none() && self.has_ttl(name, version.uuid, &then).await? {
+    ) -> Result<Option<(BackupEntry, Attributes)>, Error> {
+        let FileDetails { file, ttl_ms, attributes } = match &version.listed {
+            Some(listed) => listed.clone(),
+            None => self.details_of(name, version, &then).await?,
+        };
+        if ttl_ms.is_some() {
             return Ok(None);
         }
-        if let Some((size, hash)) = &version.content
+        let (size, hash) = self.fetch(target, &file, then).await?;
+        let FileInfo { name, uuid, revision, .. } = file;
+        Ok(Some((BackupEntry { name, size, hash, uuid, revision }, attributes)))
+    }
+
+    /// Downloads a content, as of `then`, and stores it under its hash. Returns its size and hash.
+    async fn fetch(
+        &self,
+        target: &impl Target,
+        file: &FileInfo,
+        then: ReadOptions,
+    ) -> Result<(u64, String), Error> {
+        if let Some(hash) = &file.hash
             // A server sent it, so it may be a path instead of a hash.
             && blake3::Hash::from_hex(hash).is_ok()
             && target.has(hash)
         {
-            return Ok(Some((*size, hash.clone())));
+            return Ok((file.size, hash.clone()));
         }
-        let version = Some((version.uuid, version.revision));
+        let version = Some((file.uuid, file.revision));
         let now = ReadOptions { version, at: None, ..then.clone() };
         let keep = async |options| -> Result<_, Error> {
-            let mut download = self.read(name, options).await?;
+            let mut download = self.read(&file.name, options).await?;
             target.keep(&mut download).await?;
-            Ok(Some((download.length(), download.hash().to_string())))
+            Ok((download.length(), download.hash().to_string()))
         };
         match keep(now).await {
             Err(error)
@@ -261,51 +251,5 @@ impl Client {
             }
             kept => kept,
         }
-    }
-}
-
-impl Backup {
-    fn write(&self, to: impl Write) -> io::Result<()> {
-        let mut writer = io::BufWriter::new(to);
-        serde_json::to_writer_pretty(&mut writer, self)?;
-        writer.write_all(b"\n")?;
-        writer.flush()
-    }
-
-    /// Parses and checks a manifest.
-    fn parse(text: &str) -> Result<Self, String> {
-        let parsed = serde_json::from_str(text);
-        let parsed = parsed.or_else(|_| serde_json::from_str(&jangada_text::plain_blanks(text)));
-        let mut backup: Self =
-            parsed.map_err(|error| format!("the manifest is invalid: {error}"))?;
-        if backup.format != FORMAT {
-            return Err(format!("its format is `{}`; this version reads {FORMAT}", backup.format));
-        }
-        let mut names = BTreeSet::new();
-        for BackupEntry { name, hash, .. } in &mut backup.files {
-            if let Err(reason) = FileName::new(&*name) {
-                return Err(format!(
-                    "`{}` is not a valid file name: {reason}",
-                    name.escape_debug()
-                ));
-            }
-            // It is used as a file name, so it must be a hash and not a path.
-            blake3::Hash::from_hex(&*hash).map_err(|error| format!("{name}: {error}"))?;
-            hash.make_ascii_lowercase();
-            if !names.insert(&*name) {
-                return Err(format!("`{name}` is listed twice"));
-            }
-        }
-        Ok(backup)
-    }
-}
-
-impl BackupEntry {
-    /// The error if its content is not at this `place`.
-    fn damaged(&self, place: impl Display) -> Error {
-        Error::Damaged(format!(
-            "{place}: the content of `{}` is damaged or missing; nothing was restored",
-            self.name
-        ))
     }
 }

@@ -8,12 +8,13 @@ use std::path::Path;
 use jangada_actors::Consistency;
 use serde::Serialize;
 
-use super::{Archive, Backup, BackupEntry, CONTENTS};
+use super::{Archive, BackupEntry, CONTENTS, Manifest};
 use crate::call::Client;
 use crate::concurrent::for_each;
 use crate::content::Content;
 use crate::error::{Error, Refusal};
 use crate::files::Precondition;
+use crate::{FileDetails, FileInfo, PutOptions, ReadOptions};
 
 /// The result of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -38,10 +39,10 @@ impl Client {
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
-        let backup = Backup::open(folder).await?;
+        let manifest = Manifest::open(folder).await?;
         let open =
             |entry: &BackupEntry| Content::from_file(&folder.join(CONTENTS).join(&entry.hash));
-        self.restore_from(&backup, open, replace, progress).await
+        self.restore_from(&manifest, open, replace, progress).await
     }
 
     /// Does what [`restore`](Self::restore) does, with a backup in an archive.
@@ -57,26 +58,28 @@ impl Client {
         let open = |entry: &BackupEntry| {
             Ok(archive.content(&entry.hash).expect("invariant: the archive has been checked"))
         };
-        self.restore_from(archive.backup(), open, replace, progress).await
+        self.restore_from(&archive.manifest, open, replace, progress).await
     }
 
     async fn restore_from(
         &self,
-        backup: &Backup,
+        manifest: &Manifest,
         open: impl Fn(&BackupEntry) -> Result<Content, Error>,
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
+        let backup = &manifest.backup;
         // Each with whether another file has its name. The cluster's list is read page by page: it
         // may be far longer than that of the backup.
         let mut missing: BTreeMap<_, _> =
             backup.files.iter().map(|entry| (entry.name.as_str(), (entry, false))).collect();
         let mut list = self.list("", Consistency::Linearizable);
-        while let files @ [_, ..] = &list.next().await?[..] {
-            for file in files {
-                if let Some((entry, _)) = missing.remove(file.name.as_str())
-                    && file.hash.as_ref() != Some(&entry.hash)
-                {
+        while let Some(page) = list.next_page().await? {
+            for FileDetails { file, attributes, .. } in page.files {
+                let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
+                let is_as_saved =
+                    manifest.attributes(&file.name).is_none_or(|it| *it == attributes);
+                if (replace && !is_as_saved) || !self.has_content(&file, entry).await? {
                     missing.insert(&entry.name, (entry, true));
                 }
             }
@@ -94,12 +97,15 @@ impl Client {
         let count = backup.files.len();
         let present = count - missing.len();
         let done = Cell::new(present);
+        let precondition = if replace { Precondition::Always } else { Precondition::Absent };
         // The largest alone: if it is too large for the servers, nothing has been stored yet.
         let (largest, smaller) = missing.split_at(missing.len().min(1));
         for entries in [largest, smaller] {
             for_each(entries, async |entry: &&BackupEntry| {
                 progress(done.get(), count);
-                let restored = self.restore_file(entry, &open(entry)?, replace).await;
+                let attributes = manifest.attributes(&entry.name).cloned().unwrap_or_default();
+                let options = PutOptions { precondition, attributes, ..PutOptions::default() };
+                let restored = self.restore_file(entry, &open(entry)?, &options).await;
                 done.set(done.get() + 1);
                 restored
             })
@@ -108,20 +114,29 @@ impl Client {
         Ok(RestoreSummary { stored: missing.len(), present })
     }
 
+    /// Whether a file has the content of an entry. One without a hash has to be read.
+    async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
+        if file.hash.is_some() || file.size != entry.size {
+            return Ok(file.hash.as_ref() == Some(&entry.hash));
+        }
+        let mut download = self.read(&file.name, ReadOptions::default()).await?;
+        while download.next().await?.is_some() {}
+        Ok(download.hash().to_string() == entry.hash)
+    }
+
     async fn restore_file(
         &self,
         entry: &BackupEntry,
         content: &Content,
-        replace: bool,
+        options: &PutOptions,
     ) -> Result<(), Error> {
         let name = &entry.name;
-        let precondition = if replace { Precondition::Always } else { Precondition::Absent };
-        let stored = self.put(name, content, precondition, |_| {}).await;
+        let stored = self.put_with(name, content, options, |_| {}).await;
         let stored = stored.map_err(|error| match error {
             Error::Refused(refusal) if refusal.code == "too_large" => {
                 let detail = format!(
-                    "`{name}` cannot be restored: {refusal}. Raise the servers' `http-body`, then \
-                     restore again"
+                    "`{name}` cannot be restored: {refusal}. Raise the limit (`jangada limits`, or \
+                     the servers' `http-body`), then restore again"
                 );
                 Error::Refused(Refusal { detail, ..refusal })
             }

@@ -132,7 +132,8 @@ impl AuthContext {
 
     pub(super) fn preflight(&self) -> HttpResponse {
         let headers = "authorization, content-type, idempotency-key, if-lock, if-match, \
-                       if-none-match, if-range, range, last-event-id, prefer";
+                       if-none-match, if-modified-since, if-unmodified-since, if-range, range, \
+                       last-event-id, prefer";
         HttpResponse::NoContent()
             .insert_header((ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT, POST, DELETE"))
             .insert_header((ACCESS_CONTROL_ALLOW_HEADERS, headers))

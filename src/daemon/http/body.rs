@@ -76,7 +76,7 @@ impl Body {
         // `curl -C -` resumes an upload this way: the rest would replace the whole file.
         if headers.contains_key(CONTENT_RANGE) {
             let detail = "partial uploads (`Content-Range`) are not supported: send the whole \
-                          file, or append";
+                          file, append, or upload it in parts";
             return Err(Problem::new(Code::BadHeader, detail));
         }
         let mut body = Self::raw(request, payload, limits);
@@ -112,7 +112,11 @@ impl Body {
                           or `--data-binary @FILE`), or `Content-Length: 0` if it is to be empty";
             return Err(Problem::new(Code::LengthRequired, detail));
         }
-        Self::new(request, payload, limits, u64::MAX)
+        // The replicated limit of a file refuses an announced length at once, and is the same on
+        // all servers. So this one counts only if an operator has lowered it.
+        let is_free = content_length(headers).is_some() && limits.body >= Limits::default().body;
+        let body = if is_free { u64::MAX } else { limits.body };
+        Self::new(request, payload, &Limits { body, ..limits.clone() }, u64::MAX)
     }
 
     /// The memory needed to read it, in bytes.

@@ -1,39 +1,36 @@
-//! The API for files: put, get, append, delete, rename, stat, list.
+//! The API that changes files: put, append, copy, rename, delete, and new attributes.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use actix_web::body::BodySize;
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
-use actix_web::http::header::{
-    ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderMap, HeaderName,
-    HeaderValue, LOCATION, RANGE, Range,
-};
+use actix_web::http::header::{CONTENT_TYPE, ETAG, HeaderName, HeaderValue, LOCATION};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
-use jangada_actors::{Client, ClientResponse, Consistency};
-use jangada_client::api::file_location;
-use jangada_client::api::{Appended, File, Page, Renamed, Stat};
-use jangada_client::api::{Version, etag};
-use jangada_files::{Answer, CHUNK_BYTES, Command, FileName, LockInfo, LockToken, MAX_PAGE, Query};
+use jangada_actors::{Client, ClientResponse};
+use jangada_client::api::attributes::to_parameters;
+use jangada_client::api::{Appended, Deleted, File, Names, Renamed, Version, etag, file_location};
+use jangada_files::{
+    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, LockToken, MAX_DELETIONS, Removal,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::attributes;
 use super::auth::AuthContext;
 use super::body::{Body, Upload};
-use super::connection::RequestTracker;
-use super::content::{ContentSource, DOWNLOAD_MEMORY, HeadBody, PagedBody};
 use super::fence;
 use super::idempotency::RequestId;
-use super::locks::query_with_locks;
-use super::parameters::{self, By, Change, Get, List, Put};
-use super::preconditions::{Preconditions, if_range_matches, parse_version};
-use super::prefer::{wants_hash, with_wait};
+use super::limits::Growth;
+use super::parameters::{self, AttributeSource, By, Change, CopyFrom, Fenced, Put};
+use super::preconditions::{Preconditions, parse_version};
+use super::prefer::with_wait;
 use super::problem::{Code, Problem};
+use super::route::checked_name;
 use super::tokens::Token;
-use super::worker::Worker;
+use super::worker::{MemoryPermits, Worker};
 
 /// The new name of a file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,7 +38,7 @@ use super::worker::Worker;
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewName {
     /// The new name. No file may have it, except the one to be replaced.
-    #[cfg_attr(test, schema(min_length = 1, max_length = 1024))]
+    #[cfg_attr(test, schema(min_length = 1, max_length = 1088))]
     pub(super) to: String,
     /// The version of the file to be replaced, as its ETag names it. Not with `folder`.
     #[cfg_attr(test, schema(pattern = r"^[0-9a-fA-F-]{32,36}\.[0-9]+$"))]
@@ -57,11 +54,15 @@ struct ContentChange {
     headers: ChangeHeaders,
     /// The name of the new file, and whether it may replace another; `None` for an append.
     create: Option<(String, bool)>,
+    /// The attributes in the query.
+    given: Attributes,
+    /// All attributes of the new file, if its command has some.
+    attributes: Option<Box<Attributes>>,
 }
 
-struct ChangeHeaders {
-    conditions: Preconditions,
-    sender: Sender,
+pub(super) struct ChangeHeaders {
+    pub(super) conditions: Preconditions,
+    pub(super) sender: Sender,
 }
 
 /// Who makes a change.
@@ -73,25 +74,28 @@ pub(super) struct Sender {
     fence: Option<LockToken>,
 }
 
-/// The number of files in a page, if the request has no `limit`.
-const DEFAULT_PAGE_SIZE: u64 = 100;
 /// The revision of a file, as in its ETag.
 const REVISION: &str = "x-jangada-revision";
 /// The log index up to which a response is current.
 const INDEX: &str = "x-jangada-index";
-/// The blake3 hash of a content.
-const HASH: &str = "x-jangada-hash";
-/// The same of the bytes in a response.
-const BODY_HASH: &str = "x-jangada-body-hash";
+/// The largest JSON body with a list of names or of parts.
+const MAX_LIST_BODY: usize = 4 << 20;
 
-impl ChangeHeaders {
-    fn from_request(
+impl Worker {
+    /// Reads the conditions of a change, and who makes it.
+    pub(super) async fn change_headers(
+        &self,
         request: &HttpRequest,
         auth: &AuthContext,
         fenced: bool,
-    ) -> Result<Self, Problem> {
+    ) -> Result<ChangeHeaders, Problem> {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
-        Ok(Self { conditions: Preconditions::from_headers(request.headers())?, sender })
+        let mut conditions = Preconditions::from_headers(request.headers())?;
+        // Until then, no file has a time.
+        if conditions.if_unmodified_since.is_some() && !self.keeps_attributes().await? {
+            conditions.if_unmodified_since = None;
+        }
+        Ok(ChangeHeaders { conditions, sender })
     }
 }
 
@@ -120,10 +124,7 @@ impl NewName {
         if self.folder && self.replace.is_some() {
             return Err(Problem::new(Code::BadBody, "a folder cannot replace a file"));
         }
-        let name = FileName::new(&self.to).map_err(|reason| {
-            let detail = format!("`{}` is not a valid file name: {reason}", self.to.escape_debug());
-            Problem::new(Code::BadName, detail)
-        })?;
+        let name = checked_name(&self.to)?;
         let replaced = self.replace.as_ref().map(|text| {
             let detail = "`replace` must be a version as an ETag names it: UUID.REVISION";
             parse_version(text).ok_or_else(|| Problem::new(Code::BadBody, detail))
@@ -137,9 +138,10 @@ impl ContentChange {
     fn command(self, uuid: Uuid, size: u64, upload: Option<Uuid>) -> Command {
         let file = self.file.clone();
         let command = match (self.create, upload) {
-            (Some((name, replace)), upload) => {
-                Command::Create { uuid, name, size, upload, replace }
-            }
+            (Some((name, replace)), upload) => match self.attributes {
+                Some(attributes) => Command::Put { uuid, name, size, upload, replace, attributes },
+                None => Command::Create { uuid, name, size, upload, replace },
+            },
             (None, Some(upload)) => Command::AppendStaged { file, upload, size },
             (None, None) => Command::Append { file },
         };
@@ -153,7 +155,8 @@ impl ContentChange {
             return client;
         };
         let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
-        client.with_key(request_id.key_for_content(&self.file, create, conditions, content))
+        let given = to_parameters(&self.given);
+        client.with_key(request_id.key_for_content(&self.file, create, conditions, content, &given))
     }
 }
 
@@ -165,21 +168,73 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Put { replace, fenced, redirect, .. } = parameters::from_request(request)?;
-        let headers = ChangeHeaders::from_request(request, auth, fenced)?;
-        let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
-        let change = ContentChange { file, headers, create };
+        let (given, Put { replace, fenced, redirect, .. }) = attributes::from_request(request)?;
+        let headers = self.change_headers(request, auth, fenced).await?;
         self.check_redirect(request, redirect)?;
-        let done = self.store_body(request, payload, auth.token.as_deref(), change).await?;
-        let index = done.index.0;
-        let Answer::Created { file, replaced } = done.answer else { return Err(unexpected()) };
-        let status = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-        let mut response = HttpResponse::build(status);
-        if replaced.is_none() {
-            response.insert_header((LOCATION, file_location(file.name.as_str())));
+        let attributes = self.attributes_to_store(request, name, &given).await?;
+        let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
+        let has_date = headers.conditions.if_unmodified_since.is_some();
+        let change = ContentChange { file, headers, create, given, attributes };
+        let done = self.store_body(request, payload, auth.token.as_deref(), change).await;
+        written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
+    }
+
+    /// The attributes for a put; `None` if the command from before attributes does it.
+    async fn attributes_to_store(
+        &self,
+        request: &HttpRequest,
+        name: &FileName,
+        given: &Attributes,
+    ) -> Result<Option<Box<Attributes>>, Problem> {
+        let declared = attributes::declared_type(request.headers());
+        if *given != Attributes::default() || FileName::new(name.as_str()).is_err() {
+            self.require_attributes().await?;
+        } else if declared.is_none() || !self.keeps_attributes().await? {
+            // `Content-Type` has always been accepted, and was not kept.
+            return Ok(None);
         }
-        insert_version_headers(&mut response, (file.uuid, file.revision), index);
-        Ok(json(response, &File { replaced, ..file.into() }))
+        let mut attributes = Box::new(given.clone());
+        attributes.content_type = given.content_type.clone().or(declared);
+        attributes.check().map_err(|refusal| Problem::new(Code::BadHeader, refusal.to_string()))?;
+        Ok(Some(attributes))
+    }
+
+    pub(super) async fn copy(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (given, CopyFrom { from, attributes, replace, fenced }) =
+            attributes::from_request(request)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let is_given = attributes == AttributeSource::Given || given != Attributes::default();
+        let copy = Command::Copy {
+            file: file_reference(&checked_name(&from)?, By::Name),
+            uuid: self.writer()?.new_uuid(),
+            name: name.to_string(),
+            replace: replace.unwrap_or(true),
+            attributes: is_given.then(|| Box::new(given)),
+        };
+        let command = conditions.guard(&file_reference(name, By::Name), copy);
+        written(self.change_as_requested(request, sender, command, &[]).await?, None)
+    }
+
+    pub(super) async fn set_attributes(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (attributes, Fenced { fenced }) = attributes::from_request(request)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let file = file_reference(name, By::Name);
+        let set = Command::SetAttributes { file: file.clone(), attributes: Box::new(attributes) };
+        let done =
+            self.change_as_requested(request, sender, conditions.guard(&file, set), &[]).await;
+        written(done?, Some(StatusCode::OK))
     }
 
     pub(super) async fn append(
@@ -190,8 +245,9 @@ impl Worker {
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
         let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
-        let headers = ChangeHeaders::from_request(request, auth, fenced)?;
-        let change = ContentChange { file: file_reference(name, by), headers, create: None };
+        let headers = self.change_headers(request, auth, fenced).await?;
+        let (file, given) = (file_reference(name, by), Attributes::default());
+        let change = ContentChange { file, headers, create: None, given, attributes: None };
         self.check_redirect(request, redirect)?;
         let done = self.store_body(request, payload, auth.token.as_deref(), change).await?;
         let index = done.index.0;
@@ -214,6 +270,10 @@ impl Worker {
     ) -> Result<ClientResponse, Problem> {
         let limits = &self.shared.config.limits;
         let mut body = Body::content(request, payload, limits)?;
+        if let Some(length) = body.length() {
+            let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
+            self.check_limits(&change.file, growth, length).await?;
+        }
         let memory = self.shared.reserve_for_request(token, body.memory()).await?;
         let first = body.chunk(CHUNK_BYTES).await?;
         // Not before, because a client may take long to send it, and others need writers, too.
@@ -257,11 +317,47 @@ impl Worker {
         let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let ChangeHeaders { conditions, sender } =
-            ChangeHeaders::from_request(request, auth, fenced)?;
+            self.change_headers(request, auth, fenced).await?;
         let file = file_reference(name, by);
         let command = conditions.guard(&file, Command::Delete { file: file.clone() });
         let done = self.change(request, sender, command).await?;
         Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish())
+    }
+
+    pub(super) async fn delete_each(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let Fenced { fenced } = parameters::from_request(request)?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let (body, _memory) = self.list_body(request, payload, auth).await?;
+        let Names { names } = parameters::json(&body)?;
+        if names.len() > MAX_DELETIONS {
+            let detail = format!("there are {} names, the limit is {MAX_DELETIONS}", names.len());
+            return Err(Problem::new(Code::TooLarge, detail));
+        }
+        names.iter().try_for_each(|name| checked_name(name).map(drop))?;
+        let command = Command::DeleteEach { files: names.into_iter().map(Deletion::new).collect() };
+        let done = self.change_as_requested(request, sender, command, &body).await?;
+        let Answer::Removals(removals) = done.answer else { return Err(unexpected()) };
+        let deleted = removals.iter().map(|removal| *removal == Removal::Deleted).collect();
+        Ok(json(HttpResponse::Ok(), &Deleted::new(deleted, done.index.0)))
+    }
+
+    /// Reads a body with a list of names or of parts.
+    pub(super) async fn list_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<(Bytes, MemoryPermits), Problem> {
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_LIST_BODY as u64)?;
+        let memory = self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await?;
+        // All of it: more bytes than allowed are an error.
+        Ok((body.chunk(MAX_LIST_BODY + 1).await?, memory))
     }
 
     pub(super) async fn rename(
@@ -274,7 +370,7 @@ impl Worker {
         let Change { by, fenced, redirect, .. } = parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let ChangeHeaders { conditions, sender } =
-            ChangeHeaders::from_request(request, auth, fenced)?;
+            self.change_headers(request, auth, fenced).await?;
         let new_name: NewName = parameters::json(&self.small_body(request, payload).await?)?;
         let (to, replaced) = new_name.parse()?;
         let file = file_reference(name, by);
@@ -283,7 +379,10 @@ impl Worker {
             let done = self.change(request, sender, conditions.guard(&file, rename)).await?;
             return Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish());
         }
-        let rename = Command::Rename { file: file.clone(), name: to.to_string() };
+        let rename = match FileName::new(to.as_str()) {
+            Ok(_) => Command::Rename { file: file.clone(), name: to.to_string() },
+            Err(_) => Command::Move { file: file.clone(), name: to.to_string(), replace: false },
+        };
         let rename = conditions.guard(&file, rename);
         let command = match replaced {
             // No file can replace itself.
@@ -325,185 +424,42 @@ impl Worker {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    pub(super) async fn get(
+    /// The same for a command of feature level 3, whose key is bound to the request and its `body`.
+    pub(super) async fn change_as_requested(
         &self,
         request: &HttpRequest,
-        token: Option<&Token>,
-        name: &FileName,
-    ) -> Result<HttpResponse, Problem> {
-        let Get { at, consistency, by, redirect, .. } = parameters::from_request(request)?;
-        self.check_redirect(request, redirect)?;
-        let conditions = Preconditions::from_headers(request.headers())?;
-        let with_body = request.method() != actix_web::http::Method::HEAD;
-        // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
-        let wanted = requested_range(request.headers()).filter(|_| with_body);
-        let client = self.reader(consistency);
-        let file = file_reference(name, by);
-        let query = match at {
-            Some(index) => Query::StatAt { file, index },
-            // Fetch the first page together with the metadata, unless it may turn out not to be
-            // needed.
-            None => {
-                let (offset, most) = match wanted {
-                    None => (0, u64::MAX),
-                    Some(ByteRangeSpec::From(first)) => (first, u64::MAX),
-                    Some(ByteRangeSpec::FromTo(first, last)) => {
-                        (first, last.saturating_sub(first).saturating_add(1))
-                    }
-                    // Where it begins depends on the size.
-                    Some(ByteRangeSpec::Last(_)) => (0, 0),
-                };
-                let fetches = with_body && conditions.is_empty();
-                let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
-                Query::Fetch { file, offset, limit }
-            }
-        };
-        // The rest of the content is read when the client no longer waits for the response.
-        let done = with_wait(client.clone(), request).query(query).await?;
-        let (version, size, hash, offset, loaded) = match done.answer {
-            Answer::Fetched { file, offset, bytes } => {
-                let hash = Some(file.hash.to_string());
-                ((file.uuid, file.revision), file.size, hash, offset, bytes)
-            }
-            Answer::Version(found) => {
-                ((found.uuid, found.revision), found.size, None, 0, Bytes::new())
-            }
-            _ => return Err(unexpected()),
-        };
-        let is_known = conditions.evaluate(version)?;
-        let mut response = HttpResponse::Ok();
-        insert_version_headers(&mut response, version, done.index.0);
-        if is_known {
-            return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+        sender: Sender,
+        command: Command,
+        body: &[u8],
+    ) -> Result<ClientResponse, Problem> {
+        self.require_attributes().await?;
+        let mut client = with_wait(self.writer()?, request);
+        if let Some(request_id) = sender.request_id {
+            client = client.with_key(request_id.key_for_request(request, body));
         }
-        let range = match wanted.filter(|_| if_range_matches(request.headers(), version)) {
-            None => 0..size,
-            Some(wanted) => {
-                response.status(StatusCode::PARTIAL_CONTENT);
-                let range = wanted.to_satisfiable_range(size);
-                let (first, last) = range.ok_or_else(|| Problem::range_not_satisfiable(size))?;
-                response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
-                first..last + 1
-            }
-        };
-        response.insert_header((CONTENT_TYPE, "application/octet-stream"));
-        response.insert_header((ACCEPT_RANGES, "bytes"));
-        if let Some(hash) = &hash {
-            response.insert_header((HASH, hash.as_str()));
-        }
-        let length = range.end - range.start;
-        if !with_body {
-            return Ok(response.body(HeadBody(BodySize::Sized(length))));
-        }
-        self.shared.metrics.sent.inc_by(length);
-        // The page was fetched for the requested range, which may not apply (`If-Range`).
-        let loaded = if offset == range.start { loaded } else { Bytes::new() };
-        let loaded =
-            loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
-        let memory = length.min(DOWNLOAD_MEMORY as u64) as usize;
-        let is_paged = (loaded.len() as u64) < length;
-        let memory =
-            is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
-        let local = client.with(Consistency::Stale).at(self.shared.config.server);
-        let source = ContentSource { local, client, uuid: version.0 };
-        if wants_hash(request) {
-            let hash = match hash.filter(|_| length == size) {
-                Some(known) => known,
-                None => {
-                    let hash = source.hash(&loaded, range.clone()).await;
-                    hash.map_err(|reason| Problem::new(Code::Unavailable, reason))?.to_string()
-                }
-            };
-            response.insert_header((BODY_HASH, hash));
-        }
-        let Some(memory) = memory else {
-            return self.shared.buffered_response(token, response, loaded);
-        };
-        let in_flight =
-            request.conn_data::<Rc<RequestTracker>>().cloned().map(RequestTracker::begin);
-        Ok(response.body(PagedBody::new(source, range, loaded, memory, in_flight)))
-    }
-
-    pub(super) async fn stat(
-        &self,
-        request: &HttpRequest,
-        name: &FileName,
-    ) -> Result<HttpResponse, Problem> {
-        let Get { at, consistency, by, redirect, .. } = parameters::from_request(request)?;
-        self.check_redirect(request, redirect)?;
-        let conditions = Preconditions::from_headers(request.headers())?;
-        let client = with_wait(self.reader(consistency), request);
-        let file = file_reference(name, by);
-        let query = match at {
-            Some(index) => Query::StatAt { file, index },
-            None => Query::Stat { file },
-        };
-        let (done, locks) = query_with_locks(&client, query).await?;
-        let file: File = match done.answer {
-            Answer::Stat(info) => info.into(),
-            Answer::Version(found) => File {
-                uuid: found.uuid,
-                name: found.name.to_string(),
-                size: found.size,
-                hash: None,
-                revision: found.revision,
-                index: found.index,
-                replaced: None,
-            },
-            _ => return Err(unexpected()),
-        };
-        let version = (file.uuid, file.revision);
-        let is_known = conditions.evaluate(version)?;
-        let mut response = HttpResponse::Ok();
-        insert_version_headers(&mut response, version, done.index.0);
-        if is_known {
-            return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
-        }
-        // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by
-        // this that it has not got a content.
-        if let Some(hash) = &file.hash {
-            response.insert_header((HASH, hash.as_str()));
-        }
-        Ok(json(response, &with_ttl(file, &locks)))
-    }
-
-    pub(super) async fn list(
-        &self,
-        request: &HttpRequest,
-        token: Option<&Token>,
-    ) -> Result<HttpResponse, Problem> {
-        let List { after, limit, consistency, redirect } = parameters::from_request(request)?;
-        self.check_redirect(request, redirect)?;
-        let limit = limit.unwrap_or(DEFAULT_PAGE_SIZE);
-        if !(1..=MAX_PAGE as u64).contains(&limit) {
-            let detail = format!("`limit` is {limit}, and must be from 1 to {MAX_PAGE}");
-            return Err(Problem::new(Code::BadParameter, detail));
-        }
-        let client = with_wait(self.reader(consistency), request);
-        let (done, locks) = query_with_locks(&client, Query::List { after, limit }).await?;
-        let Answer::List { files, more } = done.answer else { return Err(unexpected()) };
-        let next = files.last().filter(|_| more).map(|file| file.name.to_string());
-        let files = files.into_iter().map(|file| with_ttl(file.into(), &locks)).collect();
-        let page = to_json(&Page { files, next, index: done.index.0 });
-        let mut response = HttpResponse::Ok();
-        response.insert_header((CONTENT_TYPE, "application/json"));
-        self.shared.buffered_response(token, response, page.into())
+        Ok(client.change(sender.guard(command), &[]).await?)
     }
 }
 
-/// Adds its time to live to a file, if it is among the locks.
-fn with_ttl(file: File, locks: &[LockInfo]) -> Stat {
-    let lock = locks.iter().find(|lock| lock.uuid == file.uuid);
-    Stat { file, ttl_ms: lock.map(|lock| lock.ttl.as_millis() as u64) }
-}
-
-/// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110
-/// allows, and the response has the whole content.
-fn requested_range(headers: &HeaderMap) -> Option<ByteRangeSpec> {
-    match headers.get(RANGE)?.to_str().ok()?.parse::<Range>().ok()? {
-        Range::Bytes(mut ranges) if ranges.len() == 1 => ranges.pop(),
-        _ => None,
+/// The response to a change that has written a file. Without a `status`, it says whether the file
+/// is new.
+pub(super) fn written(
+    done: ClientResponse,
+    status: Option<StatusCode>,
+) -> Result<HttpResponse, Problem> {
+    let (file, replaced) = match done.answer {
+        Answer::Created { file, replaced } => (file, replaced),
+        Answer::Written(written) => (written.file, written.replaced),
+        _ => return Err(unexpected()),
+    };
+    let usual = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    let status = status.unwrap_or(usual);
+    let mut response = HttpResponse::build(status);
+    if status == StatusCode::CREATED {
+        response.insert_header((LOCATION, file_location(file.name.as_str())));
     }
+    insert_version_headers(&mut response, (file.uuid, file.revision), done.index.0);
+    Ok(json(response, &File { replaced, ..file.into() }))
 }
 
 /// The reference to a file in a command or query. A leading `/` makes it match by name only.
@@ -515,7 +471,11 @@ pub(super) fn file_reference(name: &FileName, by: By) -> String {
 }
 
 /// Adds the headers that every response about one file has.
-fn insert_version_headers(response: &mut HttpResponseBuilder, version: Version, index: u64) {
+pub(super) fn insert_version_headers(
+    response: &mut HttpResponseBuilder,
+    version: Version,
+    index: u64,
+) {
     response.insert_header((ETAG, etag(version)));
     response.insert_header((HeaderName::from_static(REVISION), HeaderValue::from(version.1)));
     response.insert_header((HeaderName::from_static(INDEX), HeaderValue::from(index)));
@@ -525,7 +485,7 @@ pub(super) fn json(mut response: HttpResponseBuilder, answer: &impl Serialize) -
     response.insert_header((CONTENT_TYPE, "application/json")).body(to_json(answer))
 }
 
-fn to_json(answer: &impl Serialize) -> Vec<u8> {
+pub(super) fn to_json(answer: &impl Serialize) -> Vec<u8> {
     let mut body = serde_json::to_vec(answer).expect("invariant: answers serialize");
     body.push(b'\n');
     body

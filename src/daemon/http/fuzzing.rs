@@ -1,16 +1,19 @@
 //! Parses arbitrary bytes as parts of a request, for `fuzz/` and for property tests.
 
 use actix_web::http::Method;
-use jangada_client::api::ChangeMembers;
-use jangada_client::api::etag;
+use jangada_client::api::{ChangeMembers, Names, NewLimits, Parts, etag};
 use jangada_files::FileName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::attributes;
 use super::cluster::HandOver;
 use super::files::NewName;
 use super::idempotency::RequestId;
-use super::parameters::{self, AdminParameters, Change, Get, List, NoParameters, Put, Watch, Why};
+use super::parameters::{
+    self, AdminParameters, Change, CopyFrom, Get, List, NoParameters, PartPlace, Put, Uploads,
+    Watch, Why,
+};
 use super::preconditions::Versions;
 use super::problem::{Details, Problem};
 use super::route::{self, Route};
@@ -32,7 +35,12 @@ pub fn http_path(data: &[u8]) {
             Some(name)
         );
     }
-    read::<Put>(query);
+    if let Err(problem) = attributes::parse::<Put>(query) {
+        check(&problem);
+    }
+    read::<CopyFrom>(query);
+    read::<PartPlace>(query);
+    read::<Uploads>(query);
     read::<Get>(query);
     read::<Change>(query);
     read::<List>(query);
@@ -51,6 +59,9 @@ pub fn http_path(data: &[u8]) {
 pub fn http_body(data: &[u8]) {
     body::<ChangeMembers>(data);
     body::<HandOver>(data);
+    body::<Names>(data);
+    body::<Parts>(data);
+    body::<NewLimits>(data);
     if let Some(NewName { to, .. }) = body(data)
         && let Ok(name) = FileName::new(&to)
     {

@@ -6,13 +6,15 @@
 //! the standard library's. It escapes characters that its version of Unicode has not assigned, so
 //! the fingerprint of a name with such a character can change with the compiler.
 
-use actix_web::http::header::HeaderMap;
+use actix_web::HttpRequest;
+use actix_web::http::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use jangada_client::api::Version;
 use jangada_files::{BatchPart, Command, IdempotencyKey, LockToken};
 use uuid::Uuid;
 
 use super::preconditions::{Preconditions, Versions};
 use super::problem::{Code, Problem};
+use super::route::percent_decode;
 
 const HEADER: &str = "idempotency-key";
 
@@ -93,16 +95,18 @@ impl RequestId {
     }
 
     /// The key for a request that stores content with this hash. `create` is the name of a new file
-    /// and whether it may replace another; `None` for an append.
+    /// and whether it may replace another; `None` for an append. `attributes` are the parameters for
+    /// them. `Content-Type` and dates were once ignored, so they are no part of any key.
     pub(super) fn key_for_content(
         self,
         file: &str,
         create: Option<&(String, bool)>,
         conditions: &Preconditions,
         content: blake3::Hash,
+        attributes: &[(String, String)],
     ) -> IdempotencyKey {
         let create = encode_option(create, |(name, replace)| format!("({name:?}, {replace})"));
-        let Preconditions { if_match, if_none_match } = conditions;
+        let Preconditions { if_match, if_none_match, .. } = conditions;
         let [if_match, if_none_match] = [if_match, if_none_match].map(|versions| {
             encode_option(versions.as_ref(), |versions| match versions {
                 Versions::Any => "Any".to_owned(),
@@ -113,7 +117,22 @@ impl RequestId {
             "({file:?}, {create}, \
              Preconditions {{ if_match: {if_match}, if_none_match: {if_none_match} }})"
         );
-        self.key(&[change.as_bytes(), content.as_bytes()])
+        let mut parts = vec![change.as_bytes(), content.as_bytes()];
+        parts.extend(
+            attributes.iter().flat_map(|(name, value)| [name, value].map(String::as_bytes)),
+        );
+        self.key(&parts)
+    }
+
+    /// The key for a request of feature level 3, with this body or its hash.
+    pub(super) fn key_for_request(self, request: &HttpRequest, body: &[u8]) -> IdempotencyKey {
+        let lines = |name| request.headers().get_all(name).map(HeaderValue::as_bytes);
+        let [is, is_not] =
+            [IF_MATCH, IF_NONE_MATCH].map(|name| lines(name).collect::<Vec<_>>().concat());
+        // Proxies differ in what they encode.
+        let path = percent_decode(request.uri().path()).unwrap_or_default();
+        let target = [request.method().as_str(), &path, request.query_string()].map(str::as_bytes);
+        self.key(&[&target[..], &[&is[..], &is_not[..], body]].concat())
     }
 
     /// The key for a request that deletes, renames or releases; `None` if the command does something else.
@@ -137,6 +156,8 @@ fn encode_command(command: &Command) -> Option<String> {
     Some(match command {
         Command::Delete { file } => format!("Delete {{ file: {file:?} }}"),
         Command::Rename { file, name } => format!("Rename {{ file: {file:?}, name: {name:?} }}"),
+        Command::Move { file, name, .. } => format!("Move {{ file: {file:?}, name: {name:?} }}"),
+        Command::When { command, .. } => encode_command(command)?,
         Command::RenameFolder { folder, name } => {
             format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
         }

@@ -14,6 +14,7 @@
 //!   watches, and the time that a slow client may take.
 
 mod admin;
+mod attributes;
 mod auth;
 mod body;
 mod cluster;
@@ -21,6 +22,7 @@ mod config;
 mod connection;
 mod connection_permit;
 mod content;
+mod dates;
 mod expect_continue;
 mod fence;
 mod files;
@@ -29,6 +31,7 @@ mod fuzzing;
 mod home;
 mod idempotency;
 mod keys;
+mod limits;
 mod locks;
 mod metrics;
 mod openapi;
@@ -37,12 +40,14 @@ mod preconditions;
 mod prefer;
 mod problem;
 mod read_pace;
+mod reads;
 mod route;
 mod s3;
 mod server;
 #[cfg(test)]
 mod testing;
 mod tokens;
+mod uploads;
 mod watch;
 mod worker;
 

@@ -18,4 +18,10 @@ pub(super) fn response() -> HttpResponse {
 }
 
 #[cfg(test)]
+mod document;
+#[cfg(test)]
+mod operations;
+#[cfg(test)]
+mod parameters;
+#[cfg(test)]
 mod tests;

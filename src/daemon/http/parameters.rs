@@ -10,6 +10,7 @@ use jangada_actors::Consistency;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::problem::{Code, Problem};
 use super::route::percent_decode;
@@ -66,10 +67,76 @@ pub(super) struct Get {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct List {
+    pub(super) prefix: String,
+    pub(super) delimiter: Option<String>,
     pub(super) after: Option<String>,
     pub(super) limit: Option<u64>,
     pub(super) consistency: Consistency,
     pub(super) redirect: bool,
+}
+
+/// Parameters of a copy, besides attributes.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CopyFrom {
+    pub(super) from: String,
+    #[serde(default)]
+    pub(super) attributes: AttributeSource,
+    pub(super) replace: Option<bool>,
+    #[serde(default)]
+    pub(super) fenced: bool,
+}
+
+/// Where the attributes of a copy come from, if the request has none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum AttributeSource {
+    #[default]
+    Copied,
+    Given,
+}
+
+/// Parameters of a change that has no others.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Fenced {
+    pub(super) fenced: bool,
+}
+
+/// Parameters of the beginning of an upload, besides attributes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Begin {
+    pub(super) size: Option<u64>,
+    pub(super) fenced: bool,
+}
+
+/// Parameters of a part.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PartPlace {
+    pub(super) part: u32,
+    pub(super) at: Option<u64>,
+    #[serde(default)]
+    pub(super) fenced: bool,
+}
+
+/// Parameters of the completion of an upload.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Complete {
+    pub(super) replace: Option<bool>,
+    pub(super) fenced: bool,
+}
+
+/// Parameters of the list of uploads.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Uploads {
+    pub(super) prefix: String,
+    pub(super) after: Option<String>,
+    pub(super) after_id: Option<Uuid>,
+    pub(super) limit: Option<u64>,
 }
 
 /// Parameters of a request for a lock.
@@ -155,16 +222,21 @@ pub(super) fn from_request<T: DeserializeOwned>(request: &HttpRequest) -> Result
     parse(request.query_string())
 }
 
-pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
-    // actix-web would replace what is not UTF-8, and a list would begin behind another name.
-    percent_decode(query).map_err(|reason| {
+/// actix-web would replace what is not UTF-8, and a list would begin behind another name.
+pub(super) fn check_encoding(query: &str) -> Result<(), Problem> {
+    percent_decode(query).map(drop).map_err(|reason| {
         Problem::new(Code::BadParameter, format!("the query `?{query}`: {reason}"))
-    })?;
+    })
+}
+
+pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
+    check_encoding(query)?;
     let read = |part: &str| Query::<T>::from_query(part).map(Query::into_inner);
     let bad = |error: QueryPayloadError| {
         // The error does not always name the parameter. Parse each on its own to find the bad one.
         let mut parts = query.split('&').filter(|part| !part.is_empty());
-        let (whose, error) = match parts.find_map(|part| Some((part, read(part).err()?))) {
+        let fault = |part| read(part).err().filter(|it| !it.to_string().contains("missing field"));
+        let (whose, error) = match parts.find_map(|part| Some((part, fault(part)?))) {
             Some((part, error)) => (format!("the parameter `{part}`"), error),
             None => (format!("the query `?{query}`"), error),
         };

@@ -2,12 +2,14 @@
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{
-    HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_RANGE,
+    HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE,
+    IF_UNMODIFIED_SINCE,
 };
 use jangada_client::api::{Version, etag};
-use jangada_files::{Command, MAX_VERSIONS};
+use jangada_files::{Command, Condition, MAX_VERSIONS, Test, Timestamp};
 use uuid::Uuid;
 
+use super::dates::{LastModified, date_in};
 use super::problem::{Code, Problem};
 
 /// The versions that a header names.
@@ -24,6 +26,10 @@ pub(crate) enum Versions {
 pub(super) struct Preconditions {
     pub(super) if_match: Option<Versions>,
     pub(super) if_none_match: Option<Versions>,
+    /// In seconds since the Unix epoch; only without `if_match`.
+    pub(super) if_unmodified_since: Option<i64>,
+    /// The same for reads; only without `if_none_match`.
+    if_modified_since: Option<i64>,
 }
 
 impl Versions {
@@ -88,7 +94,13 @@ impl Preconditions {
                 Problem::new(Code::BadHeader, detail)
             })
         };
-        Ok(Self { if_match: versions(IF_MATCH)?, if_none_match: versions(IF_NONE_MATCH)? })
+        let (if_match, if_none_match) = (versions(IF_MATCH)?, versions(IF_NONE_MATCH)?);
+        // An ETag is more exact (section 13.2.2).
+        let if_unmodified_since =
+            date_in(headers, &IF_UNMODIFIED_SINCE).filter(|_| if_match.is_none());
+        let if_modified_since =
+            date_in(headers, &IF_MODIFIED_SINCE).filter(|_| if_none_match.is_none());
+        Ok(Self { if_match, if_none_match, if_unmodified_since, if_modified_since })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -97,6 +109,13 @@ impl Preconditions {
 
     /// Wraps a command so that it is applied only if the conditions hold for the file at that time.
     pub(super) fn guard(self, file: &str, command: Command) -> Command {
+        let command = match self.if_unmodified_since.map(Timestamp::from_seconds) {
+            Some(date) => {
+                let (file, test) = (file.to_owned(), Test::UnmodifiedSince(date));
+                command.when(vec![Condition::File { file, test }])
+            }
+            None => command,
+        };
         let conditions = [(self.if_none_match, false), (self.if_match, true)];
         conditions.into_iter().fold(command, |command, (versions, is)| match versions {
             None => command,
@@ -114,13 +133,25 @@ impl Preconditions {
     /// already.
     ///
     /// # Errors
-    /// If `If-Match` does not hold.
-    pub(super) fn evaluate(&self, found: Version) -> Result<bool, Problem> {
+    /// If `If-Match` or `If-Unmodified-Since` does not hold.
+    pub(super) fn evaluate(
+        &self,
+        found: Version,
+        date: Option<LastModified>,
+    ) -> Result<bool, Problem> {
         if self.if_match.as_ref().is_some_and(|versions| !versions.include(found)) {
             let detail = format!("the file is now {}, which `If-Match` does not name", etag(found));
             return Err(Problem::new(Code::PreconditionFailed, detail));
         }
-        Ok(self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+        if let Some((since, date)) = self.if_unmodified_since.zip(date)
+            && date.seconds > since
+        {
+            let detail = format!("the file was changed after `If-Unmodified-Since`, on {date}");
+            return Err(Problem::new(Code::PreconditionFailed, detail));
+        }
+        let is_old =
+            self.if_modified_since.zip(date).is_some_and(|(since, it)| it.seconds <= since);
+        Ok(is_old || self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
     }
 
     /// The same for a request for something that always exists, and has no ETag.
@@ -142,8 +173,15 @@ impl Preconditions {
 }
 
 /// Whether `Range` applies to this version: `If-Range` names no other.
-pub(super) fn if_range_matches(headers: &HeaderMap, found: Version) -> bool {
+pub(super) fn if_range_matches(
+    headers: &HeaderMap,
+    found: Version,
+    date: Option<LastModified>,
+) -> bool {
+    let is_date =
+        |date: LastModified| date.is_strong && date_in(headers, &IF_RANGE) == Some(date.seconds);
     headers.get(IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag(found).as_bytes())
+        || date.is_some_and(is_date)
 }
 
 #[cfg(test)]
@@ -194,10 +232,16 @@ mod tests {
 
     #[test]
     fn range_is_ignored_unless_if_range_matches() {
-        assert!(if_range_matches(&headers(&[]), A));
-        assert!(if_range_matches(&headers(&[(IF_RANGE, &etag(A))]), A));
-        assert!(!if_range_matches(&headers(&[(IF_RANGE, &etag(B))]), A));
-        assert!(!if_range_matches(&headers(&[(IF_RANGE, "Mon, 23 Nov 2026 00:00:00 GMT")]), A));
+        assert!(if_range_matches(&headers(&[]), A, None));
+        assert!(if_range_matches(&headers(&[(IF_RANGE, &etag(A))]), A, None));
+        assert!(!if_range_matches(&headers(&[(IF_RANGE, &etag(B))]), A, None));
+        let by_date = headers(&[(IF_RANGE, "Thu, 01 Jan 1970 00:00:07 GMT")]);
+        assert!(!if_range_matches(&by_date, A, None));
+        for (seconds, is_strong, matches) in [(7, true, true), (7, false, false), (6, true, false)]
+        {
+            let date = Some(LastModified { seconds, is_strong });
+            assert_eq!(if_range_matches(&by_date, A, date), matches, "{date:?}");
+        }
     }
 
     proptest! {

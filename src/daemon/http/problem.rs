@@ -78,6 +78,10 @@ codes! {
     MethodNotAllowed: METHOD_NOT_ALLOWED;
     /// No file has this name.
     NoSuchFile: NOT_FOUND;
+    /// The upload was completed or aborted, or has expired.
+    NoSuchUpload: NOT_FOUND;
+    /// A part of the upload is missing, or was replaced.
+    NoSuchPart: CONFLICT;
     /// The log has not reached this index.
     NotYet: NOT_FOUND;
     /// The servers no longer remember this index.
@@ -273,6 +277,14 @@ impl Problem {
         self.with_header(LOCATION, location)
     }
 
+    /// Makes a missing file a failed condition, if a change that would create it `has_date`.
+    pub(super) fn or_failed_date(self, has_date: bool) -> Self {
+        match self.code {
+            Code::NoSuchFile if has_date => Self::new(Code::PreconditionFailed, &self.detail),
+            _ => self,
+        }
+    }
+
     pub(super) fn with_leader(mut self, leader: Option<Leader>) -> Self {
         self.0.leader = leader;
         self
@@ -381,6 +393,9 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
              was changed: send the request again"
                 .to_owned()
         }
+        jangada_files::Refusal::FileTooLarge { .. }
+        | jangada_files::Refusal::StoreFull { .. }
+        | jangada_files::Refusal::TooManyFiles { .. } => format!("{refusal} (see `jangada limits`)"),
         _ => refusal.to_string(),
     }
 }
@@ -391,20 +406,35 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
     match refusal {
         Files::InBatch { reason, .. } => refusal_code(reason),
         Files::BadName { .. } => Code::BadName,
-        Files::NoSuchFile { .. } | Files::Ambiguous { .. } => Code::NoSuchFile,
+        Files::NoSuchFile { .. }
+        | Files::Ambiguous { .. }
+        | Files::NoSuchBucket { .. }
+        | Files::NoSuchAccessKey { .. } => Code::NoSuchFile,
         Files::NameExists { .. } => Code::NameExists,
-        Files::SizeMismatch { .. } => Code::BadBody,
-        Files::FileTooLarge { .. } | Files::DataTooLarge { .. } | Files::FolderTooLarge { .. } => {
-            Code::TooLarge
-        }
-        Files::StoreFull { .. } | Files::TooManyFiles { .. } | Files::TooManyLocks { .. } => {
-            Code::StoreFull
-        }
+        Files::SizeMismatch { .. }
+        | Files::PartsOutOfOrder
+        | Files::PartTooSmall { .. }
+        | Files::BadValue { .. } => Code::BadBody,
+        Files::FileTooLarge { .. }
+        | Files::DataTooLarge { .. }
+        | Files::FolderTooLarge { .. }
+        | Files::MetadataTooLarge { .. } => Code::TooLarge,
+        Files::StoreFull { .. }
+        | Files::TooManyFiles { .. }
+        | Files::TooManyLocks { .. }
+        | Files::TooMany { .. } => Code::StoreFull,
         Files::LockLost { .. } => Code::LockLost,
         Files::BadTtl { .. } => Code::BadParameter,
         Files::NeedsLevel { .. } | Files::Malformed { .. } => Code::NeedsUpgrade,
         Files::Gone { .. } | Files::RevisionChanged { .. } => Code::Changed,
-        Files::OtherVersion { .. } => Code::PreconditionFailed,
+        Files::OtherVersion { .. } | Files::ConditionFailed { .. } | Files::WrongSize { .. } => {
+            Code::PreconditionFailed
+        }
+        Files::NoSuchMultipart { .. } => Code::NoSuchUpload,
+        Files::NoSuchPart { .. } => Code::NoSuchPart,
+        Files::BadRange { .. } => Code::RangeNotSatisfiable,
+        Files::NotGranted { .. } => Code::Forbidden,
+        Files::BucketNotEmpty { .. } | Files::AccessKeyExists { .. } => Code::Refused,
         Files::TooManyVersions { .. } => Code::BadHeader,
         Files::HistoryGone { .. } => Code::HistoryGone,
         Files::NotYet { .. } => Code::NotYet,

@@ -2,8 +2,10 @@
 
 use actix_web::http::Method;
 use actix_web::http::header::ALLOW;
-use jangada_client::api::{FILES, KEYS, LOCKS, RELEASE, RENEW};
-use jangada_files::FileName;
+use jangada_client::api::{
+    ATTRIBUTES, BEGIN, COPY, DELETE, FILES, KEYS, LIMITS, LOCKS, RELEASE, RENEW, UPLOAD, UPLOADS,
+};
+use jangada_files::{FileName, Multipart, NameError};
 
 use super::parameters;
 use super::problem::{Code, Problem};
@@ -18,6 +20,17 @@ pub(crate) enum Route {
     Append(FileName),
     Rename(FileName),
     Stat(FileName),
+    Copy(FileName),
+    SetAttributes(FileName),
+    DeleteEach,
+    Begin(FileName),
+    Part(Multipart),
+    Parts(Multipart),
+    Complete(Multipart),
+    Abort(Multipart),
+    Uploads,
+    Limits,
+    SetLimits,
     Lock(FileName),
     Holder(FileName),
     Renew,
@@ -54,8 +67,8 @@ impl Route {
         }
         if let Some(name) = path.strip_prefix(LOCKS) {
             return match *method {
-                Method::PUT => Ok(Route::Lock(decode_name(name)?)),
-                Method::GET | Method::HEAD => Ok(Route::Holder(decode_name(name)?)),
+                Method::PUT => Ok(Route::Lock(decode_lock_name(name)?)),
+                Method::GET | Method::HEAD => Ok(Route::Holder(decode_lock_name(name)?)),
                 _ => Err(Problem::method_not_allowed("GET, HEAD, PUT")),
             };
         }
@@ -64,7 +77,23 @@ impl Route {
         {
             return Self::of_key(method, tail.strip_prefix('/'));
         }
+        if let Some(tail) = path.strip_prefix(UPLOAD) {
+            return Self::of_upload(method, tail);
+        }
+        let behind = |front: &str| decode_name(&path[front.len()..]);
         let (route, allowed) = match path {
+            _ if path.starts_with(COPY) => (Route::Copy(behind(COPY)?), Method::POST),
+            _ if path.starts_with(ATTRIBUTES) => {
+                (Route::SetAttributes(behind(ATTRIBUTES)?), Method::PUT)
+            }
+            _ if path.starts_with(BEGIN) => (Route::Begin(behind(BEGIN)?), Method::POST),
+            UPLOADS => (Route::Uploads, Method::GET),
+            DELETE => (Route::DeleteEach, Method::POST),
+            LIMITS => match *method {
+                Method::GET | Method::HEAD => (Route::Limits, Method::GET),
+                Method::POST => (Route::SetLimits, Method::POST),
+                _ => return Err(Problem::method_not_allowed("GET, HEAD, POST")),
+            },
             RENEW => (Route::Renew, Method::POST),
             RELEASE => (Route::Release, Method::POST),
             "/v1/files" => (Route::List, Method::GET),
@@ -89,7 +118,7 @@ impl Route {
             }
         };
         let fits = *method == allowed || (allowed == Method::GET && *method == Method::HEAD);
-        let named = if allowed == Method::GET { "GET, HEAD" } else { "POST" };
+        let named = if allowed == Method::GET { "GET, HEAD" } else { allowed.as_str() };
         if fits { Ok(route) } else { Err(Problem::method_not_allowed(named)) }
     }
 
@@ -105,6 +134,11 @@ impl Route {
             (&(Method::GET | Method::HEAD), "stat") => Ok(Route::Stat(decode_name(front)?)),
             (_, "append" | "rename") => Err(action_not_allowed(last, "POST")),
             (_, "stat") => Err(action_not_allowed(last, "GET, HEAD")),
+            // Far more often than a folder's marker, it is a variable that was not set.
+            _ if !verbatim && decode_name(tail).is_ok_and(|name| name.as_str().ends_with('/')) => {
+                let detail = "the name ends in `/`: if the marker of a folder is meant, add `?verbatim=true`";
+                Err(Problem::new(Code::BadName, detail))
+            }
             (&Method::PUT, _) => Ok(Route::Put(decode_name(tail)?)),
             (&(Method::GET | Method::HEAD), _) => Ok(Route::Get(decode_name(tail)?)),
             (&Method::DELETE, _) => Ok(Route::Delete(decode_name(tail)?)),
@@ -126,6 +160,22 @@ impl Route {
         }
     }
 
+    /// Parses the part of the path behind `UPLOAD`.
+    fn of_upload(method: &Method, tail: &str) -> Result<Self, Problem> {
+        let parts = tail.split_once('/').and_then(|(id, name)| Some((id.parse().ok()?, name)));
+        let (id, name) = parts.ok_or_else(|| {
+            Problem::new(Code::NoSuchRoute, format!("the path of an upload is {UPLOAD}ID/NAME"))
+        })?;
+        let upload = Multipart::new(decode_name(name)?.as_str(), id);
+        match *method {
+            Method::PUT => Ok(Route::Part(upload)),
+            Method::GET | Method::HEAD => Ok(Route::Parts(upload)),
+            Method::POST => Ok(Route::Complete(upload)),
+            Method::DELETE => Ok(Route::Abort(upload)),
+            _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, POST, DELETE")),
+        }
+    }
+
     /// The role that it requires; `None` if anyone may use it.
     pub(super) fn role(&self) -> Option<Role> {
         match self {
@@ -134,6 +184,9 @@ impl Route {
             | Route::Stat(_)
             | Route::Holder(_)
             | Route::List
+            | Route::Parts(_)
+            | Route::Uploads
+            | Route::Limits
             | Route::Watch
             | Route::Cluster
             | Route::Level
@@ -143,10 +196,18 @@ impl Route {
             | Route::Delete(_)
             | Route::Append(_)
             | Route::Rename(_)
+            | Route::Copy(_)
+            | Route::SetAttributes(_)
+            | Route::DeleteEach
+            | Route::Begin(_)
+            | Route::Part(_)
+            | Route::Complete(_)
+            | Route::Abort(_)
             | Route::Lock(_)
             | Route::Renew
             | Route::Release => Some(Role::Write),
-            Route::Keys
+            Route::SetLimits
+            | Route::Keys
             | Route::CreateKey
             | Route::RevokeKey(_)
             | Route::Members
@@ -159,8 +220,9 @@ impl Route {
 
     /// Whether it is about one file, whose version conditions can name.
     pub(super) fn has_versions(&self) -> bool {
-        use Route::{Append, Delete, Get, Put, Rename, Stat};
+        use Route::{Append, Complete, Copy, Delete, Get, Put, Rename, SetAttributes, Stat};
         matches!(self, Put(_) | Get(_) | Delete(_) | Append(_) | Rename(_) | Stat(_))
+            || matches!(self, Copy(_) | SetAttributes(_) | Complete(_))
     }
 
     /// Whether it acts on the header `If-Lock`.
@@ -182,6 +244,17 @@ impl Route {
             Route::Append(_) => "append",
             Route::Rename(_) => "rename",
             Route::Stat(_) => "stat",
+            Route::Copy(_) => "copy",
+            Route::SetAttributes(_) => "set_attributes",
+            Route::DeleteEach => "delete_each",
+            Route::Begin(_) => "begin_upload",
+            Route::Part(_) => "put_part",
+            Route::Parts(_) => "parts",
+            Route::Complete(_) => "complete_upload",
+            Route::Abort(_) => "abort_upload",
+            Route::Uploads => "uploads",
+            Route::Limits => "limits",
+            Route::SetLimits => "set_limits",
             Route::Lock(_) => "lock",
             Route::Holder(_) => "holder",
             Route::Renew => "renew",
@@ -220,9 +293,25 @@ fn action_not_allowed(action: &str, methods: &str) -> Problem {
 
 /// Decodes the file name in a part of a path, once. An encoded `/` counts as a `/`.
 pub(super) fn decode_name(encoded: &str) -> Result<FileName, Problem> {
-    let wrong = |detail: &str| Problem::new(Code::BadName, detail);
-    let name = percent_decode(encoded).map_err(wrong)?;
-    FileName::new(&name).map_err(|reason| wrong(&format!("the file name is not valid: {reason}")))
+    let name = percent_decode(encoded).map_err(|detail| Problem::new(Code::BadName, detail))?;
+    FileName::extended(&name).map_err(bad_name)
+}
+
+/// The same for a lock, whose name is neither long nor ends in `/`.
+fn decode_lock_name(encoded: &str) -> Result<FileName, Problem> {
+    FileName::new(decode_name(encoded)?.as_str()).map_err(bad_name)
+}
+
+fn bad_name(reason: NameError) -> Problem {
+    Problem::new(Code::BadName, format!("the file name is not valid: {reason}"))
+}
+
+/// Checks a file name from a query or a body.
+pub(super) fn checked_name(text: &str) -> Result<FileName, Problem> {
+    FileName::extended(text).map_err(|reason| {
+        let detail = format!("`{}` is not a valid file name: {reason}", text.escape_debug());
+        Problem::new(Code::BadName, detail)
+    })
 }
 
 /// Decodes a part of a URL, once.

@@ -4,7 +4,7 @@ mod exchange;
 mod redirect;
 mod shared;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use actix_web::http::header::{
 };
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, Consistency};
+use jangada_files::FeatureLevel;
 use tokio::time::Instant;
 
 pub(super) use shared::{MEMORY_UNIT, MemoryPermits, Shared, Wait, WatchPermits};
@@ -38,6 +39,8 @@ pub(super) struct Worker {
     writers: RefCell<Vec<Client>>,
     /// The changes for its watches, while it has some.
     pub(super) feed: RefCell<Option<Rc<Feed>>>,
+    /// The feature level that the cluster had when it was last asked for. It never falls.
+    pub(super) level: Cell<FeatureLevel>,
 }
 
 /// The most clients of one worker for changes: enough for some 3,000 at a time.
@@ -46,7 +49,8 @@ const MAX_WRITERS: usize = 16;
 impl Worker {
     pub(super) fn new(shared: Arc<Shared>, client: Client) -> Self {
         client.set_timeout(shared.config.limits.request_timeout);
-        Self { shared, client, writers: RefCell::default(), feed: RefCell::default() }
+        let level = Cell::new(FeatureLevel::FIRST);
+        Self { shared, client, writers: RefCell::default(), feed: RefCell::default(), level }
     }
 
     pub(super) async fn answer(
@@ -105,6 +109,17 @@ impl Worker {
             Route::Append(name) => self.append(request, payload, auth, &name).await,
             Route::Rename(name) => self.rename(request, payload, auth, &name).await,
             Route::Stat(name) => self.stat(request, &name).await,
+            Route::Copy(name) => self.copy(request, auth, &name).await,
+            Route::SetAttributes(name) => self.set_attributes(request, auth, &name).await,
+            Route::DeleteEach => self.delete_each(request, payload, auth).await,
+            Route::Begin(name) => self.begin_upload(request, auth, &name).await,
+            Route::Part(upload) => self.put_part(request, payload, auth, upload).await,
+            Route::Parts(upload) => self.parts(request, token, &upload).await,
+            Route::Complete(upload) => self.complete_upload(request, payload, auth, upload).await,
+            Route::Abort(upload) => self.abort_upload(request, auth, upload).await,
+            Route::Uploads => self.uploads(request, token).await,
+            Route::Limits => self.limits(request).await,
+            Route::SetLimits => self.set_limits(request, payload, auth).await,
             Route::Lock(name) => self.lock(request, payload, auth, &name).await,
             Route::Holder(name) => self.holder(request, &name).await,
             Route::Renew => self.renew(request).await,
@@ -167,8 +182,9 @@ fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         // Lets cross-origin pages read these headers, and caches keep responses apart by origin.
         const EXPOSED: &str = "accept-ranges, content-range, etag, location, retry-after, \
                                x-jangada-revision, x-jangada-index, x-jangada-hash, \
-                               x-jangada-body-hash";
-        headers.insert(VARY, HeaderValue::from_static("origin"));
+                               x-jangada-body-hash, x-jangada-modified, x-jangada-mode, \
+                               x-jangada-parts";
+        headers.append(VARY, HeaderValue::from_static("origin"));
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
     }

@@ -1,0 +1,116 @@
+//! The attributes of files: on the command line, and of local files.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use clap::Args;
+use jangada::client::PutOptions;
+use jangada::files::{Attributes, Timestamp};
+use jangada_client::api::attributes::parse_type;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, futimens, utimensat};
+
+use super::Failure;
+
+/// The attributes that a user gives.
+#[derive(Args)]
+pub(super) struct AttributeArguments {
+    /// The media type, such as `text/plain`; without it, `put` guesses one from the name
+    #[arg(long = "type", value_name = "TYPE", value_parser = parse_type)]
+    content_type: Option<String>,
+    /// User metadata, up to 2 KiB in all; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_meta)]
+    meta: Vec<(String, String)>,
+}
+
+/// The time and the permissions of a file, as far as they are known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Stamp {
+    pub(super) modified: Option<Timestamp>,
+    mode: Option<u32>,
+}
+
+/// Neither set-user-ID, set-group-ID nor sticky: no server may hand those out.
+const PERMISSIONS: u32 = 0o777;
+const NANOS: i64 = 1_000_000_000;
+
+impl AttributeArguments {
+    pub(super) fn is_empty(&self) -> bool {
+        self.content_type.is_none() && self.meta.is_empty()
+    }
+
+    /// Adds them to these attributes.
+    pub(super) fn over(&self, mut attributes: Attributes) -> Attributes {
+        attributes.content_type = self.content_type.clone().or(attributes.content_type);
+        attributes.metadata.extend(self.meta.iter().cloned());
+        attributes
+    }
+
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let given = self.over(Attributes::default());
+        if given.metadata.len() < self.meta.len() {
+            return Err(Failure::Usage("--meta gives one name twice".to_owned()));
+        }
+        given.check().map_err(|refusal| Failure::Usage(refusal.to_string()))
+    }
+}
+
+impl Stamp {
+    pub(super) fn new(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
+        Self { modified, mode: mode.map(|mode| mode & PERMISSIONS) }
+    }
+
+    pub(super) fn of_local(file: &Metadata) -> Self {
+        let nanos = file.mtime().saturating_mul(NANOS).saturating_add(file.mtime_nsec());
+        Self::new(Some(Timestamp::from_nanos(nanos)), Some(file.mode()))
+    }
+
+    /// Whether a file with the `other` stamp has all that this one says.
+    pub(super) fn holds_for(self, other: Self) -> bool {
+        Self::new(self.modified.or(other.modified), self.mode.or(other.mode)) == other
+    }
+
+    /// Puts it into these attributes.
+    pub(super) fn over(self, mut attributes: Attributes) -> Attributes {
+        (attributes.modified, attributes.mode) = (self.modified, self.mode);
+        attributes
+    }
+
+    pub(super) fn set_mode_of(self, file: &File) -> io::Result<()> {
+        self.mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))
+    }
+
+    pub(super) fn set_time_of(self, file: &File) -> io::Result<()> {
+        self.times().map_or(Ok(()), |times| Ok(futimens(file, &times)?))
+    }
+
+    /// Gives it to a file or a folder, which is no link.
+    pub(super) fn apply_to(self, path: &Path) -> io::Result<()> {
+        let found = Self::of_local(&fs::symlink_metadata(path)?);
+        if let Some(times) = self.times().filter(|_| self.modified != found.modified) {
+            utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        let mode = self.mode.filter(|_| self.mode != found.mode);
+        mode.map_or(Ok(()), |mode| fs::set_permissions(path, Permissions::from_mode(mode)))
+    }
+
+    fn times(self) -> Option<Timestamps> {
+        let nanos = self.modified?.nanos();
+        let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
+        let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+        Some(Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } })
+    }
+}
+
+/// Adds the type that the end of a name suggests.
+pub(super) fn with_guessed_type(mut options: PutOptions, name: &str) -> PutOptions {
+    let guess = mime_guess::from_path(name).first_raw().filter(|_| !name.ends_with('/'));
+    options.guessed_type = guess.map(str::to_owned);
+    options
+}
+
+fn parse_meta(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write it as NAME=VALUE")?;
+    Ok((jangada_text::trim(name).to_ascii_lowercase(), value.to_owned()))
+}

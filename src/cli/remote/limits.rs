@@ -1,0 +1,75 @@
+//! `jangada limits` and `jangada uploads`: what the store may hold, and what holds space in it.
+
+use clap::Args;
+use jangada::client::{Client, NewLimits};
+use jangada::files::ByteSize;
+
+use super::{ClientCommand, Failure, Screen};
+
+#[derive(Args)]
+pub(crate) struct Limits {
+    /// Set the size of the largest file, such as `100GiB`
+    #[arg(long, value_name = "SIZE", value_parser = jangada_text::size)]
+    file_size: Option<u64>,
+    /// Set the size of all files and unfinished uploads together
+    #[arg(long, value_name = "SIZE", value_parser = jangada_text::size)]
+    store_size: Option<u64>,
+    /// Set the number of files
+    #[arg(long, value_name = "N")]
+    files: Option<u64>,
+}
+
+#[derive(Args)]
+pub(crate) struct Uploads {
+    /// Only those whose names begin with this
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Abort them, also those that are still being sent, and free their space
+    #[arg(long)]
+    abort: bool,
+}
+
+impl ClientCommand for Limits {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let mut new = NewLimits::default();
+        (new.file_bytes, new.store_bytes, new.files) =
+            (self.file_size, self.store_size, self.files);
+        let limits = match new == NewLimits::default() {
+            true => client.limits().await?,
+            false => client.set_limits(&new).await?,
+        };
+        if screen.is_json() {
+            return Ok(screen.print_json(&limits)?);
+        }
+        let size = |bytes| ByteSize(bytes).to_string();
+        let rows = vec![
+            vec!["file-size".to_owned(), size(limits.file_bytes), "-".to_owned()],
+            vec!["store-size".to_owned(), size(limits.store_bytes), size(limits.used_bytes)],
+            vec!["files".to_owned(), limits.files.to_string(), limits.used_files.to_string()],
+        ];
+        Ok(screen.print_table(&["LIMIT", "VALUE", "USED"], rows)?)
+    }
+}
+
+impl ClientCommand for Uploads {
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let uploads = client.uploads(&self.prefix).await?;
+        if self.abort {
+            for upload in &uploads {
+                match client.abort_upload(upload).await {
+                    Err(error) if error.code() == "no_such_upload" => {}
+                    aborted => aborted?,
+                }
+            }
+            return Ok(screen.show(&uploads, format!("{} aborted", uploads.len()))?);
+        }
+        if screen.is_json() {
+            return Ok(screen.print_json(&uploads)?);
+        }
+        let rows = uploads.into_iter().map(|it| {
+            let began = it.began.unwrap_or_else(|| "-".to_owned());
+            vec![it.bytes.to_string(), it.parts.to_string(), began, it.name]
+        });
+        Ok(screen.print_table(&["SIZE", "PARTS", "BEGAN", "NAME"], rows.collect())?)
+    }
+}

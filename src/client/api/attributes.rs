@@ -1,0 +1,189 @@
+//! The attributes of a file, as JSON and as query parameters.
+//!
+//! Requests have them as parameters, because a server from before attributes refuses those, and
+//! would ignore headers.
+
+use std::collections::BTreeMap;
+
+use jangada_files::{Attributes, Timestamp};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+/// The time of a file in a response, with its fraction of a second.
+pub const MODIFIED: &str = "x-jangada-modified";
+/// The mode of a file in a response, in octal.
+pub const MODE: &str = "x-jangada-mode";
+/// Begins the name of each header with user metadata.
+pub const META: &str = "x-jangada-meta-";
+/// The number of parts of a file that was uploaded in parts. Only such a file may lack a hash.
+pub const PARTS: &str = "x-jangada-parts";
+
+/// What a file has besides its name and its content.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AttributeFields {
+    /// The time of its last change (RFC 3339). Missing if it was stored below feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    modified: Option<String>,
+    /// Its Unix permissions, in octal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mode: Option<String>,
+    /// Its media type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
+    /// User metadata.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    metadata: BTreeMap<String, String>,
+    /// Other headers that the S3 port sends with it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    s3_headers: BTreeMap<String, String>,
+    /// Its ETag at the S3 port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    s3_etag: Option<String>,
+    /// Its checksum at the S3 port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    s3_checksum: Option<String>,
+}
+
+/// Writes attributes as [`AttributeFields`], for `#[serde(with)]`.
+pub fn serialize<S: Serializer>(attributes: &Attributes, to: S) -> Result<S::Ok, S::Error> {
+    let Attributes { modified, mode, content_type, headers, metadata, etag, checksum, .. } =
+        attributes.clone();
+    let fields = AttributeFields {
+        modified: modified.map(format_time),
+        mode: mode.map(format_mode),
+        content_type,
+        metadata,
+        s3_headers: headers,
+        s3_etag: etag,
+        s3_checksum: checksum,
+    };
+    fields.serialize(to)
+}
+
+/// Reads attributes from [`AttributeFields`], for `#[serde(with)]`.
+pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Attributes, D::Error> {
+    let fields = AttributeFields::deserialize(from)?;
+    let mut attributes = Attributes::default();
+    let modified = fields.modified.as_deref().map(parse_time).transpose();
+    attributes.modified = modified.map_err(de::Error::custom)?;
+    let mode = fields.mode.as_deref().map(parse_mode).transpose();
+    attributes.mode = mode.map_err(de::Error::custom)?;
+    (attributes.content_type, attributes.metadata) = (fields.content_type, fields.metadata);
+    (attributes.etag, attributes.checksum) = (fields.s3_etag, fields.s3_checksum);
+    attributes.headers = fields.s3_headers;
+    Ok(attributes)
+}
+
+/// The query parameters that give a file these attributes, not yet encoded.
+pub fn to_parameters(attributes: &Attributes) -> Vec<(String, String)> {
+    let single = [
+        ("modified", attributes.modified.map(format_time)),
+        ("mode", attributes.mode.map(format_mode)),
+        ("type", attributes.content_type.clone()),
+        ("s3_etag", attributes.etag.clone()),
+        ("s3_checksum", attributes.checksum.clone()),
+    ];
+    let single = single.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let maps = [("meta", &attributes.metadata), ("s3_header", &attributes.headers)];
+    let entries = maps.into_iter().flat_map(|(kind, map)| {
+        map.iter().map(move |(name, value)| (format!("{kind}.{name}"), value.clone()))
+    });
+    single.chain(entries).collect()
+}
+
+/// Adds a query parameter to attributes. Returns whether it is one for attributes.
+///
+/// # Errors
+/// If it is invalid or repeated.
+pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<bool, String> {
+    let text = value.to_owned();
+    let is_repeated = match (name, name.split_once('.')) {
+        ("modified", _) => to.modified.replace(parse_time(value)?).is_some(),
+        ("mode", _) => to.mode.replace(parse_mode(value)?).is_some(),
+        ("type", _) => to.content_type.replace(parse_type(value)?).is_some(),
+        ("s3_etag", _) => to.etag.replace(text).is_some(),
+        ("s3_checksum", _) => to.checksum.replace(text).is_some(),
+        (_, Some(("meta", key))) => to.metadata.insert(key.to_ascii_lowercase(), text).is_some(),
+        (_, Some(("s3_header", key))) => to.headers.insert(key.to_owned(), text).is_some(),
+        _ => return Ok(false),
+    };
+    if is_repeated { Err("it is given twice".to_owned()) } else { Ok(true) }
+}
+
+/// Formats a time by RFC 3339, in UTC, with as many digits as it needs.
+pub fn format_time(time: Timestamp) -> String {
+    let time = jiff::Timestamp::from_nanosecond(time.nanos().into());
+    time.expect("invariant: 64 bits of nanoseconds end in the year 2262").to_string()
+}
+
+/// Parses a time by RFC 3339.
+///
+/// # Errors
+/// How to write it.
+pub fn parse_time(text: &str) -> Result<Timestamp, String> {
+    let time = text.parse::<jiff::Timestamp>().ok();
+    let nanos = time.and_then(|time| time.as_nanosecond().try_into().ok());
+    nanos.map(Timestamp::from_nanos).ok_or_else(|| {
+        let text = text.escape_debug();
+        format!("`{text}` is not a time from 1678 to 2261, written like 2026-05-01T12:00:00Z")
+    })
+}
+
+/// Formats permissions as `chmod` takes them.
+pub fn format_mode(mode: u32) -> String {
+    format!("{mode:04o}")
+}
+
+/// Parses permissions in octal.
+///
+/// # Errors
+/// How to write them.
+pub fn parse_mode(text: &str) -> Result<u32, String> {
+    let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
+    mode.ok_or_else(|| format!("`{}` is not a mode in octal, such as 644", text.escape_debug()))
+}
+
+/// Checks that a text begins like a media type.
+///
+/// # Errors
+/// How to write it.
+pub fn parse_type(text: &str) -> Result<String, String> {
+    let text = jangada_text::trim(text);
+    let essence = text.split(';').next().unwrap_or_default().trim_end();
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&byte);
+    let is_name = |name: &str| !name.is_empty() && name.bytes().all(fits);
+    match essence.split_once('/') {
+        Some((kind, subtype)) if is_name(kind) && is_name(subtype) => Ok(text.to_owned()),
+        _ => Err(format!("`{}` is not a media type, such as text/plain", text.escape_debug())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn attributes_survive_json_and_parameters(
+            nanos in any::<i64>(),
+            mode in 0..=0o7777_u32,
+            text in "\\PC{0,20}",
+        ) {
+            let mut given = Attributes::default();
+            (given.modified, given.mode) = (Some(Timestamp::from_nanos(nanos)), Some(mode));
+            given.content_type = Some("text/plain; charset=utf-8".to_owned());
+            given.metadata.insert("a.b".to_owned(), text.clone());
+            given.headers.insert("expires".to_owned(), text.clone());
+            (given.etag, given.checksum) = (Some(text.clone()), Some(text + "!"));
+            let json = serialize(&given, serde_json::value::Serializer).unwrap();
+            prop_assert_eq!(&deserialize(json).unwrap(), &given);
+            let mut found = Attributes::default();
+            for (name, value) in to_parameters(&given) {
+                prop_assert_eq!(add_parameter(&mut found, &name, &value), Ok(true));
+            }
+            prop_assert_eq!(found, given);
+        }
+    }
+}

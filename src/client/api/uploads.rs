@@ -1,0 +1,89 @@
+//! Uploads in parts, as the API has them.
+
+use jangada_files::{Attributes, MultipartInfo, PartInfo};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::attributes::{self, format_time};
+
+/// The path of the list of uploads.
+pub const UPLOADS: &str = "/v1/uploads";
+/// The beginning of the path that begins an upload. The name follows.
+pub const BEGIN: &str = "/v1/uploads/";
+/// The beginning of the path of an upload. Its id, a `/` and its name follow.
+pub const UPLOAD: &str = "/v1/upload/";
+
+/// An upload in parts that has begun, and is neither complete nor aborted.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Upload {
+    /// The name that the file will have.
+    pub name: String,
+    /// Its identity, which becomes the uuid of the file.
+    pub id: Uuid,
+    /// When it began (RFC 3339). Missing in the answer that begins it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began: Option<String>,
+    /// The number of parts that it has.
+    pub parts: u32,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// The attributes that the file will have.
+    #[serde(with = "attributes")]
+    #[cfg_attr(feature = "openapi", schema(value_type = attributes::AttributeFields))]
+    pub attributes: Attributes,
+}
+
+/// A part of an upload.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Part {
+    /// Its number, from 1 to 10,000.
+    pub number: u32,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its BLAKE3 hash in hexadecimal; its ETag if it came through the S3 port.
+    pub hash: String,
+}
+
+/// Parts, sorted by number: those that an upload has, or those that are to make the file.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Parts {
+    /// The parts, as the server has described them.
+    pub parts: Vec<Part>,
+}
+
+/// A page of uploads.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct UploadPage {
+    /// The uploads, sorted by name, then by id.
+    pub uploads: Vec<Upload>,
+    /// Whether there are more: ask with `after` and `after_id` of the last one.
+    pub more: bool,
+}
+
+impl Upload {
+    #[doc(hidden)]
+    pub fn begun(name: String, id: Uuid, attributes: Attributes) -> Self {
+        Self { name, id, began: None, parts: 0, bytes: 0, attributes }
+    }
+}
+
+impl From<MultipartInfo> for Upload {
+    fn from(info: MultipartInfo) -> Self {
+        let MultipartInfo { upload, attributes, began, parts, bytes, .. } = info;
+        let began = began.map(format_time);
+        Self { name: upload.name, id: upload.id, began, parts, bytes, attributes }
+    }
+}
+
+impl From<PartInfo> for Part {
+    fn from(part: PartInfo) -> Self {
+        Self { number: part.label.number, size: part.size, hash: part.label.etag }
+    }
+}

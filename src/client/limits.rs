@@ -1,0 +1,22 @@
+//! The limits of the store.
+
+use awc::http::Method;
+
+use super::api::{LIMITS, NewLimits, StoreLimits};
+use super::call::{Client, Request};
+use super::error::Error;
+
+impl Client {
+    /// The limits of the store, and how much of them is used.
+    pub async fn limits(&self) -> Result<StoreLimits, Error> {
+        self.call_new(Request::get(LIMITS)).await?.json()
+    }
+
+    /// Changes limits, for all servers. Files that are beyond them stay.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs the role `admin`, and feature level 3.
+    pub async fn set_limits(&self, limits: &NewLimits) -> Result<StoreLimits, Error> {
+        self.call_new(Request::keyed(Method::POST, LIMITS).json(limits)).await?.json()
+    }
+}

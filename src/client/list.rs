@@ -1,0 +1,164 @@
+//! Lists of files: all below a prefix, or one level of them.
+
+use jangada_actors::Consistency;
+use jangada_files::FileName;
+
+use super::api::Page;
+use super::call::{Client, Request};
+use super::error::Error;
+use super::files::{consistency_parameter, with_query};
+use super::{FileDetails, FileInfo};
+
+/// A list of files, read page by page. See [`Client::list`].
+pub struct FileList<'a> {
+    client: &'a Client,
+    prefix: String,
+    is_one_level: bool,
+    consistency: Consistency,
+    after: Option<String>,
+    over: bool,
+    /// The log indices of the first page and of the latest one.
+    indices: Option<(u64, u64)>,
+}
+
+/// A page of a list, which is not empty.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ListPage {
+    /// The files, by name.
+    pub files: Vec<FileDetails>,
+    /// In a list of one level, the folders by name. Each ends in `/`.
+    pub folders: Vec<String>,
+}
+
+const PAGE: usize = 500;
+
+impl Client {
+    /// Lists the files whose names begin with `prefix`, by name.
+    pub fn list(&self, prefix: &str, consistency: Consistency) -> FileList<'_> {
+        FileList {
+            client: self,
+            prefix: prefix.to_owned(),
+            is_one_level: false,
+            consistency,
+            // Unlike the parameter `prefix`, this works with servers of every release.
+            after: lower_bound(prefix),
+            over: false,
+            indices: None,
+        }
+    }
+
+    /// Lists the files whose names begin with `prefix` and have no `/` behind it. The others are
+    /// summed up as [folders](ListPage::folders). Servers from before feature level 3 refuse it.
+    pub fn list_level(&self, prefix: &str, consistency: Consistency) -> FileList<'_> {
+        FileList { is_one_level: true, after: None, ..self.list(prefix, consistency) }
+    }
+}
+
+impl FileList<'_> {
+    /// Returns the next files; none at the end.
+    pub async fn next(&mut self) -> Result<Vec<FileInfo>, Error> {
+        while let Some(ListPage { files, .. }) = self.next_page().await? {
+            if !files.is_empty() {
+                return Ok(files.into_iter().map(|details| details.file).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Returns the next files with their attributes, and the next folders; `None` at the end.
+    pub async fn next_page(&mut self) -> Result<Option<ListPage>, Error> {
+        while !self.over {
+            let Page { mut files, folders, next, index } = self.request_page().await?;
+            self.indices = Some((self.indices.map_or(index, |(first, _)| first), index));
+            let prefix = self.prefix.as_str();
+            let beyond = |name: &str| name > prefix && !name.starts_with(prefix);
+            self.over = next.is_none() || files.last().is_some_and(|it| beyond(&it.file.name));
+            self.after = next;
+            files.retain(|it| it.file.name.starts_with(prefix));
+            if !files.is_empty() || !folders.is_empty() {
+                return Ok(Some(ListPage { files, folders }));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn request_page(&self) -> Result<Page, Error> {
+        let parameters = [
+            ("after", self.after.clone()),
+            ("limit", Some(PAGE.to_string())),
+            consistency_parameter(self.consistency),
+            ("prefix", self.is_one_level.then(|| self.prefix.clone())),
+            ("delimiter", self.is_one_level.then(|| "/".to_owned())),
+        ];
+        let request = Request::get(with_query("/v1/files", &parameters));
+        let answer = match self.is_one_level {
+            true => self.client.call_new(request).await?,
+            false => self.client.call(request).await?,
+        };
+        let page = answer.json()?;
+        check_page(&page, self.after.as_deref()).map_err(|reason| answer.invalid(reason))?;
+        Ok(page)
+    }
+
+    /// Returns all remaining files.
+    pub async fn all(&mut self) -> Result<Vec<FileInfo>, Error> {
+        let mut all = Vec::new();
+        while let Some(page) = self.next_page().await? {
+            all.extend(page.files.into_iter().map(|details| details.file));
+        }
+        Ok(all)
+    }
+
+    /// The log indices of the first page and of the latest one, once there is one.
+    pub(super) fn indices(&self) -> Option<(u64, u64)> {
+        self.indices
+    }
+}
+
+/// Checks a page of files after this name. Names are printed and become paths, and a list that does
+/// not advance never ends.
+fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
+    for name in page.files.iter().map(|it| &it.file.name).chain(&page.folders) {
+        FileName::extended(name).map_err(|reason| format!("a file's name is invalid: {reason}"))?;
+    }
+    match page.next.as_deref() {
+        Some(next) if Some(next) <= after => Err("its list of files does not advance".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// A string that sorts before all strings with this prefix, but not long before. `None` for an
+/// empty prefix.
+fn lower_bound(prefix: &str) -> Option<String> {
+    let (last_start, last) = prefix.char_indices().next_back()?;
+    let lower = match u32::from(last) {
+        0xe000 => Some('\u{d7ff}'),
+        code => code.checked_sub(1).and_then(char::from_u32),
+    };
+    let front = &prefix[..last_start];
+    Some(match lower {
+        Some(lower) => format!("{front}{lower}\u{10ffff}"),
+        None => front.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn lower_bound_precedes_all_names_with_the_prefix(
+            prefix in "\\PC{1,8}",
+            rest in "\\PC{0,8}",
+        ) {
+            let before = lower_bound(&prefix).unwrap();
+            prop_assert!(before < prefix);
+            let name = prefix + &rest;
+            prop_assert!(before < name);
+        }
+    }
+}

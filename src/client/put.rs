@@ -1,0 +1,250 @@
+//! Stores files: in one request, or in parts that outlast an interruption.
+//!
+//! An interrupted upload needs no record on this machine. It is known by its name, its attributes
+//! and the hash of its first part, and each of its parts is kept only if it has the hash that the
+//! content has there now.
+
+use std::rc::Rc;
+
+use awc::http::Method;
+use awc::http::header::CONTENT_TYPE;
+use jangada_files::{Attributes, MAX_PARTS};
+
+use super::FileInfo;
+use super::api::{Part, Upload};
+use super::body::ProgressFn;
+use super::call::{Client, Request};
+use super::content::Content;
+use super::error::Error;
+use super::files::{Precondition, check_name, target, with_attributes, with_query};
+
+/// How a file is stored.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PutOptions {
+    /// The condition. It cannot be a [`Precondition::Revision`].
+    pub precondition: Precondition,
+    /// The attributes of the file, which need feature level 3. Without a time, it gets that of the
+    /// leader. An S3 ETag or checksum is stored as given, so leave out those of another content.
+    pub attributes: Attributes,
+    /// The type if `attributes` has none. A cluster that keeps no types goes without it.
+    pub guessed_type: Option<String>,
+    /// A larger content is sent in parts of this size, 64 MiB by default. It is rounded up to whole
+    /// MiB, and so that there are at most 10,000 parts.
+    pub part_bytes: u64,
+}
+
+/// The refusals after which nobody will go on with an upload.
+const FUTILE: [&str; 4] = ["name_exists", "precondition_failed", "too_large", "http_413"];
+
+impl Default for PutOptions {
+    fn default() -> Self {
+        Self {
+            precondition: Precondition::Always,
+            attributes: Attributes::default(),
+            guessed_type: None,
+            part_bytes: 64 << 20,
+        }
+    }
+}
+
+impl PutOptions {
+    /// The size of the parts for a content of this size.
+    fn part_bytes_for(&self, size: u64) -> u64 {
+        let least = size.div_ceil(MAX_PARTS as u64);
+        self.part_bytes.min(size).max(least).max(1).next_multiple_of(1 << 20)
+    }
+}
+
+impl Client {
+    /// Stores a content under a name, and replaces the file that has that name. `progress` is
+    /// called with the number of bytes sent.
+    ///
+    /// # Errors
+    /// See [`Error`]: `name_exists` or `precondition_failed` if the precondition does not hold, and
+    /// [`Error::InvalidRequest`] if it is a [`Precondition::Revision`].
+    pub async fn put(
+        &self,
+        name: &str,
+        content: &Content,
+        precondition: Precondition,
+        progress: impl Fn(u64) + 'static,
+    ) -> Result<FileInfo, Error> {
+        let options = PutOptions { precondition, ..PutOptions::default() };
+        self.put_with(name, content, &options, progress).await
+    }
+
+    /// Does what [`put`](Self::put) does, with attributes. Both send a large content in parts, and
+    /// go on with the parts that an interrupted call has left.
+    ///
+    /// # Errors
+    /// As for [`put`](Self::put), and `needs_upgrade` if the cluster keeps no attributes.
+    pub async fn put_with(
+        &self,
+        name: &str,
+        content: &Content,
+        options: &PutOptions,
+        progress: impl Fn(u64) + 'static,
+    ) -> Result<FileInfo, Error> {
+        let whole = with_attributes(&target(name, "")?, &options.attributes)?;
+        let mut whole = self.creating(Method::PUT, &whole, options.precondition)?;
+        let progress: ProgressFn = Rc::new(progress);
+        if content.size() > options.part_bytes_for(content.size()) {
+            match self.put_in_parts(name, content, options, &progress).await {
+                // One request does it, or its refusal names the limit.
+                Err(error) if error.code() == "needs_upgrade" => {}
+                stored => return stored,
+            }
+        }
+        if let Some(kind) = &options.guessed_type {
+            whole = whole.header(CONTENT_TYPE, kind);
+        }
+        let whole = whole.content(content, progress);
+        let answer = match options.attributes == Attributes::default() {
+            true => self.call(whole).await?,
+            false => self.call_new(whole).await?,
+        };
+        let stored: FileInfo = answer.json()?;
+        check_name(&answer, &stored.name, name)?;
+        if stored.hash != Some(answer.sent.to_string()) {
+            return Err(content.differs_from(name));
+        }
+        Ok(stored)
+    }
+
+    async fn put_in_parts(
+        &self,
+        name: &str,
+        content: &Content,
+        options: &PutOptions,
+        progress: &ProgressFn,
+    ) -> Result<FileInfo, Error> {
+        let mut attributes = options.attributes.clone();
+        attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
+        let pieces = content.split(options.part_bytes_for(content.size()));
+        let complete = async |upload: &Upload, sent: &[Part]| {
+            let parts = self.send_parts(upload, &pieces, sent, progress).await?;
+            if content.may_have_changed() {
+                check_unchanged(&pieces, &parts).await?;
+            }
+            self.complete_upload(upload, parts, options.precondition).await
+        };
+        let finish = async |upload: Upload, sent: Vec<Part>| {
+            let completed = complete(&upload, &sent).await;
+            if completed.as_ref().is_err_and(|error| FUTILE.contains(&error.code())) {
+                // If this fails, the upload expires.
+                let _ = self.abort_upload(&upload).await;
+            }
+            completed
+        };
+        let begin = async || self.begin_upload(name, Some(content.size()), &attributes).await;
+        let (upload, sent) = match self.interrupted_upload(name, &attributes, &pieces[0]).await? {
+            Some(found) => found,
+            None => (begin().await?, Vec::new()),
+        };
+        match finish(upload, sent).await {
+            // Another put of the same name has taken the upload for its own.
+            Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
+                finish(begin().await?, Vec::new()).await
+            }
+            stored => stored,
+        }
+    }
+
+    /// Finds an upload of this name, with these attributes, that begins with `first`.
+    async fn interrupted_upload(
+        &self,
+        name: &str,
+        attributes: &Attributes,
+        first: &Content,
+    ) -> Result<Option<(Upload, Vec<Part>)>, Error> {
+        let mut uploads = self.uploads(name).await?;
+        uploads.retain(|upload| upload.name == name && upload.attributes == *attributes);
+        while let Some(upload) = uploads.pop() {
+            let parts = match self.parts(&upload).await {
+                Err(error) if error.code() == "no_such_upload" => continue,
+                parts => parts?,
+            };
+            if let Some(part) = parts.first()
+                && is_same(part, first).await?
+            {
+                return Ok(Some((upload, parts)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sends the pieces, except those that are among the parts that were `sent` before.
+    async fn send_parts(
+        &self,
+        upload: &Upload,
+        pieces: &[Content],
+        sent: &[Part],
+        progress: &ProgressFn,
+    ) -> Result<Vec<Part>, Error> {
+        let (mut parts, mut at) = (Vec::new(), 0);
+        for (number, piece) in (1..).zip(pieces) {
+            parts.push(match sent.iter().find(|part| part.number == number) {
+                Some(part) if is_same(part, piece).await? => part.clone(),
+                _ => {
+                    let progress = Rc::clone(progress);
+                    self.put_part(upload, number, at, piece, move |sent| progress(at + sent))
+                        .await?
+                }
+            });
+            at += piece.size();
+            progress(at);
+        }
+        Ok(parts)
+    }
+
+    /// A request that makes a new file, if the precondition holds for the one that has its name.
+    pub(super) fn creating(
+        &self,
+        method: Method,
+        target: &str,
+        precondition: Precondition,
+    ) -> Result<Request, Error> {
+        let keeps = (precondition == Precondition::Absent).then(|| "false".to_owned());
+        let request = self.changing(method, with_query(target, &[("replace", keeps)]));
+        match precondition {
+            Precondition::Always | Precondition::Absent => Ok(request),
+            Precondition::Version(uuid, revision) => Ok(request.if_match((uuid, revision))),
+            // It could hold by accident for a file that another put has created since.
+            Precondition::Revision(_) => {
+                let reason = "a put may depend on a file's version, not on its revision alone";
+                Err(Error::InvalidRequest(reason.to_owned()))
+            }
+        }
+    }
+}
+
+async fn is_same(part: &Part, piece: &Content) -> Result<bool, Error> {
+    Ok(part.size == piece.size() && part.hash == piece.hash().await?.to_string())
+}
+
+/// Fails unless the pieces still are what was sent of them. A file may have grown.
+async fn check_unchanged(pieces: &[Content], parts: &[Part]) -> Result<(), Error> {
+    for (piece, part) in pieces.iter().zip(parts) {
+        if !is_same(part, piece).await? {
+            return Err(Error::Conflict(format!(
+                "{} was changed while it was sent, and nothing was stored: repeat the command",
+                piece.what()
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_grow_so_that_any_file_has_few_enough() {
+        let options = PutOptions::default();
+        assert_eq!(options.part_bytes_for(8 << 30), 64 << 20);
+        assert_eq!(options.part_bytes_for(1 << 40), 105 << 20);
+        assert_eq!(PutOptions { part_bytes: 0, ..options }.part_bytes_for(5 << 20), 1 << 20);
+    }
+}

@@ -1,0 +1,108 @@
+//! Uploads in parts, step by step. [`Client::put`] takes all steps for a large content.
+
+use std::rc::Rc;
+
+use awc::http::Method;
+use jangada_files::Attributes;
+
+use super::FileInfo;
+use super::api::{BEGIN, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage, encode_path};
+use super::call::{Client, Request};
+use super::content::Content;
+use super::error::Error;
+use super::files::{Precondition, check_name, valid_name, with_attributes, with_query};
+
+impl Client {
+    /// Begins an upload in parts. With the `size` of the file, it is refused at once if that is
+    /// beyond a limit. It expires a week after its last part.
+    ///
+    /// # Errors
+    /// See [`Error`]. It needs feature level 3.
+    pub async fn begin_upload(
+        &self,
+        name: &str,
+        size: Option<u64>,
+        attributes: &Attributes,
+    ) -> Result<Upload, Error> {
+        let target = format!("{BEGIN}{}", encode_path(valid_name(name)?));
+        let target = with_query(&target, &[("size", size.map(|size| size.to_string()))]);
+        let request = self.changing(Method::POST, with_attributes(&target, attributes)?);
+        let answer = self.call_new(request).await?;
+        let upload: Upload = answer.json()?;
+        check_name(&answer, &upload.name, name)?;
+        Ok(upload)
+    }
+
+    /// Sends a part, which replaces the one that has its number. `at` is where it will begin in the
+    /// file: if that is wrong for more than 64 MiB, the file gets no hash.
+    pub async fn put_part(
+        &self,
+        upload: &Upload,
+        number: u32,
+        at: u64,
+        content: &Content,
+        progress: impl Fn(u64) + 'static,
+    ) -> Result<Part, Error> {
+        let place = [("part", Some(number.to_string())), ("at", Some(at.to_string()))];
+        let request = self.changing(Method::PUT, with_query(&target(upload)?, &place));
+        let answer = self.call_new(request.content(content, Rc::new(progress))).await?;
+        let part: Part = answer.json()?;
+        if part.number != number || part.hash != answer.sent.to_string() {
+            return Err(content.differs_from(&upload.name));
+        }
+        Ok(part)
+    }
+
+    /// The parts that an upload has, by number.
+    pub async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, Error> {
+        Ok(self.call_new(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
+    }
+
+    /// Makes a file of these parts, which are sorted by number, and drops the others.
+    ///
+    /// # Errors
+    /// As for [`put`](Self::put), and `no_such_part` if one is missing or was replaced.
+    pub async fn complete_upload(
+        &self,
+        upload: &Upload,
+        parts: Vec<Part>,
+        precondition: Precondition,
+    ) -> Result<FileInfo, Error> {
+        let request = self.creating(Method::POST, &target(upload)?, precondition)?;
+        let answer = self.call_new(request.json(&Parts { parts })).await?;
+        let stored: FileInfo = answer.json()?;
+        check_name(&answer, &stored.name, &upload.name)?;
+        Ok(stored)
+    }
+
+    /// Ends an upload, and frees the space of its parts.
+    pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Error> {
+        self.call_new(self.changing(Method::DELETE, target(upload)?)).await?.without_content()
+    }
+
+    /// The unfinished uploads whose names begin with `prefix`, also those of the S3 port.
+    pub async fn uploads(&self, prefix: &str) -> Result<Vec<Upload>, Error> {
+        let mut all = Vec::<Upload>::new();
+        loop {
+            let last = all.last().map(|last| (last.name.clone(), last.id));
+            let parameters = [
+                ("prefix", Some(prefix.to_owned())),
+                ("after", last.as_ref().map(|(name, _)| name.clone())),
+                ("after_id", last.as_ref().map(|(_, id)| id.to_string())),
+            ];
+            let answer = self.call_new(Request::get(with_query(UPLOADS, &parameters))).await?;
+            let UploadPage { uploads, more } = answer.json()?;
+            if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= last {
+                return Err(answer.invalid("its list of uploads does not advance"));
+            }
+            all.extend(uploads);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+fn target(upload: &Upload) -> Result<String, Error> {
+    Ok(format!("{UPLOAD}{}/{}", upload.id, encode_path(valid_name(&upload.name)?)))
+}

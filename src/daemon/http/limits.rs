@@ -1,0 +1,114 @@
+//! The limits of the store, which all servers share, and its feature level.
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::{Client, ClientError, Consistency};
+use jangada_client::api::{NewLimits, StoreLimits};
+use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
+
+use super::auth::AuthContext;
+use super::files::{Sender, json, unexpected};
+use super::parameters::{self, NoParameters};
+use super::prefer::with_wait;
+use super::problem::{Code, Problem};
+use super::worker::Worker;
+
+/// What a content does to the file that it is for.
+#[derive(Clone, Copy)]
+pub(super) enum Growth {
+    Replace,
+    Append,
+}
+
+impl Worker {
+    pub(super) async fn limits(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let usage = with_wait(self.reader(Consistency::Linearizable), request).capacity().await?;
+        Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
+    }
+
+    pub(super) async fn set_limits(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let NoParameters {} = parameters::from_request(request)?;
+        let body = self.small_body(request, payload).await?;
+        let NewLimits { file_bytes, store_bytes, files, .. } = parameters::json(&body)?;
+        let command = Command::SetCapacity { file_bytes, store_bytes, files };
+        let sender = Sender::of(request, auth, None)?;
+        let done = self.change_as_requested(request, sender, command, &body).await?;
+        let Answer::Usage(usage) = done.answer else { return Err(unexpected()) };
+        Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
+    }
+
+    /// Refuses a content of this length before it is sent, if it is beyond a limit. Without an
+    /// answer from the cluster it passes: the change itself is checked, too.
+    pub(super) async fn check_limits(
+        &self,
+        file: &str,
+        growth: Growth,
+        length: u64,
+    ) -> Result<(), Problem> {
+        if length <= CHUNK_BYTES as u64 {
+            return Ok(());
+        }
+        let excess =
+            async |consistency| excess(&self.reader(consistency), file, growth, length).await;
+        // This server answers at once, but may be behind.
+        if excess(Consistency::Stale).await.is_none() {
+            return Ok(());
+        }
+        excess(Consistency::Linearizable).await.map_or(Ok(()), Err)
+    }
+
+    /// Whether the cluster is at the feature level of attributes.
+    pub(super) async fn keeps_attributes(&self) -> Result<bool, Problem> {
+        if self.level.get() < FeatureLevel::ATTRIBUTES {
+            self.level.set(FeatureLevel::new(self.shared.admin.level().await?.level));
+        }
+        Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)
+    }
+
+    /// Fails unless it is, before a body is read or anything is logged.
+    pub(super) async fn require_attributes(&self) -> Result<(), Problem> {
+        if self.keeps_attributes().await? {
+            return Ok(());
+        }
+        let (needed, level) = (FeatureLevel::ATTRIBUTES, self.level.get());
+        Err(ClientError::Refused(Refusal::NeedsLevel { needed, level }).into())
+    }
+}
+
+/// The limit that a content would exceed, if any.
+async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Option<Problem> {
+    let Usage { capacity, files, bytes, .. } = client.capacity().await.ok()?;
+    let old = match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
+        Ok(Answer::Stat(info)) => Some(info.size),
+        Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => None,
+        _ => return None,
+    };
+    let (size, others) = match growth {
+        Growth::Replace => (length, bytes.saturating_sub(old.unwrap_or(0))),
+        Growth::Append => (length.saturating_add(old?), bytes),
+    };
+    let (code, what) = if size > capacity.file_bytes {
+        let limit = ByteSize(capacity.file_bytes);
+        (
+            Code::TooLarge,
+            format!("the file would have {size} bytes; the limit of a file is {limit}"),
+        )
+    } else if others.saturating_add(length) > capacity.store_bytes {
+        let (used, limit) = (ByteSize(bytes), ByteSize(capacity.store_bytes));
+        (
+            Code::StoreFull,
+            format!("{length} bytes do not fit: the store has {used} of its limit of {limit}"),
+        )
+    } else if old.is_none() && files >= capacity.files {
+        (Code::StoreFull, format!("the store has {files} files; its limit is {}", capacity.files))
+    } else {
+        return None;
+    };
+    Some(Problem::new(code, format!("{what} (see `jangada limits`)")))
+}
