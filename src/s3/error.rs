@@ -3,6 +3,7 @@
 use http::StatusCode;
 use jangada_actors::{ClientError, NotDone};
 use jangada_files::Refusal;
+use jangada_raft::Refusal::{DiskFull, TooLarge};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 /// Turns the result of the native client into one of S3.
@@ -16,15 +17,9 @@ impl<T> OrS3<T> for Result<T, ClientError> {
             ClientError::Refused(refusal) => of_refusal(&refusal),
             // That of the payload.
             ClientError::Source(error) => error.downcast().unwrap_or_else(|error| failed(&error)),
-            ClientError::NotDone(NotDone::Refused { refusal, .. })
-                if refusal == jangada_raft::Refusal::DiskFull =>
-            {
-                full(&refusal)
-            }
-            ClientError::NotDone(NotDone::Refused { refusal, .. })
-                if refusal == jangada_raft::Refusal::TooLarge =>
-            {
-                s3_error!(MaxMessageLengthExceeded, "{refusal}")
+            ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. }) => full(&error),
+            ClientError::NotDone(NotDone::Refused { refusal: TooLarge, .. }) => {
+                s3_error!(MaxMessageLengthExceeded, "{error}")
             }
             // Never 409 or 412: a client would conclude that somebody else has won.
             ClientError::NotDone(_) | ClientError::Unknown => {
@@ -70,6 +65,11 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         _ => S3ErrorCode::ServiceUnavailable,
     };
     S3Error::with_message(code, refusal.to_string())
+}
+
+/// Whether the result says that there is no such object.
+pub(crate) fn is_missing<T>(result: &S3Result<T>) -> bool {
+    result.as_ref().is_err_and(|error| *error.code() == S3ErrorCode::NoSuchKey)
 }
 
 /// An error that s3s has no code for.

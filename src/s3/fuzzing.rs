@@ -32,7 +32,7 @@ impl Stream for Pieces {
     }
 }
 
-/// Takes `data` for a request: `METHOD TARGET`, a line for each header, an empty line, and the body.
+/// Takes `data` for a request: `METHOD TARGET`, a line for each header, an empty line, the body.
 ///
 /// # Panics
 /// If the request counts as signed, is taken for a plain write although it asks for more, or has a

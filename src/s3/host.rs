@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_core::Stream;
-use jangada_actors::{Client, Consistency};
+use jangada_actors::Client;
 
 /// The most memory that one request reserves, in bytes.
 pub const MAX_RESERVATION: usize = 16 << 20;
@@ -33,9 +33,7 @@ pub trait Host {
     fn reader(&self) -> Client;
 
     /// Returns a client that reads from this server alone, which may be behind.
-    fn local(&self) -> Client {
-        self.reader().with(Consistency::Stale)
-    }
+    fn local(&self) -> Client;
 
     /// Returns a client whose session has space for a change; `None` if too many are under way.
     fn writer(&self) -> Option<Client>;

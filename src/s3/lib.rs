@@ -11,8 +11,8 @@
 //!    command or query of it. That carries the access key, the bucket and the conditions, so the
 //!    state machine tests them in the same step in which it acts.
 //!
-//! Nothing here logs: the headers and the URL of a request are enough to repeat it. s3s does, so the
-//! logger of the program must drop all records whose target begins with `s3s`, as the daemon's does.
+//! Nothing here logs: the headers and the URL of a request are enough to repeat it. s3s does, so
+//! a logger must drop all records whose target begins with `s3s`, as the daemon's does.
 
 #![forbid(unsafe_code)]
 

@@ -36,7 +36,7 @@ impl Chunks {
         Self { is_signed, state: State::Size, text: Vec::new() }
     }
 
-    /// Consumes `input` up to the end of the next data, and returns that; nothing if it has no more.
+    /// Consumes `input` up to the end of the next data, and returns that; empty if it has none.
     pub(crate) fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
         while !input.is_empty() {
             if let State::Data(left) = self.state {

@@ -162,8 +162,8 @@ impl Operation {
             | Self::PutObject
             | Self::CopyObject => "",
         };
-        // S3 leaves `x-*` to its users, and SDKs put the name of the operation into `x-id`. In a URL
-        // of version 2, boto3 notes the two other headers that its signature demands.
+        // S3 leaves `x-*` to its users, and SDKs put the name of the operation into `x-id`. In a
+        // URL of version 2, boto3 notes the two other headers that its signature demands.
         contains(own, name)
             || contains("x-* content-type content-md5", name)
             || V4_PARAMETERS.contains(&name)

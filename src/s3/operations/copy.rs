@@ -6,14 +6,14 @@ use bytes::Bytes;
 use http::StatusCode;
 use jangada_actors::Client;
 use jangada_files::{Access, FileDetails, PartLabel};
-use s3s::{S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
 use super::get::{checksum_of, unsatisfiable};
 use super::multipart::{Plan, part_number};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
-use crate::error::{OrS3, no_versions};
+use crate::error::{OrS3, is_missing, no_versions};
 use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
 use crate::text::{hex, number, unhex, url_decode, xml_date};
@@ -55,7 +55,7 @@ impl Call<'_> {
         let writer = self.once(writer, &version);
         let written = writer.copy(&original.name, &name, attributes).await.or_s3();
         // The command has tested only the bucket that it writes to.
-        if written.as_ref().is_err_and(|error| *error.code() == S3ErrorCode::NoSuchKey) {
+        if is_missing(&written) {
             self.details_of(&original).await?;
         }
         let written = written?;
@@ -112,10 +112,8 @@ impl Call<'_> {
         };
         // A key may begin with the name of its bucket. If there is such an object, it is meant.
         let Ok(name) = file_name(bucket, key) else { return file_name(bucket, rest) };
-        match self.reader(Access::Write).details(&name).await.or_s3() {
-            Err(error) if *error.code() == S3ErrorCode::NoSuchKey => file_name(bucket, rest),
-            found => found.map(|_| name),
-        }
+        let found = self.reader(Access::Write).details(&name).await.or_s3();
+        if is_missing(&found) { file_name(bucket, rest) } else { found.map(|_| name) }
     }
 
     /// A writer that also demands the right to read the original, and the conditions on it.

@@ -172,8 +172,8 @@ impl<'a> Page<'a> {
         if self.is_url_encoded { url_encode(key) } else { key.into() }
     }
 
-    /// Encodes only what a decoder would change, or XML cannot carry: boto3 asks for the encoding by
-    /// itself, but does not decode the prefix in the first version of the listing.
+    /// Encodes only what a decoder would change, or XML cannot carry: boto3 asks for the encoding
+    /// by itself, but does not decode the prefix in the first version of the listing.
     fn encode_sparingly<'k>(&self, key: &'k str) -> Cow<'k, str> {
         const ESCAPED: &AsciiSet = &CONTROLS.remove(b'\n').add(b'%').add(b'+');
         if self.is_url_encoded { utf8_percent_encode(key, ESCAPED).into() } else { key.into() }

@@ -227,7 +227,7 @@ impl Chosen {
 pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
     let mut chosen: Vec<Chosen> = Vec::new();
     xml::parse(body, "CompleteMultipartUpload", |parser, name| {
-        if name != b"Part" || chosen.len() == MAX_PARTS as usize {
+        if name != b"Part" || chosen.len() == MAX_PARTS {
             return Err(DeError::UnexpectedTagName);
         }
         let part = Chosen::parse(parser)?;

@@ -3,12 +3,12 @@
 use http::StatusCode;
 use jangada_actors::{Client, Staged};
 use jangada_files::{Access, Answer, Attributes, CHUNK_BYTES, Command, Test};
-use s3s::{S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
-use crate::error::{OrS3, failed};
+use crate::error::{OrS3, failed, is_missing};
 use crate::host::Direction;
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, empty, quoted};
@@ -57,7 +57,9 @@ impl Call<'_> {
         }
         if let Some(checksum) = checksum {
             checksum.set_header(&mut response);
-            response.set("x-amz-checksum-type", Kind::FullObject.name());
+            if !matches!(mode, Mode::Append(_)) {
+                response.set("x-amz-checksum-type", Kind::FullObject.name());
+            }
         }
         Ok(response)
     }
@@ -68,12 +70,13 @@ impl Call<'_> {
         let describes = !attributes.metadata.is_empty() || !attributes.headers.is_empty();
         match self.head.number_header("x-amz-write-offset-bytes")? {
             None => Ok(Mode::Replace),
-            Some(0) => match self.reader(Access::Write).details(name).await.or_s3() {
-                Err(error) if *error.code() == S3ErrorCode::NoSuchKey => Ok(Mode::Create),
-                found => {
-                    found.map(|_| if describes { Mode::ReplaceEmpty } else { Mode::Append(0) })
+            Some(0) => {
+                let found = self.reader(Access::Write).details(name).await.or_s3();
+                if is_missing(&found) {
+                    return Ok(Mode::Create);
                 }
-            },
+                found.map(|_| if describes { Mode::ReplaceEmpty } else { Mode::Append(0) })
+            }
             Some(_) if describes => {
                 Err(s3_error!(NotImplemented, "an append cannot change the metadata"))
             }

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::HeaderMap;
-use jangada_actors::{Client, ClockKind, Sandbox, SandboxOptions, run};
+use jangada_actors::{Client, ClockKind, Consistency, Sandbox, SandboxOptions, run};
 use jangada_files::{Access, AccessKey};
 use s3s::crypto::{Checksum, Md5};
 
@@ -185,6 +185,10 @@ impl Host for TestHost {
     fn reader(&self) -> Client {
         self.rounds.set(self.rounds.get() + 1);
         self.client.clone()
+    }
+
+    fn local(&self) -> Client {
+        self.client.with(Consistency::Stale)
     }
 
     fn writer(&self) -> Option<Client> {

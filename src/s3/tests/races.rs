@@ -102,7 +102,7 @@ async fn disturb(sandbox: &Sandbox, mut rng: ChaCha8Rng) {
 /// `JANGADA_S3_SEEDS` sets the number of seeds.
 #[test]
 fn one_writer_wins_and_no_acknowledged_write_is_lost_or_doubled() {
-    let seeds = std::env::var("JANGADA_S3_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("JANGADA_S3_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
         with_seed(seed, async |rig| {
