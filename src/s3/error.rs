@@ -36,7 +36,7 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         Refusal::NotGranted { .. } => S3ErrorCode::AccessDenied,
         Refusal::NoSuchBucket { .. } => S3ErrorCode::NoSuchBucket,
         Refusal::BucketNotEmpty { .. } => S3ErrorCode::BucketNotEmpty,
-        Refusal::NoSuchFile { .. } => return s3_error!(NoSuchKey, "there is no such object"),
+        Refusal::NoSuchFile { .. } => return no_such_key(),
         Refusal::ConditionFailed { .. } => return precondition_failed(),
         // Only appends demand a size, or create a file without replacing one.
         Refusal::WrongSize { .. } | Refusal::NameExists { .. } => {
@@ -97,6 +97,10 @@ pub(crate) fn unknown_key() -> S3Error {
 
 pub(crate) fn precondition_failed() -> S3Error {
     s3_error!(PreconditionFailed, "a condition of the request does not hold")
+}
+
+pub(crate) fn no_such_key() -> S3Error {
+    s3_error!(NoSuchKey, "there is no such object")
 }
 
 pub(crate) fn no_such_upload() -> S3Error {

@@ -1,4 +1,5 @@
-//! Deleting objects. One that is missing counts as deleted, whatever the conditions.
+//! Deleting objects. One that is missing counts as deleted, unless `If-Match` demands it: of those
+//! who race to delete a version, only one must be told that it did.
 
 use http::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
@@ -7,7 +8,7 @@ use s3s::{S3Result, s3_error};
 
 use super::conditions::{Conditions, timestamp, unquoted};
 use super::{Call, file_name};
-use crate::error::{OrS3, no_versions, precondition_failed};
+use crate::error::{OrS3, no_such_key, no_versions, precondition_failed};
 use crate::response::{Response, document, empty};
 use crate::text::{number, parse_date};
 use crate::xml;
@@ -29,8 +30,9 @@ impl Call<'_> {
             let invalid = || s3_error!(InvalidArgument, "{time:?} is no date");
             deletion.tests.extend(modified_at(time).ok_or_else(invalid)?);
         }
-        let removals = self.once(self.writer()?, &[]).delete_each(vec![deletion]).await.or_s3()?;
-        outcome(removals.first().copied())?;
+        let writer = self.once(self.writer()?, &[]);
+        let removals = writer.delete_each(vec![deletion.clone()]).await.or_s3()?;
+        outcome(removals.first().copied(), &deletion.tests)?;
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
@@ -45,7 +47,7 @@ impl Call<'_> {
         let mut removals = writer.delete_each(deletions).await.or_s3()?.into_iter();
         Ok(document("DeleteResult", |xml| {
             for (object, checked) in objects.iter().zip(checked) {
-                let error = checked.and_then(|()| outcome(removals.next())).err();
+                let error = checked.and_then(|()| outcome(removals.next(), &object.tests)).err();
                 if is_quiet && error.is_none() {
                     continue;
                 }
@@ -113,8 +115,10 @@ fn modified_at(date: &str) -> Option<[Test; 2]> {
     Some([Test::ModifiedSince(before), Test::UnmodifiedSince(timestamp(second))])
 }
 
-fn outcome(removal: Option<Removal>) -> S3Result {
+fn outcome(removal: Option<Removal>, tests: &[Test]) -> S3Result {
+    let is_demanded = tests.iter().any(|test| matches!(test, Test::Exists | Test::EtagIn(_)));
     match removal {
+        Some(Removal::Missing) if is_demanded => Err(no_such_key()),
         Some(Removal::Deleted | Removal::Missing) => Ok(()),
         Some(Removal::ConditionFailed) => Err(precondition_failed()),
         _ => Err(s3_error!(InternalError, "the cluster has not said what became of the object")),

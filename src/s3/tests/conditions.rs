@@ -82,7 +82,8 @@ fn deletes_heed_their_conditions() {
             }
             assert_eq!(rig.error(delete(&right)).await, "204");
             assert_eq!(rig.get("a").await, None);
-            assert_eq!(rig.error(delete(&wrong[0])).await, "204");
+            let missing = if name == "if-match" { "404 NoSuchKey" } else { "204" };
+            assert_eq!(rig.error(delete(&right)).await, missing, "{name}");
         }
     });
 }
