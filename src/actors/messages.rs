@@ -209,6 +209,11 @@ pub struct Observation {
     pub catching_up: bool,
 }
 
+/// Whether a command would remove anything from a file store as it is now.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub(crate) struct WouldRemove(pub(crate) Bytes);
+
 /// Apply these committed entries, of which the first has the index `first`.
 #[derive(Message)]
 #[rtype(result = "()")]

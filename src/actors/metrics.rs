@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jangada_files::Capacity;
 use jangada_raft::Refusal;
 
 /// Receives the measurements of one server. Called in the middle of its turns, so it must be quick.
@@ -11,6 +12,9 @@ pub trait MetricsSink {
 
     /// The state now has this many files, with this many bytes in total.
     fn record_size(&self, files: u64, bytes: u64);
+
+    /// The state is a file store, and has these limits now.
+    fn record_capacity(&self, _capacity: Capacity) {}
 
     /// A call was refused.
     fn record_refusal(&self, refusal: Refusal);

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use jangada_actors::{EventKind, MetricsSink, Recorder};
-use jangada_files::Limits;
+use jangada_files::Capacity;
 use jangada_invariants::blackbox::RecordingMetrics;
 use jangada_net::{NEWEST_LEVEL, PeerStats, Peers};
 use jangada_raft::{Refusal, RoleKind, ServerId};
@@ -29,6 +29,8 @@ pub(super) struct Metrics {
     applied: Counter,
     files: Gauge,
     bytes: Gauge,
+    max_files: Gauge,
+    max_bytes: Gauge,
     refusals: Family<Reason, Counter>,
     elections: Counter,
     terms_led: Counter,
@@ -78,6 +80,16 @@ impl Metrics {
             applied: register(registry, "applied_entries", "Entries applied to the state"),
             files: register(registry, "store_files", "Files in the store"),
             bytes: register(registry, "store_bytes", bytes_help),
+            max_files: register(
+                registry,
+                "store_max_files",
+                "The maximum number of files in the store",
+            ),
+            max_bytes: register(
+                registry,
+                "store_max_bytes",
+                "The maximum size of the store in bytes",
+            ),
             refusals: register(registry, "refusals", "Refused calls, by reason"),
             elections: register(registry, "elections", "Elections that the server started"),
             terms_led: register(registry, "terms_led", "Elections that the server won"),
@@ -123,6 +135,11 @@ impl MetricsSink for Metrics {
     fn record_size(&self, files: u64, bytes: u64) {
         self.files.set(files as i64);
         self.bytes.set(bytes as i64);
+    }
+
+    fn record_capacity(&self, capacity: Capacity) {
+        self.max_files.set(capacity.files as i64);
+        self.max_bytes.set(capacity.store_bytes as i64);
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -197,7 +214,6 @@ fn encode_gauge(
 fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt::Result {
     let raft = &sample.seen.raft;
     let leads = u64::from(raft.role == RoleKind::Leader);
-    let most = Limits::default();
     let gauges = [
         ("raft_term", "The current term", raft.term.0),
         ("raft_is_leader", "1 if the server leads, else 0", leads),
@@ -218,8 +234,6 @@ fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> 
             raft.recovering.into(),
         ),
         ("disk_full", "1 if writes wait for disk space", sample.full.into()),
-        ("store_max_files", "The maximum number of files in the store", most.files as u64),
-        ("store_max_bytes", "The maximum size of the store in bytes", most.store_bytes),
         ("log_bytes", "Bytes of the log's files", sample.sizes.log_bytes),
         ("snapshot_bytes", "Bytes of the snapshots' chunks", sample.sizes.chunk_bytes),
     ];

@@ -157,18 +157,27 @@ impl Files {
         Err(Refusal::NoSuchBucket { bucket: truncated_name(name) })
     }
 
-    pub(super) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
+    pub(super) fn record_of_empty_bucket(&self, name: &str) -> Result<Uuid, Refusal> {
         self.check_bucket(name)?;
-        let record = format!("{name}/");
-        let next = self.catalogue.after(Some(&record)).next();
-        let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&record));
-        let Some((uuid, _)) = self.catalogue.named(&record).filter(|_| is_empty) else {
-            return Err(Refusal::BucketNotEmpty { bucket: truncated_name(name) });
-        };
-        self.remove(entry.index, uuid)?;
+        let prefix = format!("{name}/");
+        let next = self.catalogue.after(Some(&prefix)).next();
+        let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&prefix));
+        let record = self.catalogue.named(&prefix).filter(|_| is_empty).map(|(uuid, _)| uuid);
+        record.ok_or_else(|| Refusal::BucketNotEmpty { bucket: truncated_name(name) })
+    }
+
+    pub(super) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
+        self.remove(entry.index, self.record_of_empty_bucket(name)?)?;
         // They would reappear in the next bucket of this name, which may be somebody else's.
-        self.multiparts.remove_below(&record);
+        self.multiparts.remove_below(&format!("{name}/"));
         Ok(Answer::Done)
+    }
+
+    /// Returns the file that a deletion would remove now, or why there is none.
+    pub(super) fn deleted_by(&self, Deletion { name, tests }: &Deletion) -> Result<Uuid, Removal> {
+        let (uuid, file) = self.catalogue.named(name).ok_or(Removal::Missing)?;
+        let passes = tests.iter().all(|test| test.passes(uuid, file));
+        passes.then_some(uuid).ok_or(Removal::ConditionFailed)
     }
 
     pub(super) fn delete_each(&mut self, entry: Entry<'_>, files: &[Deletion]) -> Reply {
@@ -176,13 +185,13 @@ impl Files {
         for Deletion { tests, .. } in files {
             check_count("conditions of a deletion", tests.len(), MAX_CONDITIONS)?;
         }
-        let delete = |Deletion { name, tests }: &Deletion| match self.catalogue.named(name) {
-            None => Ok(Removal::Missing),
-            Some((uuid, file)) if tests.iter().all(|test| test.passes(uuid, file)) => {
-                self.remove(entry.index, uuid).map(|_| Removal::Deleted)
-            }
-            Some(_) => Ok(Removal::ConditionFailed),
+        let delete = |deletion| match self.deleted_by(deletion) {
+            Ok(uuid) => self.remove(entry.index, uuid).map(|_| Removal::Deleted),
+            Err(removal) => Ok(removal),
         };
         files.iter().map(delete).collect::<Result<_, _>>().map(Answer::Removals)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -139,11 +139,13 @@ impl Operation {
 mod tests {
     use bytes::Bytes;
 
+    use super::super::testing::objects::{put, typed};
     use super::super::testing::{Harness, acquire, append, uuid};
     use super::super::{
         Answer, IdempotencyKey, LockToken, Query, Request, expire_locks, open_session_at,
         raise_level, raised_level, renew, report_ages,
     };
+    use super::super::{Timestamp, expire_multiparts, stamp};
     use super::*;
 
     const NEEDS_LOCKS: Refusal =
@@ -179,6 +181,34 @@ mod tests {
             assert_eq!(harness.apply(payload), Err(NEEDS_LOCKS));
             assert_eq!((harness.store.state_hash(), snapshot(&harness)), before);
         }
+    }
+
+    #[test]
+    fn commands_with_attributes_change_nothing_at_the_level_of_locks() {
+        let mut harness = Harness::with_locks();
+        let before = (harness.store.state_hash(), snapshot(&harness));
+        let put = put(1, "a", 0, typed("text/plain"));
+        let commands =
+            [put.clone(), append("a").when(Vec::new()), Command::batch([(put, &b""[..])]).0];
+        let requests = commands.map(|command| harness.request(command, b""));
+        for payload in requests.into_iter().chain([expire_multiparts(Timestamp::from_nanos(1))]) {
+            let (needed, level) = (FeatureLevel::ATTRIBUTES, FeatureLevel::LOCKS);
+            assert_eq!(harness.apply(payload), Err(Refusal::NeedsLevel { needed, level }));
+            assert_eq!((harness.store.state_hash(), snapshot(&harness)), before);
+        }
+    }
+
+    /// So servers take it from no client below that level, as with any other raise.
+    #[test]
+    fn the_envelope_with_the_time_raises_the_level() {
+        let mut harness = Harness::with_locks();
+        let payload = harness.timed_request(acquire(1, "lock"), b"");
+        assert_eq!(raised_level(&payload), Some(FeatureLevel::ATTRIBUTES));
+        let answer = harness.apply(stamp(payload, uuid(7)));
+        assert!(
+            matches!(answer, Ok(Answer::Acquired { lock, .. }) if lock.token.cluster() == uuid(7))
+        );
+        assert_eq!(harness.store.level(), FeatureLevel::ATTRIBUTES);
     }
 
     #[test]

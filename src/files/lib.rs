@@ -61,6 +61,7 @@ mod capacity;
 mod catalogue;
 mod checksum;
 mod chunk_cache;
+mod cleanup;
 mod command;
 mod condition;
 mod content;

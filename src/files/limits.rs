@@ -205,9 +205,10 @@ mod tests {
 
     #[test]
     fn byte_sizes_use_binary_units() {
-        let shown = [0, 5, 1023, 1024, 1536, CHUNK_BYTES as u64, 1 << 30, 3 << 29]
+        let shown = [0, 5, 1023, 1024, 1536, CHUNK_BYTES as u64, 1 << 30, 3 << 29, 16 << 40]
             .map(|bytes| ByteSize(bytes).to_string());
-        let expected = ["0 B", "5 B", "1023 B", "1 KiB", "1.5 KiB", "256 KiB", "1 GiB", "1.5 GiB"];
+        let expected =
+            ["0 B", "5 B", "1023 B", "1 KiB", "1.5 KiB", "256 KiB", "1 GiB", "1.5 GiB", "16 TiB"];
         assert_eq!(shown, expected);
     }
 }

@@ -171,3 +171,6 @@ fn first_behind(prefix: &str) -> Option<String> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -378,6 +378,17 @@ mod tests {
     }
 
     #[test]
+    fn requests_get_one_envelope_but_chunks_are_not_copied() {
+        let now = Timestamp::from_nanos(-5);
+        let payload = timed(append("a").encode(b"hello"), now);
+        assert_eq!((open_envelope(&payload).0, &*describe(&payload)), (Some(now), "append a +5 B"));
+        let chunk = request(Command::StagePart { upload: UPLOAD, offset: 0, at: 0 });
+        for other in [payload, open_session(), chunk.encode(&[0; 1 << 16]), Bytes::new()] {
+            assert_eq!(timed(other.clone(), now).as_ptr(), other.as_ptr());
+        }
+    }
+
+    #[test]
     fn makes_room_only_for_commands_that_free_space() {
         let delete = || Command::Delete { file: "old".into() };
         let makes = |command| makes_room(&request(command).encode(b""));

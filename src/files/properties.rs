@@ -1,5 +1,7 @@
 //! Random histories, compared with a simple model: names and plain bytes.
 
+mod objects;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;

@@ -105,3 +105,6 @@ pub(super) fn written(uuid: Uuid, file: &File) -> Answer {
     let (modified, etag) = (file.attributes.modified, file.etag(uuid));
     Answer::Written(Written { file: file.info(uuid), modified, etag, replaced: None })
 }
+
+#[cfg(test)]
+mod tests;

@@ -163,6 +163,10 @@ impl Sessions {
         self.total.checksum
     }
 
+    pub(super) fn has(&self, session: u64) -> bool {
+        self.sessions.contains_key(&session)
+    }
+
     /// Returns the log index of the last request that named a session; 0 if it does not exist.
     pub(super) fn last_used(&self, session: u64) -> u64 {
         self.sessions.get(&session).map_or(0, |session| session.last_used)

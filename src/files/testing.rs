@@ -1,5 +1,7 @@
 //! A store with one client, for the tests of this module.
 
+pub(super) mod objects;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

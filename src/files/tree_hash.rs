@@ -235,6 +235,28 @@ mod tests {
         #![proptest_config(cases(256))]
 
         #[test]
+        fn hashes_of_parts_join_to_that_of_the_whole(
+            chunks in prop::collection::vec(2..70_usize, 0..5),
+            last in prop_oneof![0..5000_usize, Just(1024), Just(2048)],
+        ) {
+            let sizes: Vec<_> = chunks.iter().map(|it| it * CHUNK_LEN).chain([last]).collect();
+            let bytes = pattern(sizes.iter().sum(), 0);
+            let (mut whole, mut at) = (TreeHash::default(), 0);
+            for size in sizes {
+                let mut part = TreeHash::at(at as u64);
+                bytes[at..at + size].chunks(5000).for_each(|piece| part.update(piece));
+                let read = TreeHash::part_from_bytes(at as u64, size as u64, &part.to_bytes());
+                prop_assert_eq!(read.as_ref(), Some(&part));
+                whole.append(&part);
+                at += size;
+                let mut at_once = TreeHash::default();
+                at_once.update(&bytes[..at]);
+                prop_assert_eq!(&whole, &at_once);
+            }
+            prop_assert_eq!(whole.finish(), blake3::hash(&bytes).into());
+        }
+
+        #[test]
         fn matches_blake3_for_random_updates(
             lengths in prop::collection::vec(
                 prop_oneof![0..3000_usize, Just(1024), Just(4096), 10_000..70_000_usize], 0..9),

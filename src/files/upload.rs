@@ -194,6 +194,10 @@ impl Uploads {
         self.uploads.len()
     }
 
+    pub(super) fn has(&self, key: UploadKey) -> bool {
+        self.uploads.contains_key(&key)
+    }
+
     /// Returns the session and the size of every upload, by session.
     pub(super) fn owners(&self) -> impl Iterator<Item = (u64, u64)> {
         self.uploads.iter().map(|((session, _), upload)| (*session, upload.size()))

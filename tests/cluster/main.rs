@@ -11,6 +11,7 @@
 //! | `clocks` | servers whose clocks run at a wrong rate, or jump |
 //! | `disks` | slow, stalled and failing disks, and stalled state machines |
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
+//! | `objects` | attributes, buckets and uploads in parts; deletions on full disks |
 //! | `guards` | holders of locks that pause, are cut off, reconnect or die |
 //! | `reads` | linearizable reads from every server |
 //! | `expiry` | files with a time to live, under elections, restarts and wrong clocks |
@@ -36,6 +37,7 @@ mod links;
 mod load;
 mod members;
 mod monitor;
+mod objects;
 mod orders;
 mod pauses;
 mod rates;

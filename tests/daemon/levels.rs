@@ -56,13 +56,13 @@ fn await_outlook(cluster: &Cluster, outlook: &str) {
 
 /// Checks that the level cannot be raised because of exactly these `obstacles`.
 pub(crate) fn assert_stays(cluster: &Cluster, obstacles: &str) {
-    await_outlook(cluster, &format!("cannot rise to 2 yet: {obstacles}\n"));
+    await_outlook(cluster, &format!("cannot rise to 3 yet: {obstacles}\n"));
     let (code, _, error) = upgrade(cluster, &["--raise"]);
     assert!(code == 5 && error.contains(&format!("level 1: {obstacles}. ")), "{code}: {error}");
 }
 
 pub(crate) fn await_readiness_to_rise(cluster: &Cluster) {
-    await_outlook(cluster, "`jangada upgrade --raise` takes it to 2");
+    await_outlook(cluster, "`jangada upgrade --raise` takes it to 3");
 }
 
 /// Takes a lock, unless the cluster refuses that for its level.
@@ -83,19 +83,37 @@ pub(crate) fn has_locks(cluster: &Cluster) -> bool {
     })
 }
 
-/// Proposes the entry that raises the level as a native client, past all checks. Then every new
+/// Creates a file with a command of the first level. Returns whether it has got today's date.
+#[expect(clippy::disallowed_types, reason = "servers in processes have the system's date")]
+pub(crate) fn has_times(cluster: &Cluster) -> bool {
+    with_runtime(async {
+        let (client, name) = (patient(cluster).await, uuid::Uuid::new_v4().to_string());
+        client.load_bytes(&name, "").await.unwrap();
+        let modified = client.details(&name).await.unwrap().attributes.modified;
+        client.delete(&name).await.unwrap();
+        let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        modified.is_some_and(|time| now.abs_diff(time.seconds().unsigned_abs()) < 24 * 60 * 60)
+    })
+}
+
+/// Proposes the entries that raise the level as a native client, past all checks. Then every new
 /// server must have applied it, and be where it was.
 pub(crate) fn assert_clients_cannot_raise(cluster: &Cluster) {
+    let command = files::Command::Delete { file: String::new() };
+    let request = files::Request { session: 0, serial: 1, acknowledged: 1, command }.encode(b"");
+    let timed = jangada_files::timed(request, files::Timestamp::from_nanos(0));
     with_runtime(async {
         let client = connect(cluster).await.state_machine_client();
         client.set_timeout(PATIENCE);
-        let answer = loop {
-            match client.propose(jangada_files::raise_level(FeatureLevel::NEWEST)).await {
-                Ok(response) => break Answer::decode(&response.answer),
-                Err(error) => println!("it is proposed again: {error}"),
-            }
-        };
-        assert_first_level(&answer);
+        for payload in [jangada_files::raise_level(FeatureLevel::NEWEST), timed] {
+            let answer = loop {
+                match client.propose(payload.clone()).await {
+                    Ok(response) => break Answer::decode(&response.answer),
+                    Err(error) => println!("it is proposed again: {error}"),
+                }
+            };
+            assert_first_level(&answer);
+        }
     });
     for id in cluster.running() {
         assert_first_level(&replicated_level(cluster, id));
@@ -125,9 +143,9 @@ fn identity(cluster: &Cluster, id: u64) -> String {
     fs::read_to_string(cluster.data(id).join("identity")).unwrap()
 }
 
-fn await_level_2(cluster: &Cluster, id: u64) {
-    until("it has the level", || cluster.metric(id, "jangada_feature_level").filter(|it| *it == 2));
-    assert!(identity(cluster, id).starts_with("format 2\n"));
+fn await_newest_level(cluster: &Cluster, id: u64) {
+    until("it has the level", || cluster.metric(id, "jangada_feature_level").filter(|it| *it == 3));
+    assert!(identity(cluster, id).starts_with("format 3\n"));
 }
 
 /// Starts a server that joins as a learner.
@@ -142,26 +160,28 @@ fn add_learner(cluster: &mut Cluster, id: u64) {
 fn a_new_cluster_has_locks_at_once_and_so_have_latecomers() {
     let mut cluster = founders(&[], &[]);
     (1..=2).for_each(|id| cluster.serve(id, &[]));
-    assert!(has_locks(&cluster));
+    let usage = with_runtime(async { patient(&cluster).await.capacity().await.unwrap() });
+    assert_eq!(usage.capacity, files::Capacity::default());
+    assert!(has_locks(&cluster) && has_times(&cluster));
     cluster.serve(3, &[]);
     add_learner(&mut cluster, 4);
     cluster.leader();
-    (1..=4).for_each(|id| await_level_2(&cluster, id));
+    (1..=4).for_each(|id| await_newest_level(&cluster, id));
     let (_, table, _) = run(&["status", "--endpoints", &endpoints(&cluster)]);
     let levels: Vec<_> = table.lines().filter_map(|row| row.split_whitespace().nth(7)).collect();
-    assert_eq!(levels, ["LEVEL", "2", "2", "2", "2"], "{table}");
+    assert_eq!(levels, ["LEVEL", "3", "3", "3", "3"], "{table}");
     assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
     let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "1"]);
     assert!(code == 5 && error.contains("cannot be lowered"), "{error}");
-    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "3"]);
-    assert!(code == 5 && error.contains("S1 understands only level 2, S2 "), "{error}");
+    let (code, _, error) = upgrade(&cluster, &["--raise", "--to", "4"]);
+    assert!(code == 5 && error.contains("S1 understands only level 3, S2 "), "{error}");
 }
 
 #[test]
 fn only_the_operator_raises_the_level_when_every_member_is_there() {
     let mut cluster = founders(&[], &[]);
     for id in 1..=3 {
-        let as_released = identity(&cluster, id).replace("founding-level 2\n", "");
+        let as_released = identity(&cluster, id).replace("founding-level 3\n", "");
         fs::write(cluster.data(id).join("identity"), as_released).unwrap();
         cluster.serve(id, &[]);
     }
@@ -177,19 +197,19 @@ fn only_the_operator_raises_the_level_when_every_member_is_there() {
     cluster.leader();
     cluster.kill(4);
     assert_stays(&cluster, "S4 is unreachable");
-    assert!(!has_locks(&cluster));
+    assert!(!has_locks(&cluster) && !has_times(&cluster));
     assert!((1..=4).all(|id| identity(&cluster, id).starts_with("format 1\n")));
 
     cluster.serve(4, &[]);
     await_readiness_to_rise(&cluster);
     for _ in 0..2 {
         let (code, _, said) = upgrade(&cluster, &["--raise"]);
-        assert_eq!((code, said.as_str()), (0, "the cluster is at feature level 2\n"));
+        assert_eq!((code, said.as_str()), (0, "the cluster is at feature level 3\n"));
     }
     // Before a new session would bring it.
     assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
-    assert!(has_locks(&cluster));
-    (1..=4).for_each(|id| await_level_2(&cluster, id));
+    assert!(has_locks(&cluster) && has_times(&cluster));
+    (1..=4).for_each(|id| await_newest_level(&cluster, id));
 }
 
 #[test]
@@ -219,8 +239,8 @@ fn an_old_server_is_refused_in_its_own_words() {
     assert!(has_locks(&cluster));
     cluster.serve(3, &[]);
     for (id, says) in [
-        (3, "it refuses: it speaks wire versions 2 to 2, but the other end speaks none of these"),
-        (1, "S3 was refused: it understands feature level 1, but the cluster is at 2: upgrade it"),
+        (3, "it refuses: it speaks wire versions 3 to 3, but the other end speaks none of these"),
+        (1, "S3 was refused: it understands feature level 1, but the cluster is at 3: upgrade it"),
     ] {
         until(says, || cluster.log(id).contains(says).then_some(()));
     }
@@ -229,13 +249,13 @@ fn an_old_server_is_refused_in_its_own_words() {
     cluster.install(3, None);
     cluster.serve(3, &[]);
     cluster.leader();
-    await_level_2(&cluster, 3);
+    await_newest_level(&cluster, 3);
 
     cluster.kill(3);
     cluster.install(3, Some(released()));
     cluster.spawn(3, &[]);
     let (ended, _) = cluster.wait(3);
     let log = cluster.log(3);
-    let says = "has format 2; this version of jangada reads format 1\n";
+    let says = "has format 3; this version of jangada reads format 1\n";
     assert!(ended.code() == Some(3) && log.ends_with(says), "{ended}: {log}");
 }

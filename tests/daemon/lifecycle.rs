@@ -70,8 +70,8 @@ fn a_server_tells_its_metrics() {
             // How close the store is to its limits.
             && has("jangada_store_files 1")
             && has("jangada_store_bytes 4")
-            && has("jangada_store_max_files 1000000")
-            && has("jangada_store_max_bytes 68719476736")
+            && has("jangada_store_max_files 10000000")
+            && has("jangada_store_max_bytes 17592186044416")
             && has("jangada_disk_sync_seconds_count ")
             // Quantiles cannot be computed without this bucket.
             && has("jangada_disk_sync_seconds_bucket{le=\"+Inf\"} ")

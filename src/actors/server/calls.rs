@@ -46,6 +46,7 @@ impl Server {
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
         self.gather_renewals(&mut calls, ctx);
+        let vetted = self.disk_space.take_vetted(&mut calls);
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
         let accepts_only_cleanup = self.accepts_only_cleanup();
@@ -53,7 +54,7 @@ impl Server {
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
         let mut date = None;
-        for Call { request, reply } in calls.drain(..) {
+        for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
                     self.refuse(reply, Refusal::TooLarge);
@@ -65,6 +66,11 @@ impl Server {
                 }
                 Request::Write(command) if accepts_only_cleanup && !self.makes_room(&command) => {
                     self.refuse(reply, Refusal::DiskFull);
+                }
+                Request::Write(command)
+                    if accepts_only_cleanup && place >= vetted && self.needs_vetting(&command) =>
+                {
+                    self.vet(command, reply, ctx);
                 }
                 Request::Write(mut command) => {
                     if let Some(level) = self.shared.recorded_level() {

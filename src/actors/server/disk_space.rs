@@ -9,18 +9,23 @@
 //! They also get rid of what was deleted before, or while a majority had space, if it was much.
 //!
 //! Locks are renewed and expire meanwhile. That never ends and frees nothing, so it causes no
-//! snapshots, and renewals leave half of the reserve to the deletions.
+//! snapshots, and renewals leave half of the reserve to the deletions. So do deletions that find
+//! nothing: for the second half, the leader first asks its file store whether a command would remove
+//! something. New sessions, which a client needs to delete, and probes get a small part of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
-use jangada_files::{keeps_time, renews};
-use jangada_net::Audit;
-use jangada_raft::{Entries, Index, Payload, RoleKind, ServerId, Time};
+use jangada_files::{close_session, keeps_time, open_session, renews};
+use jangada_net::{Audit, Request};
+use jangada_raft::{Entries, Index, Payload, Refusal, RoleKind, ServerId, Time};
 use jangada_storage::Reserve;
 
 use super::Server;
+use crate::call::{Call, Reply};
+use crate::messages::{CallsQueued, WouldRemove};
 
 /// How often a server reports a full disk.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,8 +34,10 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 /// How long deletions go on to free space when a full disk has some again: whoever deletes files
 /// has rarely finished by then.
 const CLEARING_TIME: Duration = Duration::from_secs(60);
-/// What a renewal takes on a disk, at most.
+/// What a renewal takes on a disk, at most, or a probe or the opening of a session.
 const RENEWAL_BYTES: u64 = 128;
+/// The part of the reserve that new sessions may take when half of it is used, and probes, too.
+const LATE_PART: u64 = 32;
 
 /// What a server knows about full disks.
 pub(super) struct DiskSpace {
@@ -50,6 +57,11 @@ pub(super) struct DiskSpace {
     cleared: Index,
     /// When the disk was last full, or its reserve not whole.
     full_at: Option<Time>,
+    /// New sessions and probes that came when half of the reserve was used, since all disks had
+    /// space.
+    late: [u64; 2],
+    /// Writes that were found to remove something, until they are proposed.
+    vetted: Vec<Call>,
 }
 
 impl DiskSpace {
@@ -63,6 +75,8 @@ impl DiskSpace {
             timekeeping_after: None,
             cleared: Index(0),
             full_at: None,
+            late: [0; 2],
+            vetted: Vec::new(),
         }
     }
 
@@ -70,6 +84,15 @@ impl DiskSpace {
     pub(super) fn allow_reserve_until(&mut self, index: Index) {
         self.reserve_until = self.reserve_until.max(index);
         self.reserve_from.get_or_insert(index);
+    }
+
+    /// Puts the writes that were [vetted](Server::vet) before these calls. Returns their number.
+    pub(super) fn take_vetted(&mut self, calls: &mut Vec<Call>) -> usize {
+        let count = self.vetted.len();
+        if count > 0 {
+            calls.splice(..0, self.vetted.drain(..));
+        }
+        count
     }
 
     /// Forgets peers that no longer report a full disk.
@@ -124,6 +147,32 @@ impl Server {
             && (!is_renewal || self.has_half_of_reserve())
     }
 
+    /// Whether a command that makes room gets some of the reserve only if it removes something.
+    /// Counts the sessions and probes that need not.
+    pub(super) fn needs_vetting(&mut self, command: &Bytes) -> bool {
+        if self.stamp.is_none() || self.has_half_of_reserve() {
+            return false;
+        }
+        let whole = self.storage.reserve_bytes().map_or(0, |(_, whole)| whole);
+        let mut kinds =
+            [open_session(), close_session(0)].into_iter().zip(&mut self.disk_space.late);
+        let Some((_, count)) = kinds.find(|(kind, _)| kind == command) else { return true };
+        *count += 1;
+        *count * RENEWAL_BYTES > whole / LATE_PART
+    }
+
+    /// Proposes a command if it would remove something from the file store, and refuses it otherwise.
+    pub(super) fn vet(&mut self, command: Bytes, reply: Reply, ctx: &mut Context<Self>) {
+        let asked = self.machine.send(WouldRemove(command.clone())).into_actor(self);
+        ctx.spawn(asked.map(|removes, this, ctx| {
+            if !removes.unwrap_or(false) {
+                return this.refuse(reply, Refusal::DiskFull);
+            }
+            this.disk_space.vetted.push(Call { request: Request::Write(command), reply });
+            ctx.notify(CallsQueued);
+        }));
+    }
+
     /// Whether half of the reserve is left, here and, by the number of entries, on other disks.
     fn has_half_of_reserve(&self) -> bool {
         let last = self.node.last_log().index.0;
@@ -151,7 +200,7 @@ impl Server {
         let (full, reserve) = (self.storage.is_full(), self.storage.reserve());
         let has_space = reserve == Reserve::Whole && !full;
         if has_space && self.disk_space.full_peers.is_empty() {
-            self.disk_space.reserve_from = None;
+            (self.disk_space.reserve_from, self.disk_space.late) = (None, [0; 2]);
         }
         let DiskSpace { reserve_until, timekeeping_after, cleared, full_at, .. } =
             &mut self.disk_space;

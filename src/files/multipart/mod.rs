@@ -8,6 +8,8 @@
 
 mod joining;
 mod table;
+#[cfg(test)]
+mod tests;
 mod types;
 
 use std::ops::Range;

@@ -123,7 +123,7 @@ impl Multiparts {
         self.uploads.get(&id).map(|upload| &upload.name)
     }
 
-    pub(super) fn get(&self, upload: &Multipart) -> Result<&OpenMultipart, Refusal> {
+    pub(crate) fn get(&self, upload: &Multipart) -> Result<&OpenMultipart, Refusal> {
         let found = self.uploads.get(&upload.id).filter(|it| it.name.as_str() == upload.name);
         Ok(found.ok_or(Refusal::NoSuchMultipart { id: upload.id })?)
     }

@@ -11,8 +11,9 @@ use uuid::Uuid;
 use super::RestoreError;
 use super::record::{MAGIC, Record, VERSION};
 use crate::{
-    ChunkStore, Command, ContentHash, FeatureLevel, FileStore, IdempotencyKey, LockToken, Query,
-    Request, expire_locks, open_session, renew, report_ages,
+    AccessKey, Attributes, ChunkStore, Command, Completion, ContentHash, FeatureLevel, FileStore,
+    IdempotencyKey, LockToken, Multipart, PartLabel, Query, Request, Selection, Span, Timestamp,
+    expire_locks, open_session, renew, report_ages, timed,
 };
 
 /// Restores a store from chunks: either valid ones with some of their bytes changed, or arbitrary
@@ -56,7 +57,7 @@ fn valid_chunks() -> Vec<Bytes> {
         let key = IdempotencyKey { client: 5, serial: index, fingerprint: 0 };
         let keyed = index.is_multiple_of(4);
         let payload = if keyed { request.encode_keyed(key, data) } else { request.encode(data) };
-        store.apply(index, &payload);
+        store.apply(index, &timed(payload, Timestamp::from_seconds(1 << 30)));
     };
     let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
     for (uuid, name) in [(first, "a"), (second, "b/c")] {
@@ -74,8 +75,31 @@ fn valid_chunks() -> Vec<Bytes> {
         let (uuid, ttl) = (Uuid::from_u128(number), Duration::from_secs(10));
         ask(Command::Acquire { uuid, name: format!("lock{number}"), ttl, replace: false }, b"me");
     }
+    let attributes = Box::new(Attributes { mode: Some(0o600), ..Attributes::default() });
+    ask(Command::SetAttributes { file: "d".to_owned(), attributes: attributes.clone() }, b"");
+    for upload in [multipart(6), multipart(7)] {
+        ask(
+            Command::BeginMultipart { upload: upload.clone(), attributes: attributes.clone() },
+            b"",
+        );
+        for (number, at) in [(1, 0), (2, 2048)] {
+            let (upload, label) = (upload.clone(), PartLabel::new(number, "e"));
+            ask(Command::PutPart { upload, label, at, size: 2048, staged: None }, &[5; 2048]);
+        }
+    }
+    ask(complete(6), b"");
+    ask(Command::PutAccessKey { key: AccessKey::new("K", [1; 32]), replace: false }, b"");
     store.apply(INDEX, &report_ages(vec![(9, 2000)]));
     chunks(&store, None)
+}
+
+fn multipart(number: u128) -> Multipart {
+    Multipart::new(format!("b/{number}"), Uuid::from_u128(number))
+}
+
+fn complete(number: u128) -> Command {
+    let completion = Completion::new(vec![(1, "e".to_owned()), (2, "e".to_owned())]);
+    Command::CompleteMultipart { upload: multipart(number), completion }
 }
 
 fn chunks(store: &FileStore, disk: Option<&Disk>) -> Vec<Bytes> {
@@ -142,6 +166,8 @@ fn restore_from(
 fn check_usable(mut store: FileStore, disk: Option<&Disk>) {
     store.query(&Query::List { after: None, limit: 10 }.encode());
     store.query(&Query::Checksum.encode());
+    store.query(&Query::Browse(Selection::new("")).encode());
+    store.query(&Query::Get { file: "b/6".to_owned(), span: Span::Part(2), limit: 10 }.encode());
     let commands = [
         Command::Append { file: "a".to_owned() },
         Command::Stage { upload: Uuid::from_u128(3), offset: 50, onto: None },
@@ -152,6 +178,8 @@ fn check_usable(mut store: FileStore, disk: Option<&Disk>) {
         let request = Request { session: 1, serial: index, acknowledged: 1, command };
         store.apply(index, &request.encode(b"more"));
     }
+    let request = Request { session: 1, serial: INDEX + 9, acknowledged: 1, command: complete(7) };
+    store.apply(INDEX + 9, &request.encode(b""));
     store.apply(INDEX + 10, &renew(LockToken::new(Uuid::nil(), 8)));
     store.apply(INDEX + 11, &expire_locks(vec![(Uuid::from_u128(5), 9)]));
     let again = restore_from(&chunks(&store, disk), false, disk).expect("it is a sound snapshot");

@@ -19,6 +19,10 @@ const REMOVALS_WHEN_FULL: usize = 64;
 /// space do not end up in a file each.
 const PART: u64 = 64;
 
+/// What chunks leave of the reserve in any case, for the record that saves their snapshot and the
+/// headers of short files. It matters only where segments are as small as in a simulation.
+const RECORDS_BYTES: u64 = 2 << 10;
+
 /// What a batch is for.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Purpose {
@@ -99,7 +103,9 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Returns the same for chunks. They leave an eighth to the log, which also has votes to write.
     fn may_shorten_chunks(&self, chunks: &[Change]) -> bool {
-        self.disk.reserve().is_none() || self.keeps_reserve(bytes_written(chunks) as u64, 8)
+        let Some(left) = self.disk.reserve() else { return true };
+        let reserve = (left.saturating_sub(RECORDS_BYTES), self.options.segment_bytes);
+        leaves_enough(reserve, bytes_written(chunks) as u64, 8)
     }
 
     /// Returns how many bytes of chunks may be rewritten on a full disk before the old pack is

@@ -11,7 +11,7 @@ use super::clients::Clients;
 use super::verdict;
 use crate::levels::{
     assert_clients_cannot_raise, assert_stays, await_readiness_to_rise, endpoints, founders,
-    has_locks, released,
+    has_locks, has_times, released,
 };
 use crate::manual::upgrade_steps;
 use crate::process::{Cluster, output_of, shell, until};
@@ -50,10 +50,11 @@ fn a_cluster_is_upgraded_without_a_stop() {
     run.restart(1, NEW);
     await_readiness_to_rise(&run.cluster);
     let [_, show, raise] = upgrade_steps();
-    assert_eq!(run.shell(show).matches(" 2  yes").count(), 3);
+    assert_eq!(run.shell(show).matches(" 3  yes").count(), 3);
+    assert!(!has_times(&run.cluster));
     run.shell(raise);
     run.restart(run.cluster.leader(), NEW);
-    assert!(has_locks(&run.cluster));
+    assert!(has_locks(&run.cluster) && has_times(&run.cluster));
     run.restart_from_snapshot(2, NEW, 3);
     run.use_old_clients("after");
     run.clients.next_round();

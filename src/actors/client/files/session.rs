@@ -123,7 +123,7 @@ impl Client {
     }
 
     /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
-    /// accepts it, as it accepts deletions.
+    /// accepts it, as it accepts deletions, until what is left of its reserve is needed for those.
     ///
     /// # Errors
     /// As [`ClientError`] says.

@@ -10,7 +10,12 @@ impl Client {
     /// # Errors
     /// As [`ClientError`] says.
     pub async fn capacity(&self) -> Result<Usage, ClientError> {
-        answer!(self.query(Query::Usage).await?, Answer::Usage(usage) => usage)
+        let usage = async || answer!(self.query(Query::Usage).await?, Answer::Usage(it) => it);
+        match usage().await {
+            // A new cluster gets its level, and with it its limits, when the first session opens.
+            Ok(Usage { files: 0, .. }) if self.session().await.is_ok() => usage().await,
+            known => known,
+        }
     }
 
     /// Changes the [limits](jangada_files::Capacity) that are given.

@@ -205,11 +205,15 @@ impl StateMachineActor {
     pub(super) fn report_size(&self) {
         let (files, bytes) = self.machine.size();
         self.shared.record_state_size(bytes);
-        if let Some(store) = self.machine.file_store() {
+        let store = self.machine.file_store();
+        if let Some(store) = store {
             self.shared.set_applied_level(store.level());
         }
         if let Some(metrics) = self.recorder.metrics() {
             metrics.record_size(files, bytes);
+            if let Some(store) = store {
+                metrics.record_capacity(store.usage().capacity);
+            }
         }
     }
 

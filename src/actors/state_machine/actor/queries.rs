@@ -9,7 +9,7 @@ use jangada_raft::Refusal;
 
 use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
-use crate::messages::{Peek, Query};
+use crate::messages::{Peek, Query, WouldRemove};
 
 /// The largest answer to a query. It must fit into a frame to another process: a client would
 /// repeat a query whose answer is lost, at one server after the other.
@@ -45,6 +45,14 @@ impl Handler<Peek> for StateMachineActor {
 
     fn handle(&mut self, Peek(query): Peek, _: &mut Context<Self>) -> Self::Result {
         MessageResult((self.shared.applied(), self.machine.query(&query)))
+    }
+}
+
+impl Handler<WouldRemove> for StateMachineActor {
+    type Result = bool;
+
+    fn handle(&mut self, WouldRemove(command): WouldRemove, _: &mut Context<Self>) -> bool {
+        self.machine.file_store().is_some_and(|files| files.would_remove(&command))
     }
 }
 

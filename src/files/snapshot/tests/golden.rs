@@ -8,7 +8,11 @@ use std::path::PathBuf;
 
 use super::*;
 use crate::testing::acquire;
-use crate::{FeatureLevel, IdempotencyKey, LockToken, raise_level, renew, report_ages, stamp};
+use crate::testing::objects::{at, complete, copy, label, rich};
+use crate::{
+    Access, AccessKey, Attributes, FeatureLevel, IdempotencyKey, LockToken, raise_level, renew,
+    report_ages, stamp,
+};
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
 type Golden = (u64, [u8; 32], Vec<Vec<u8>>);
@@ -49,6 +53,25 @@ fn store(version: u32) -> Harness {
         harness.rename("revoked", "renamed").unwrap();
         harness.apply(report_ages(vec![(15, 2500), (16, 700)])).unwrap();
     }
+    if version >= 5 {
+        harness.put("bucket/", b"", Attributes::default()).unwrap();
+        harness.put("bucket/dated", b"of 1969", at(-5, rich("md5"))).unwrap();
+        harness.run_timed(copy("small", 7 << 100, "bucket/copy", None), b"").unwrap();
+        let [joined, open] = ["bucket/joined", "bucket/open"].map(|name| harness.begin(name));
+        for upload in [&joined, &open] {
+            harness.part(upload, 1, 0, &pattern(3072, 5)).unwrap();
+            harness.part(upload, 3, 3072, &pattern(2100, 6)).unwrap();
+        }
+        harness.run_timed(complete(&joined, [1, 3]), b"").unwrap();
+        let (file, range) = ("small".to_owned(), Some(1..4));
+        let copied = Command::CopyPart { upload: open, label: label(4), file, range };
+        harness.run_timed(copied, b"").unwrap();
+        let mut key = AccessKey::new("KEY", [9; 32]);
+        key.grants.insert("bucket".to_owned(), Access::Write);
+        harness.run_timed(Command::PutAccessKey { key, replace: false }, b"").unwrap();
+        let limits = Command::SetCapacity { file_bytes: None, store_bytes: None, files: Some(99) };
+        harness.run_timed(limits, b"").unwrap();
+    }
     harness
 }
 
@@ -82,7 +105,7 @@ fn golden_snapshots_are_restored() {
         *chunk_store.snapshot.borrow_mut() = named.clone().map(|(id, _)| id).collect();
         chunk_store.chunks.borrow_mut().extend(named);
         let (on_disk, read) = chunk_store.try_restore(&store, log.len() as u64).unwrap();
-        let pieces = 4;
+        let pieces = if version < 5 { 4 } else { 9 };
         assert_eq!(read, if version == 1 { chunks.len() } else { chunks.len() - pieces });
 
         for store in [in_memory, on_disk] {

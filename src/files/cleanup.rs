@@ -1,0 +1,92 @@
+//! Which entries are worth the last space of a full disk.
+
+use bytes::Bytes;
+
+use super::command::Command;
+use super::execute::Files;
+use super::lock_token::LockToken;
+use super::operation::Operation;
+use super::store::FileStore;
+
+impl FileStore {
+    /// Returns whether a payload that [makes room](super::makes_room) would remove anything if it
+    /// were applied now, or has to be answered for its client to go on: it was applied before, or
+    /// its session has expired.
+    #[doc(hidden)]
+    pub fn would_remove(&self, payload: &Bytes) -> bool {
+        let Ok((operation, _)) = Operation::decode(payload) else { return false };
+        match (operation.request(), &operation) {
+            (Some(request), _) if self.sessions.is_new(request, &self.files.limits) => {
+                self.files.would_remove(request.session, &request.command)
+            }
+            (Some(request), _) => {
+                self.sessions.is_duplicate(request) || !self.sessions.has(request.session)
+            }
+            (_, Operation::CloseSession { session }) => self.sessions.has(*session),
+            _ => matches!(operation, Operation::Expire(_) | Operation::ExpireMultiparts { .. }),
+        }
+    }
+}
+
+impl Files {
+    fn would_remove(&self, session: u64, command: &Command) -> bool {
+        let is_held = |token: &LockToken| self.held(*token, token.cluster()).is_ok();
+        let then = |command| self.would_remove(session, command);
+        match command {
+            Command::If { file, revision, command } => {
+                self.check_revision(file, *revision).is_ok() && then(command)
+            }
+            Command::IfVersion { file, versions, is, command } => {
+                self.check_version(file, versions, *is).is_ok() && then(command)
+            }
+            Command::IfLock { token, command } => is_held(token) && then(command),
+            Command::When { conditions, command } => {
+                self.check_conditions(conditions, false).is_ok() && then(command)
+            }
+            Command::Batch { parts } => {
+                !parts.is_empty() && parts.iter().all(|part| then(&part.command))
+            }
+            Command::Delete { file } => self.catalogue.resolve(file).is_ok(),
+            Command::DeleteEach { files } => files.iter().any(|file| self.deleted_by(file).is_ok()),
+            Command::DeleteBucket { name } => self.record_of_empty_bucket(name).is_ok(),
+            Command::Discard { upload } => self.uploads.has((session, *upload)),
+            Command::Release { token } => is_held(token),
+            Command::AbortMultipart { upload } => self.multiparts.get(upload).is_ok(),
+            Command::RevokeAccessKey { id } => !self.access_keys.select(Some(id)).is_empty(),
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{Harness, delete, uuid};
+    use crate::{Attributes, Command, Condition, Deletion, Test, close_session};
+
+    #[test]
+    fn a_command_would_remove_something_only_once() {
+        let mut harness = Harness::with_attributes();
+        for name in ["a", "b", "c", "d", "bucket/"] {
+            harness.put(name, b"", Attributes::default()).unwrap();
+        }
+        harness.stage(9, 0, b"x").unwrap();
+        let upload = harness.begin("big");
+        for command in [
+            delete("a"),
+            delete("b").when(vec![Condition::on("c", Test::Exists)]),
+            Command::batch([(delete("c").if_revision("c", 1), &b""[..])]).0,
+            Command::DeleteEach { files: vec![Deletion::new("a"), Deletion::new("d")] },
+            Command::DeleteBucket { name: "bucket".into() },
+            Command::Discard { upload: uuid(9) },
+            Command::AbortMultipart { upload },
+        ] {
+            let hindered = harness.request(command.clone().if_revision("none", 1), b"");
+            let payload = harness.request(command.clone(), b"");
+            assert!(harness.store.would_remove(&payload) && !harness.store.would_remove(&hindered));
+            harness.apply(payload.clone()).unwrap();
+            let again = harness.request(command, b"");
+            assert!(harness.store.would_remove(&payload) && !harness.store.would_remove(&again));
+        }
+        assert_eq!([0, 1].map(|it| harness.store.would_remove(&close_session(it))), [false, true]);
+    }
+}

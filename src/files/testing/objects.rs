@@ -1,0 +1,135 @@
+//! The commands and queries of the level that has attributes, for tests.
+
+use bytes::Bytes;
+
+use super::{Harness, uuid};
+use crate::{
+    Answer, Attributes, Command, Completion, Excerpt, FeatureLevel, FileDetails, Multipart,
+    PartLabel, Query, Refusal, Reply, Span, Timestamp, Written, timed,
+};
+
+impl Harness {
+    /// Returns one at the level that has attributes.
+    pub(crate) fn with_attributes() -> Self {
+        let harness = Self::new();
+        Self { store: harness.store.with_level(FeatureLevel::ATTRIBUTES), ..harness }
+    }
+
+    /// Returns the next request as a leader logs it whose clock shows the index of the entry.
+    pub(crate) fn timed_request(&mut self, command: Command, data: &[u8]) -> Bytes {
+        let now = Timestamp::from_seconds(self.log.len() as i64 + 1);
+        timed(self.request(command, data), now)
+    }
+
+    /// Prepares and applies a [timed](Self::timed_request) request.
+    pub(crate) fn run_timed(&mut self, command: Command, data: &[u8]) -> Reply {
+        let payload = self.timed_request(command, data);
+        while self.store.prepare(self.log.len() as u64 + 1, &payload) {}
+        self.apply(payload)
+    }
+
+    /// Puts a file whose uuid is the index of its entry.
+    pub(crate) fn put(&mut self, name: &str, data: &[u8], attributes: Attributes) -> Reply {
+        self.run_timed(put(self.log.len() as u128 + 1, name, data.len(), attributes), data)
+    }
+
+    pub(crate) fn get(&self, name: &str, span: Span, limit: u64) -> Result<Excerpt, Refusal> {
+        match self.query(&Query::Get { file: format!("/{name}"), span, limit })? {
+            Answer::Excerpt(excerpt) => Ok(*excerpt),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(crate) fn details(&self, name: &str) -> FileDetails {
+        self.get(name, Span::From(0), 0).unwrap().file
+    }
+
+    /// Begins an upload whose ID is the index of its entry.
+    pub(crate) fn begin(&mut self, name: &str) -> Multipart {
+        let upload = Multipart::new(name, uuid(self.log.len() as u128 + 1));
+        let attributes = Box::new(typed("video/mp4"));
+        self.run_timed(Command::BeginMultipart { upload: upload.clone(), attributes }, b"")
+            .unwrap();
+        upload
+    }
+
+    /// Adds a part that is expected at an offset; a large one by way of an upload.
+    pub(crate) fn part(&mut self, upload: &Multipart, number: u32, at: u64, data: &[u8]) -> Reply {
+        const CHUNK: usize = 20_000;
+        let staged = (data.len() > CHUNK).then(|| uuid(self.log.len() as u128));
+        if let Some(upload) = staged {
+            for (offset, chunk) in (0..).step_by(CHUNK).zip(data.chunks(CHUNK)) {
+                self.run_timed(Command::StagePart { upload, offset, at }, chunk)?;
+            }
+        }
+        let (upload, size) = (upload.clone(), data.len() as u64);
+        let put = Command::PutPart { upload, label: label(number), at, size, staged };
+        self.run_timed(put, if staged.is_some() { b"" } else { data })
+    }
+}
+
+pub(crate) fn put(number: u128, name: &str, size: usize, attributes: Attributes) -> Command {
+    let (uuid, name, size) = (uuid(number), name.to_owned(), size as u64);
+    Command::Put { uuid, name, size, upload: None, replace: true, attributes: Box::new(attributes) }
+}
+
+pub(crate) fn copy(
+    file: &str,
+    number: u128,
+    name: &str,
+    attributes: Option<Attributes>,
+) -> Command {
+    let (file, name, attributes) = (file.to_owned(), name.to_owned(), attributes.map(Box::new));
+    Command::Copy { file, uuid: uuid(number), name, replace: true, attributes }
+}
+
+pub(crate) fn set_attributes(file: &str, attributes: Attributes) -> Command {
+    Command::SetAttributes { file: file.to_owned(), attributes: Box::new(attributes) }
+}
+
+pub(crate) fn move_to(file: &str, name: &str) -> Command {
+    Command::Move { file: file.to_owned(), name: name.to_owned(), replace: true }
+}
+
+pub(crate) fn label(number: u32) -> PartLabel {
+    PartLabel {
+        checksum: Some(format!("sum{number}")),
+        ..PartLabel::new(number, format!("tag{number}"))
+    }
+}
+
+pub(crate) fn completion(numbers: impl IntoIterator<Item = u32>) -> Completion {
+    Completion::new(numbers.into_iter().map(|number| (number, label(number).etag)).collect())
+}
+
+pub(crate) fn complete(upload: &Multipart, numbers: impl IntoIterator<Item = u32>) -> Command {
+    Command::CompleteMultipart { upload: upload.clone(), completion: completion(numbers) }
+}
+
+pub(crate) fn typed(content_type: &str) -> Attributes {
+    Attributes { content_type: Some(content_type.to_owned()), ..Attributes::default() }
+}
+
+/// Returns attributes with every field but the time.
+pub(crate) fn rich(etag: &str) -> Attributes {
+    Attributes {
+        mode: Some(0o640),
+        headers: [("cache-control".to_owned(), "no-store".to_owned())].into(),
+        metadata: [("owner".to_owned(), "Zoë".to_owned())].into(),
+        etag: Some(etag.to_owned()),
+        checksum: Some("crc32:AAAAAA==".to_owned()),
+        ..typed("text/plain")
+    }
+}
+
+pub(crate) fn at(seconds: i64, attributes: Attributes) -> Attributes {
+    Attributes { modified: Some(Timestamp::from_seconds(seconds)), ..attributes }
+}
+
+#[track_caller]
+pub(crate) fn written(reply: Reply) -> Written {
+    match reply {
+        Ok(Answer::Written(written)) => written,
+        other => panic!("{other:?}"),
+    }
+}
