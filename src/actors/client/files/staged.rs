@@ -33,6 +33,8 @@ struct Chunks<'a, S> {
     cut: VecDeque<Bytes>,
     rest: Bytes,
     has_ended: bool,
+    /// The size of the largest chunk that is expected.
+    expected: usize,
 }
 
 impl Staged {
@@ -128,8 +130,9 @@ impl Client {
         source: &mut impl Source,
         commands: impl AsyncFnOnce() -> Result<F, ClientError>,
     ) -> Result<Staged, ClientError> {
+        let expected = size.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize;
         let mut chunks =
-            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false };
+            Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
         let data = chunks.cut_next().await.map_err(ClientError::Source)?;
         let second = chunks.cut_next().await.map_err(ClientError::Source)?;
         let (size, data, upload) = if second.is_empty() {
@@ -153,7 +156,12 @@ impl<S: Source> Chunks<'_, S> {
         let mut gathered = BytesMut::new();
         while gathered.len() + self.rest.len() < CHUNK_BYTES && !self.has_ended {
             match self.source.next().await? {
-                Some(next) => gathered.extend_from_slice(&mem::replace(&mut self.rest, next)),
+                Some(next) if self.rest.is_empty() => self.rest = next,
+                Some(next) => {
+                    // All at once: growing step by step would copy it twice more.
+                    gathered.reserve(self.expected.saturating_sub(gathered.len()));
+                    gathered.extend_from_slice(&mem::replace(&mut self.rest, next));
+                }
                 None => self.has_ended = true,
             }
         }
