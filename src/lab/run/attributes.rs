@@ -24,13 +24,42 @@ impl Caller {
         ];
         lines.extend(file.hash.is_known().then(|| ("blake3", file.hash.to_string())));
         lines.push(("revision", file.revision.to_string()));
+        self.show_lines(lines, &attributes);
+        Ok(format!("that was `{}`{}", file.name, as_of(how, index)))
+    }
+
+    pub(super) async fn show_version(
+        &self,
+        file: &str,
+        at: Index,
+        how: Consistency,
+    ) -> Result<String, Failure> {
+        let query = Query::AttributesAt { file: file.to_owned(), index: at.0 };
+        let answer = self.client.with(how).query(query).await.map(|done| done.answer);
+        let (version, attributes) = match answer {
+            Ok(Answer::VersionAttributes { version, attributes }) => (version, *attributes),
+            Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+                (self.version(file, at, how).await?, Attributes::default())
+            }
+            other => return Err(other.err().unwrap_or_else(unknown_answer).into()),
+        };
+        let lines = vec![
+            ("name", version.name.to_string()),
+            ("uuid", version.uuid.to_string()),
+            ("size", pluralize(version.size as usize, "byte")),
+            ("revision", format!("{}, since entry {}", version.revision, version.index)),
+        ];
+        self.show_lines(lines, &attributes);
+        Ok(format!("that was `{}` at entry {at}", version.name))
+    }
+
+    fn show_lines<'a>(&self, mut lines: Vec<(&'a str, String)>, attributes: &'a Attributes) {
         let date =
             attributes.modified.and_then(|it| jiff::Timestamp::from_second(it.seconds()).ok());
         lines.extend(date.map(|date| ("modified", date.to_string())));
-        lines.extend(labels(&attributes));
+        lines.extend(labels(attributes));
         let lines = lines.iter().map(|(key, value)| format!("{key:<9} {value}"));
         self.screen.print(&lines.collect::<Vec<_>>().join("\n"));
-        Ok(format!("that was `{}`{}", file.name, as_of(how, index)))
     }
 
     /// Shows a table of the files, and below it the attributes of those that have more than a time.

@@ -12,7 +12,7 @@ use jangada_files::{
 };
 use jangada_invariants::{Operation, Outcome};
 use jangada_raft::{Index, ServerId};
-use jangada_script::{Content, FileCommand, FileView, Load, pluralize};
+use jangada_script::{Content, FileCommand, FileView, Load};
 
 use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
@@ -133,16 +133,7 @@ impl Caller {
                 self.show_file(file, *consistency).await
             }
             FileCommand::Stat { file, at: Some(at), consistency } => {
-                let version = self.version(file, *at, *consistency).await?;
-                self.screen.print(&format!(
-                    "name      {}\nuuid      {}\nsize      {}\nrevision  {}, since entry {}",
-                    version.name,
-                    version.uuid,
-                    pluralize(version.size as usize, "byte"),
-                    version.revision,
-                    version.index
-                ));
-                Ok(format!("that was `{}` at entry {at}", version.name))
+                self.show_version(file, *at, *consistency).await
             }
             FileCommand::Batch(parts) => self.batch(parts).await,
             FileCommand::Take(take) => self.take(take).await,
@@ -435,7 +426,7 @@ impl Caller {
     }
 
     /// Returns the metadata that a file had at this index.
-    async fn version(
+    pub(super) async fn version(
         &self,
         file: &str,
         at: Index,

@@ -34,6 +34,16 @@ fn a_copy_has_the_content_and_the_attributes_of_its_source() {
 }
 
 #[test]
+fn an_earlier_version_has_the_attributes_of_its_time() {
+    let shown =
+        shown(&["write a x", "attribute a type old", "attribute a type new", "stat a at 4"]);
+    assert!(
+        shown.contains("since entry 4\nmodified  2001-09-09T01:46:40Z\ntype      old"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn a_rename_replaces_only_if_it_says_so() {
     shown(&[
         "write a one",
