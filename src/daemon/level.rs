@@ -55,10 +55,11 @@ pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
 }
 
 /// Fails unless the cluster can rise to this level. If it has begun to, that must be completed,
-/// whatever has become of the members since.
+/// whatever has become of the members since. A level that it has passed is fine, so that a script that
+/// raises to it keeps working; but nobody rises to the first one.
 pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     let (current, obstacles) = (cluster.level, cluster.obstacles(level).join(", "));
-    let detail = if level < current {
+    let detail = if level < current && level <= FeatureLevel::FIRST.get() {
         format!("the cluster is at feature level {current}, which cannot be lowered")
     } else if level > current && !obstacles.is_empty() {
         format!(
@@ -82,6 +83,9 @@ pub(crate) async fn raise(
             format!("feature level {level} may be in force only in part ({why}); repeat it");
         Problem::new(Code::OutcomeUnknown, detail)
     };
+    if level < levels.current() {
+        return Ok(());
+    }
     levels.raise(level).map_err(unfinished)?;
     let applied = handle.proposer(handle.id()).propose(raise_level(FeatureLevel::new(level))).await;
     applied.map(drop).map_err(|error| unfinished(error.to_string()))

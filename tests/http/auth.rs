@@ -114,6 +114,14 @@ fn token_roles_limit_what_is_allowed() {
         ("POST", "/v1/cluster/snapshot", "", "boss"),
         ("GET", "/v1/cluster/level", "", "reader"),
         ("POST", "/v1/cluster/upgrade", r#"{"level":2}"#, "boss"),
+        ("PUT", "/v1/files/c", "x", "writer"),
+        ("POST", "/v1/copy/d?from=c", "", "writer"),
+        ("PUT", "/v1/attributes/d", "", "writer"),
+        ("POST", "/v1/delete", r#"{"names":["c"]}"#, "writer"),
+        ("POST", "/v1/uploads/c", "", "writer"),
+        ("GET", "/v1/uploads", "", "reader"),
+        ("GET", "/v1/cluster/limits", "", "reader"),
+        ("POST", "/v1/cluster/limits", r#"{"files":99}"#, "boss"),
         ("POST", "/v1/chaos", "heal", "monkey"),
     ];
     for (method, target, body, who) in cases {

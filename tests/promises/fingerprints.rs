@@ -104,6 +104,8 @@ fn idempotency_keys_stay() {
 fn logged_keys(cluster: &Cluster) -> Vec<IdempotencyKey> {
     /// The first byte of a command that has a key. The key follows.
     const KEYED: u8 = 3;
+    /// The first byte of the envelope with the leader's time, which takes eight more.
+    const TIMED: u8 = 127;
     let any = ExpectedIdentity { cluster: None, server: None };
     let directory = DataDir::open(&cluster.data(1), any).unwrap();
     let storage = directory.storage();
@@ -111,7 +113,8 @@ fn logged_keys(cluster: &Cluster) -> Vec<IdempotencyKey> {
     let mut keys = Vec::new();
     for entry in storage.read(Index(0), last, u64::MAX).iter() {
         if let Payload::Command(command) = &entry.payload
-            && let [KEYED, rest @ ..] = &command[..]
+            && let [KEYED, rest @ ..] | [TIMED, _, _, _, _, _, _, _, _, KEYED, rest @ ..] =
+                &command[..]
         {
             keys.push(postcard::from_bytes(rest).unwrap());
         }

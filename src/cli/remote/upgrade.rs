@@ -25,6 +25,7 @@ impl ClientCommand for Upgrade {
         if self.raise {
             let level = self.to.unwrap_or(newest);
             client.raise_level(level).await?;
+            let level = level.max(cluster.level);
             let message = format!("the cluster is at feature level {level}");
             return Ok(screen.show(&json!({ "level": level }), message)?);
         }
