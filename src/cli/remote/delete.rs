@@ -103,8 +103,8 @@ impl ClientCommand for Rm {
     }
 }
 
-/// Deletes files in any order, and tells `report` the log index or the error of each. Stops after an
-/// error that all would have.
+/// Deletes files in any order, and tells `report` the log index or the error of each. Stops after
+/// an error that all would have.
 pub(super) async fn each(
     client: &Client,
     names: &[String],

@@ -3,8 +3,8 @@
 //! Format 1 has these entries, in this order: `format` with the line `jangada-archive-1`, each
 //! content as `contents/HASH`, and `manifest.json`. So `tar -x` makes a backup directory of it, and
 //! an archive that was cut short has no manifest. What has been written cannot be taken back, so
-//! there may be contents of earlier passes that the manifest does not list. The manifest has a format
-//! of its own.
+//! there may be contents of earlier passes that the manifest does not list. The manifest has a
+//! format of its own.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

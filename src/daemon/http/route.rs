@@ -136,7 +136,8 @@ impl Route {
             (_, "stat") => Err(action_not_allowed(last, "GET, HEAD")),
             // Far more often than a folder's marker, it is a variable that was not set.
             _ if !verbatim && decode_name(tail).is_ok_and(|name| name.as_str().ends_with('/')) => {
-                let detail = "the name ends in `/`: if the marker of a folder is meant, add `?verbatim=true`";
+                let detail = "the name ends in `/`: if the marker of a folder is meant, add \
+                              `?verbatim=true`";
                 Err(Problem::new(Code::BadName, detail))
             }
             (&Method::PUT, _) => Ok(Route::Put(decode_name(tail)?)),

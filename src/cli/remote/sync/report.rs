@@ -80,7 +80,10 @@ impl<'a> Report<'a> {
         let mood = if dry_run { "dry run, nothing was changed: " } else { "" };
         let shown = self.screen.show(
             &summary,
-            format!("{mood}{copied} copied ({bytes} bytes), {updated} updated, {deleted} deleted, {failed} failed"),
+            format!(
+                "{mood}{copied} copied ({bytes} bytes), {updated} updated, {deleted} deleted, \
+                 {failed} failed"
+            ),
         );
         match failures.first() {
             Some(code) => Err(Failure::AlreadyReported(*code)),

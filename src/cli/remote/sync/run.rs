@@ -186,8 +186,8 @@ impl<'a> Run<'a> {
             .map(|()| true)
     }
 
-    /// Creates the local folder, and lets the owner write to those below it that these paths are in,
-    /// if they get their modes back or are deleted.
+    /// Creates the local folder, and lets the owner write to those below it that these paths are
+    /// in, if they get their modes back or are deleted.
     fn open_folders<'b>(&self, paths: impl Iterator<Item = &'b &'b str>) {
         // If this fails, so do the files, which say why.
         let _ = fs::create_dir_all(self.command.dir());
