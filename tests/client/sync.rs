@@ -98,7 +98,7 @@ fn only_what_is_surely_gone_is_deleted() {
         match request.contains("after=d%2F") {
             true => refuse(client, 500, "internal"),
             false => {
-                std::io::Write::write_all(client, &answer_of(&real, request.as_bytes())).unwrap()
+                std::io::Write::write_all(client, &answer_of(&real, request.as_bytes())).unwrap();
             }
         }
     });

@@ -5,7 +5,7 @@
 //! contents of all small files again.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::rc::Rc;
 
 use uuid::Uuid;
@@ -146,8 +146,8 @@ impl FilesInOrder {
 
     fn add_run(&mut self, mut run: Run) {
         while let Some(&(next, _)) = run.last() {
-            if !self.runs.contains_key(&next) {
-                self.runs.insert(next, run);
+            if let btree_map::Entry::Vacant(place) = self.runs.entry(next) {
+                place.insert(run);
                 return;
             }
             // A file that has changed several times is in several runs.

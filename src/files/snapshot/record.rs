@@ -185,6 +185,21 @@ pub(in super::super) struct Totals {
     state_hash: u64,
 }
 
+impl Record<'_> {
+    /// The first version of the format that may have it.
+    pub(super) fn since(&self) -> u32 {
+        match self {
+            Self::Lock(_) | Self::Level { .. } => 4,
+            Self::Attributes { .. }
+            | Self::UploadHash { .. }
+            | Self::Multipart { .. }
+            | Self::AccessKey { .. }
+            | Self::Capacity { .. } => 5,
+            _ => 0,
+        }
+    }
+}
+
 impl Totals {
     pub(super) fn of(store: &FileStore, uploads: &Uploads, sessions: &Sessions) -> Self {
         Self {

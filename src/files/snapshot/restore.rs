@@ -174,19 +174,7 @@ impl Position {
             (Record::Reply { .. } | Record::KeyedReply { .. }, _) => {
                 return Err("it has an answer of no client");
             }
-            (Record::Lock(_) | Record::Level { .. }, _) if version < 4 => {
-                return Err("it has a record of a later format");
-            }
-            (
-                Record::Attributes { .. }
-                | Record::UploadHash { .. }
-                | Record::Multipart { .. }
-                | Record::AccessKey { .. }
-                | Record::Capacity { .. },
-                _,
-            ) if version < 5 => {
-                return Err("it has a record of a later format");
-            }
+            _ if version < record.since() => return Err("it has a record of a later format"),
             (Record::Attributes { .. }, Self::File(..)) => return Ok(()),
             (Record::Attributes { .. }, _) => return Err(NO_FILE),
             (Record::Multipart { id, .. }, _) => Self::Multipart(*id, None),

@@ -90,6 +90,7 @@ fn line(change: &Change) -> String {
         ChangeKind::Deleted { size } => {
             format!("deleted `{name}`: {}, uuid {uuid}", ByteSize(*size))
         }
+        ChangeKind::AttributesSet => format!("set the attributes of `{name}`, revision {revision}"),
         _ => unreachable!("invariant: the lint finds a variant that is not listed"),
     };
     format!("{index:>6}  {what}")

@@ -40,7 +40,7 @@ impl AllCommands {
         match self.query(query).await {
             Ok(ClientResponse { answer: Answer::Changes { next, .. }, .. })
             | Err(ClientError::Refused(Refusal::HistoryGone { first: next })) => {
-                self.watched = next
+                self.watched = next;
             }
             _ => {}
         }
