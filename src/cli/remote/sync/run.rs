@@ -161,7 +161,7 @@ impl<'a> Run<'a> {
                     Ok(true) => deleted(path),
                     Ok(false) => {}
                     Err(error) => {
-                        self.report.failed(path, &local(&self.command.dir().join(path), error))
+                        self.report.failed(path, &local(&self.command.dir().join(path), error));
                     }
                 }
             }
@@ -236,7 +236,7 @@ fn local_side(command: &Synchronize, screen: &Screen, report: &Report<'_>) -> Si
                 report.failed(&shown, &local(&command.dir().join(path), error));
             }
             Reason::Irregular if !command.down => {
-                folder::say_skipped(screen, &command.dir().join(path))
+                folder::say_skipped(screen, &command.dir().join(path));
             }
             Reason::NotUtf8 if !command.down => unfit(&shown, "it is not UTF-8"),
             _ => {}
