@@ -1,12 +1,14 @@
 //! The metrics of a server, with their types and labels.
 
 use crate::facts::Facts;
-use crate::process::{Cluster, until};
+use crate::process::{Cluster, ClusterOptions, PATIENCE, request, until};
 use crate::raw_client::{ask, get};
 
 #[test]
 fn metrics_stay() {
-    let mut cluster = Cluster::steady(2);
+    let flags = &["--election-timeout", "2s..3s"];
+    let options = ClusterOptions { servers: 2, tls: true, s3: true, flags, ..Default::default() };
+    let mut cluster = Cluster::with_options(options);
     let mut facts = Facts::default();
     let mut wait_for = |cluster: &Cluster, id, series: &str| {
         until(series, || {
@@ -19,6 +21,7 @@ fn metrics_stay() {
     };
     // Some series exist only on a leader, after a round trip, or after a refusal.
     let leader = cluster.leader();
+    request(&cluster.s3(leader), "GET", "/", "text/plain", "", PATIENCE);
     wait_for(&cluster, leader, "jangada_peer_lag_entries{");
     wait_for(&cluster, leader, "jangada_peer_round_trip_seconds{");
     cluster.kill(3 - leader);

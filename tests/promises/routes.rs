@@ -40,6 +40,10 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("POST", "/v1/cluster/transfer?redirect=true", r#"{"to":3}"#, 409),
     ("GET", "/v1/cluster/level", "", 200),
     ("POST", "/v1/cluster/upgrade?redirect=true", r#"{"level":2}"#, 202),
+    ("GET", "/v1/keys", "", 200),
+    // The server has no S3 port, and no such key.
+    ("POST", "/v1/keys", r#"{"name":"a","read":["*"],"write":[],"admin":[]}"#, 409),
+    ("DELETE", "/v1/keys/a", "", 404),
     ("POST", "/v1/cluster/snapshot", "", 202),
     ("GET", "/v1/cluster/why?q=why+no-leader", "", 200),
     ("POST", "/v1/chaos", "heal", 202),

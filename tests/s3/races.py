@@ -11,7 +11,6 @@ from botocore.exceptions import BotoCoreError, ClientError
 from clients import numbers_in, rows
 from cluster import Cluster
 from deltalake import DeltaTable, write_deltalake
-from deltalake.exceptions import DeltaError
 from system import until
 
 BUCKET = "races"
@@ -127,7 +126,7 @@ def no_acknowledged_append_to_a_delta_table_is_missing(cluster: Cluster) -> None
             try:
                 write_deltalake(table, rows(number), mode="append", storage_options=options(url))
                 acknowledged.append(number)
-            except (DeltaError, OSError) as error:
+            except Exception as error:  # deltalake has no narrower type for a lost server.
                 print(f"an append is not acknowledged: {str(error)[:100]!r}")
 
         return step

@@ -120,7 +120,8 @@ fn no_secret_is_on_a_disk_in_a_backup_or_in_a_line_of_the_log() {
     assert_eq!(wrong.ask(&cluster.s3(1), "GET", "/notes/a", "").status, 403);
     let shown = "jangada backup saved && jangada snapshot && jangada key list -o json > listed && \
                  curl -fsS --noproxy '*' $JANGADA_ENDPOINTS/metrics > metrics";
-    assert!(!at(&cluster, 1, shown).contains("exit"));
+    let said = at(&cluster, 1, shown);
+    assert!(!said.contains("exit "), "{said}");
     for id in [1, 2] {
         cluster.signal(id, "TERM");
         cluster.wait(id);

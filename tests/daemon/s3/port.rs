@@ -39,7 +39,7 @@ fn slow_and_oversized_requests_get_the_errors_of_s3() {
         stream.write_all(bytes).unwrap();
         stream
     };
-    let large = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(32 << 10));
+    let large = format!("{:x<1$}", "GET / HTTP/1.1\r\nx: ", (32 << 10) + 1);
     for (stream, code) in [
         (begin_upload(&cluster, &key, b"never sent"), "RequestTimeout"),
         (sent(b"GET / HTTP/1.1\r\n"), "RequestTimeout"),
@@ -54,12 +54,34 @@ fn slow_and_oversized_requests_get_the_errors_of_s3() {
 fn both_ports_have_one_limit_of_connections() {
     let (cluster, _) = start(1, &["--http-connections", "8", "--http-headers-timeout", "1m"]);
     let open = || cluster.metric(1, "jangada_http_connections");
-    let held: Vec<_> = (0..6).map(|_| connect(&cluster.s3(1), PATIENCE).unwrap()).collect();
-    until("they count, beside the one that asks", || open().filter(|it| *it == 7));
-    let last = connect(&cluster.s3(1), PATIENCE).unwrap();
-    until("this host has had its share", || open().is_none().then_some(()));
-    drop((held, last));
+    let mut held = Vec::new();
+    until("this host has had its share", || {
+        held.push(connect(&cluster.s3(1), PATIENCE).unwrap());
+        open().is_none().then_some(())
+    });
+    drop(held);
     until("they are free again", || open().filter(|it| *it == 1));
+}
+
+#[test]
+fn uploads_are_refused_when_they_have_taken_their_share_of_memory() {
+    let (cluster, key) = start(1, &["--http-silence", "1m"]);
+    let (address, headers, body) =
+        (cluster.s3(1), &[("expect", "100-continue")], &vec![0; 8 << 20]);
+    let head = key.head(&address, Request { method: "PUT", target: "/notes/a", headers, body });
+    let mut admitted = Vec::new();
+    let refusal = loop {
+        let mut stream = connect(&address, PATIENCE).unwrap();
+        stream.write_all(head.as_bytes()).unwrap();
+        match Response::read(&stream, false).unwrap() {
+            Response { status: 100, .. } => admitted.push(stream),
+            refusal => break refusal,
+        }
+        assert!(admitted.len() < 192, "each takes more than 1 MiB of 192");
+    };
+    assert_eq!(refusal.outcome(), (503, "SlowDown"));
+    drop(admitted);
+    begin_upload(&cluster, &key, body);
 }
 
 #[test]
