@@ -129,14 +129,15 @@ impl Arguments {
                 let folder = open()?;
                 processes::start(&folder, folder.server(&server.number)?, &self.program()?)
             }
-            Verb::Env => print_exports(&match create::client_variables(&dir)? {
-                Some(variables) => variables,
+            Verb::Env => match create::client_variables(&dir)? {
+                Some(variables) => print_exports(&variables),
                 None => {
+                    // First, because the commands that mend a cluster without a key need it.
                     let folder = open()?;
-                    let of_s3 = jangada::client::run(s3::variables(&folder))?;
-                    [vec![("JANGADA_ENDPOINTS", folder.endpoints()?)], of_s3].concat()
+                    print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
+                    print_exports(&jangada::client::run(s3::variables(&folder))?)
                 }
-            }),
+            },
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
             Verb::Create(arguments) => create::run(arguments, &dir, shape),
         }
