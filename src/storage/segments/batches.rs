@@ -9,7 +9,7 @@ use jangada_raft::Time;
 
 use super::disk_full::Purpose;
 use super::record::{self, CrcSeed, HEADER_BYTES, LINK_BYTES, RecordKind};
-use super::{Batch, MARK_DELAY, RETRY, Segment, SegmentLog};
+use super::{Batch, MARK_DELAY, RELEASE_INTERVAL, RETRY, Segment, SegmentLog};
 use crate::disk::{Change, Disk, Outcome};
 use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 
@@ -45,7 +45,8 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Handles the batch that the disk has completed, and submits the next one that is due.
     pub(super) fn advance(&mut self, now: Time) {
-        if self.packs.is_releasing() {
+        if self.packs.is_releasing() && self.release_at <= now {
+            self.release_at = now + RELEASE_INTERVAL;
             self.release_some();
         }
         while self.failure.is_none() {

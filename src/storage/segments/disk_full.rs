@@ -104,8 +104,10 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns the same for chunks. They leave an eighth to the log, which also has votes to write.
     fn may_shorten_chunks(&self, chunks: &[Change]) -> bool {
         let Some(left) = self.disk.reserve() else { return true };
-        let reserve = (left.saturating_sub(RECORDS_BYTES), self.options.segment_bytes);
-        leaves_enough(reserve, bytes_written(chunks) as u64, 8)
+        let whole = self.options.segment_bytes;
+        // A reserve that is smaller than that could never be used.
+        let kept = if whole > RECORDS_BYTES { RECORDS_BYTES } else { 0 };
+        leaves_enough((left.saturating_sub(kept), whole), bytes_written(chunks) as u64, 8)
     }
 
     /// Returns how many bytes of chunks may be rewritten on a full disk before the old pack is

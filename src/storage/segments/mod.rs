@@ -89,6 +89,9 @@ use super::{
 
 /// How long the log has to be idle before the sync mark is written.
 const MARK_DELAY: Duration = Duration::from_millis(50);
+/// How long after a step of releasing chunks the next one begins. Without a pause, the runtime would
+/// run dozens of them before it looks at its timers.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait before a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -164,6 +167,8 @@ pub(crate) struct SegmentLog<D> {
     doubtful_files: Vec<FileId>,
     batch: Option<Batch>,
     batch_requested: bool,
+    /// When more chunks may be released.
+    release_at: Time,
     /// When to try a full disk again.
     retry_at: Option<Time>,
     /// Whether there was no space for the last batch.
@@ -333,6 +338,7 @@ impl<D: Disk> SegmentLog<D> {
             obsolete_files: obsolete_files.into(),
             doubtful_files,
             batch: None,
+            release_at: Time::default(),
             retry_at: None,
             full: false,
             purpose: Purpose::default(),
@@ -617,7 +623,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn deadline(&self) -> Option<Time> {
-        if self.unreadable.borrow().is_some() || self.packs.is_releasing() {
+        let release = self.packs.is_releasing().then_some(self.release_at);
+        let other = if self.unreadable.borrow().is_some() {
             Some(Time::default())
         } else if self.batch.is_some() {
             self.disk.deadline()
@@ -625,6 +632,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
             Some(self.retry_at.unwrap_or_default())
         } else {
             self.mark_at.into_iter().chain(self.probe()).min()
-        }
+        };
+        release.into_iter().chain(other).min()
     }
 }

@@ -72,15 +72,17 @@ fn chunks_of_a_large_tree_are_dropped_in_steps() {
     for _ in 0..2 {
         save(&mut log, &[]);
     }
-    let mut steps = 0;
+    log.sync(ms(0));
+    let (mut steps, mut now) = (0, ms(0));
     while log.chunk_count() > 0 {
         let before = log.chunk_count();
-        log.sync(ms(0));
+        now = log.deadline().unwrap().max(now);
+        // Only the first of these takes a step.
+        (0..3).for_each(|_| log.sync(now));
         assert!((1..=RELEASE_STEP).contains(&(before - log.chunk_count())));
-        assert_eq!(log.deadline() == Some(Time::default()), log.chunk_count() > 0);
         steps += 1;
     }
-    assert!(steps >= 3, "{steps}");
+    assert!(steps >= 2, "{steps}");
 }
 
 #[test]
