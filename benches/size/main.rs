@@ -29,7 +29,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use jangada::actors::{ClockKind, Source, run};
-use jangada::files::{ByteSize, CHUNK_BYTES};
+use jangada::files::CHUNK_BYTES;
 
 use cluster::Cluster;
 use server::Report;
@@ -108,16 +108,15 @@ fn measure(case: Case) -> Outcome<()> {
 
     let (follower, took) = cluster.restart_follower(false)?;
     println!("restart              {:.1} s", took.as_secs_f64());
-    let grown = follower.memory.saturating_sub(empty) as f64 / MIB;
-    let (units, each) = match case {
-        Case::Files(count) => (count as f64 / 1e6, "million files"),
-        Case::File(size) | Case::Hollow(size) => (size as f64 / (1_u64 << 40) as f64, "TiB"),
+    let (now, grown) = (follower.memory as f64 / MIB, follower.memory.saturating_sub(empty) as f64);
+    let share = match case {
+        Case::File(_) => String::new(),
+        Case::Files(count) => {
+            format!(", {:.0} for a million files", grown / MIB * 1e6 / count as f64)
+        }
+        Case::Hollow(size) => format!(", {:.0} for a TiB", grown * MIB / size as f64),
     };
-    let (now, empty) = (follower.memory as f64 / MIB, ByteSize(empty >> 20 << 20));
-    println!(
-        "memory after that    {now:.0} MiB, {empty} if empty: {:.0} MiB per {each}",
-        grown / units
-    );
+    println!("memory after that    {now:.0} MiB{share}");
     print_phase("while restarting", &follower.and(cluster.report()?));
 
     let (follower, took) = cluster.restart_follower(true)?;

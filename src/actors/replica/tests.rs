@@ -464,10 +464,15 @@ fn scrubbing_finds_damage_to_every_list() {
         let founding = PersistentState::founding(Configuration::new(VOTERS));
         let rng = crate::random::seeded_rng(1, &crate::random::RngStream::Client(0));
         let mut disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
+        let at_level_3 = |it: &mut ReplicaOptions| {
+            it.machine =
+                Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
+        };
         let server = start_with(&hub, VOTERS[0], &new_disk(&VOTERS), |it| {
+            at_level_3(it);
             (it.storage, it.scrub_period) = (disk.storage().unwrap(), Some(Duration::ZERO));
         });
-        let other = start(&hub, VOTERS[1], &VOTERS);
+        let other = start_with(&hub, VOTERS[1], &new_disk(&VOTERS), at_level_3);
         let client = other.handle().client();
         for number in 0..40 {
             client.load_bytes(&format!("{number}"), vec![number; 20_000]).await.unwrap();

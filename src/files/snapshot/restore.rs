@@ -621,16 +621,13 @@ impl Restore {
                     {
                         return Err("its content does not have the expected hash");
                     }
-                    let catalogue = &self.store.files.catalogue;
-                    if catalogue.named(file.name.as_str()).is_some()
-                        || catalogue.get(uuid).is_some()
-                    {
-                        return Err("it has two files with the same name or uuid");
-                    }
                     if let Some(block) = &self.block {
                         file.content_mut().evict_tail(block, tail_at);
                     }
-                    self.store.files.catalogue.insert(uuid, file);
+                    let catalogue = &mut self.store.files.catalogue;
+                    if catalogue.get(uuid).is_some() || catalogue.insert(uuid, file).is_some() {
+                        return Err("it has two files with the same name or uuid");
+                    }
                 }
                 ContentOwner::Upload(key, mut upload, hashed) => {
                     if let Some((hash, pieces)) = hashed {

@@ -17,6 +17,8 @@ use crate::state_machine::{StateMachine, restorable_snapshot};
 /// One message has this many chunks at most, and no further one after this many bytes. Each message
 /// waits for the other work of a busy server, and most chunks are small or have no bytes.
 const BATCH: (usize, usize) = (1024, 256 << 10);
+/// How long a snapshot is taken before a pause. A slice of entries may come right after.
+const SNAPSHOT_SLICE: Duration = Duration::from_millis(10);
 
 impl Handler<SnapshotRequest> for StateMachineActor {
     type Result = ();
@@ -60,7 +62,7 @@ impl StateMachineActor {
             };
             bytes += chunk.1.as_ref().map_or(0, Bytes::len);
             chunks.push(chunk);
-            if wall.elapsed() >= TIME_SLICE / 4 {
+            if wall.elapsed() >= SNAPSHOT_SLICE / 2 {
                 break;
             }
         }
@@ -74,7 +76,7 @@ impl StateMachineActor {
             "a chunk of a snapshot has at most 1 MiB, and its blake3 hash as its name"
         );
         self.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
-        if self.snapshot_time >= TIME_SLICE {
+        if self.snapshot_time >= SNAPSHOT_SLICE {
             self.snapshot_time = Duration::ZERO;
             // The mailbox waits, too: a late request would take chunks of the next snapshot.
             ctx.wait(sleep(YIELD_DELAY).into_actor(self));
