@@ -58,12 +58,16 @@ fn a_limit_is_named_before_the_body_is_sent() {
     };
     ask(&cluster, 1, "PUT", "/v1/files/a", &[], &vec![7; 1 << 20]).good();
     for request in ["PUT /v1/files/b", "POST /v1/files/a/append"] {
-        assert_eq!(announce(request, 8 << 30).line().unwrap(), "HTTP/1.1 100 Continue\r\n");
+        assert_eq!(announce(request, (1 << 30) + 1).line().unwrap(), "HTTP/1.1 100 Continue\r\n");
     }
     let set = |limits: serde_json::Value| {
         ask(&cluster, 1, "POST", "/v1/cluster/limits", &[], limits.to_string().as_bytes())
     };
     assert_eq!(set(json!({ "bytes": 1 })).problem(), "bad_body");
+    set(json!({ "file_bytes": 1_u64 << 60, "store_bytes": 1_u64 << 60 })).good();
+    let no_disk_has_room = announce("PUT /v1/files/b", 1 << 59).answer().unwrap();
+    assert_eq!(no_disk_has_room.problem(), "store_full");
+    assert!(no_disk_has_room.json()["detail"].as_str().unwrap().contains("the disk of S1 has"));
     set(json!({ "file_bytes": 3 << 20, "store_bytes": 3 << 20 })).good();
     let limits = get(&cluster, 1, "/v1/cluster/limits").json();
     assert_eq!([&limits["files"], &limits["used_files"]], [10_000_000, 1]);

@@ -1,5 +1,6 @@
 //! The configuration of the HTTP server.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use super::tokens::Tokens;
 pub(crate) struct Config {
     /// The server that it belongs to, which answers stale reads and watches.
     pub(crate) server: ServerId,
+    /// Its data directory, whose disk a large content has to fit on.
+    pub(crate) data: PathBuf,
     /// The certificates for HTTPS; `None` for plain HTTP.
     pub(crate) tls: Option<Arc<Https>>,
     /// The host names that requests may be addressed to, besides IP addresses and `localhost`:

@@ -5,13 +5,19 @@ use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, ClientError, Consistency};
 use jangada_client::api::{NewLimits, StoreLimits};
 use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
+use rustix::fs::statvfs;
 
 use super::auth::AuthContext;
+use super::config::Config;
 use super::files::{Sender, json, unexpected};
 use super::parameters::{self, NoParameters};
 use super::prefer::with_wait;
 use super::problem::{Code, Problem};
 use super::worker::Worker;
+
+/// A larger content is refused at once by a server whose disk has no room for it. Smaller ones are
+/// left to the majority, which may have room, and says so within seconds.
+const LARGE: u64 = 1 << 30;
 
 /// What a content does to the file that it is for.
 #[derive(Clone, Copy)]
@@ -57,10 +63,27 @@ impl Worker {
         let excess =
             async |consistency| excess(&self.reader(consistency), file, growth, length).await;
         // This server answers at once, but may be behind.
-        if excess(Consistency::Stale).await.is_none() {
-            return Ok(());
+        if excess(Consistency::Stale).await.is_some()
+            && let Some(problem) = excess(Consistency::Linearizable).await
+        {
+            return Err(problem);
         }
-        excess(Consistency::Linearizable).await.map_or(Ok(()), Err)
+        if length > LARGE { self.check_disk(length) } else { Ok(()) }
+    }
+
+    fn check_disk(&self, length: u64) -> Result<(), Problem> {
+        let Config { server, data, .. } = &self.shared.config;
+        match statvfs(data).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
+            Ok(free) if length > free => {
+                let (length, free) = (ByteSize(length), ByteSize(free));
+                let detail = format!(
+                    "{length} do not fit: the disk of {server} has {free} free, and every server \
+                     holds all files. Delete files, or enlarge the disks"
+                );
+                Err(Problem::new(Code::StoreFull, detail))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the cluster is at the feature level of attributes.

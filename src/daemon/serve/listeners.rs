@@ -52,6 +52,7 @@ pub(super) fn start_http(
     let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
     let config = http::Config {
         server: settings.id,
+        data: settings.data.clone(),
         tls,
         hosts: hosts.into_iter().chain(own).chain(certified).collect(),
         origins,

@@ -175,7 +175,8 @@ impl Position {
                 return Err("it has an answer of no client");
             }
             _ if version < record.since() => return Err("it has a record of a later format"),
-            (Record::Attributes { .. }, Self::File(..)) => return Ok(()),
+            (Record::Attributes { .. }, Self::File(..))
+            | (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
             (Record::Attributes { .. }, _) => return Err(NO_FILE),
             (Record::Multipart { id, .. }, _) => Self::Multipart(*id, None),
             (Record::Part { upload, info, .. }, Self::Multipart(id, _)) if *upload == id => {
@@ -189,7 +190,6 @@ impl Position {
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
                 return Err("it has locks, and no feature level");
             }
-            (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
             (Record::PieceHashes { .. }, _) => Self::PieceHashes,
             (Record::End(_), _) => Self::End,
         };
