@@ -172,7 +172,8 @@ fn dashboard_and_alerts_have_their_data_from_a_cluster() {
     for alert in ["JangadaServerDown", "JangadaPeerDisconnected", "JangadaNoLeader"] {
         prometheus.await_value(&format!("ALERTS{{alertname=\"{alert}\"}}"));
     }
-    assert_eq!(write(&cluster).unwrap().0, 503);
+    // Until the leader has stepped down, the outcome is unknown instead.
+    until("a write is refused", || write(&cluster).filter(|(status, _)| *status == 503));
 
     let queries = dashboard_queries();
     assert_eq!(queries.len(), DASHBOARD.matches("\"expr\"").count() + 2);
