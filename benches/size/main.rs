@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `file 8GiB` | writes one file |
 //! | `files 2000000` | writes that many files of 100 B |
-//! | `hollow 1TiB` | writes 1 GiB to an empty store, and to one that claims to have that much |
+//! | `hollow 1TiB` | writes 1 GiB to an empty store, and twice to one that claims to have that much |
 //!
 //! Three server processes with default settings keep their data in `TMPDIR`. After the writes, one
 //! of them is restarted, and then replaced by an empty one. Needs Linux.
@@ -30,6 +30,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use jangada::actors::{ClockKind, Source, run};
 use jangada::files::CHUNK_BYTES;
+use uuid::Uuid;
 
 use cluster::Cluster;
 use server::Report;
@@ -95,6 +96,12 @@ fn measure(case: Case) -> Outcome<()> {
             drop(cluster);
             cluster = Cluster::start(Some(size))?;
             cluster.report()?;
+            // The first snapshot after a start looks at the whole store.
+            println!(
+                "writes after a start {:.0} MiB/s",
+                mean(write_file(&cluster, written)?) / MIB
+            );
+            print_phase("after a start", &cluster.report()?);
             ("MiB/s", MIB, vec![first, mean(write_file(&cluster, written)?)])
         }
     };
@@ -158,13 +165,15 @@ impl Marks {
 struct Pages {
     offset: u64,
     size: u64,
+    file: Uuid,
 }
 
 impl Source for Pages {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let mut bytes = vec![1; CHUNK_BYTES.min((self.size - self.offset) as usize)];
         for page in bytes.chunks_mut(4096) {
-            page.iter_mut().zip(self.offset.to_le_bytes()).for_each(|(byte, new)| *byte = new);
+            let mark = self.offset.to_le_bytes().into_iter().chain(self.file.into_bytes());
+            page.iter_mut().zip(mark).for_each(|(byte, new)| *byte = new);
             self.offset += page.len() as u64;
         }
         Ok((!bytes.is_empty()).then(|| bytes.into()))
@@ -175,10 +184,11 @@ fn write_file(cluster: &Cluster, size: u64) -> Outcome<Vec<f64>> {
     let config = cluster.client_config();
     run(ClockKind::Real, async move {
         let client = jangada::actors::Connection::open(config).await?.client();
-        client.load_bytes("first", "").await?;
+        let name = client.new_uuid().to_string();
+        client.load_bytes(&format!("{name}.first"), "").await?;
         let mut marks = Marks::new(size);
-        let pages = Pages { offset: 0, size };
-        client.load("large", size, pages, false, |done| marks.record(done.min(size - 1))).await?;
+        let pages = Pages { offset: 0, size, file: client.new_uuid() };
+        client.load(&name, size, pages, false, |done| marks.record(done.min(size - 1))).await?;
         marks.record(size);
         Ok(marks.rates())
     })?
