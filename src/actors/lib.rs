@@ -81,6 +81,7 @@ pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,
 };
+pub use panic::{Panic, catch_panics};
 pub use sandbox::VirtualTime;
 pub use state_machine::recover_files;
 

@@ -1,26 +1,59 @@
 //! Keeps the messages of panics. The runtime catches a panic of an actor, and goes on without it.
 
 use std::cell::RefCell;
-use std::panic;
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 use jangada_invariants::panic_message;
 
 thread_local! {
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };
+    static CATCHER: RefCell<Option<Catcher>> = const { RefCell::new(None) };
+}
+
+/// A panic, as [`catch_panics`] has seen it.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Panic {
+    /// As `FILE:LINE:COLUMN`.
+    pub location: String,
+    pub message: String,
+}
+
+struct Catcher {
+    is_quiet: bool,
+    first: Option<Panic>,
 }
 
 /// Has the message of each panic kept for [`last_panic_message`]. The previous panic hook still
-/// runs.
+/// runs, unless [`catch_panics`] keeps it quiet.
 pub(crate) fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let previous = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             LAST.set(panic_message(info.payload()).unwrap_or_default().to_owned());
-            previous(info);
+            let is_quiet = CATCHER.with_borrow_mut(|catcher| {
+                let Some(Catcher { is_quiet, first }) = catcher else { return false };
+                let location = info.location().map(ToString::to_string).unwrap_or_default();
+                first.get_or_insert(Panic { location, message: last_panic_message() });
+                *is_quiet
+            });
+            if !is_quiet {
+                previous(info);
+            }
         }));
     });
+}
+
+/// Calls `run`. Returns its result, unless it has panicked itself, and the first panic on this
+/// thread meanwhile, whoever has caught it. If `is_quiet`, none is printed.
+#[doc(hidden)]
+pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, Option<Panic>) {
+    install_panic_hook();
+    let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
+    let done = panic::catch_unwind(AssertUnwindSafe(run)).ok();
+    (done, CATCHER.replace(outer).and_then(|catcher| catcher.first))
 }
 
 /// Returns the message of the last panic on this thread, if messages are kept.

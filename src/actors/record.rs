@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_files::FileStore;
 use jangada_invariants::{Fact, LockFact, Monitor, Property, Violation};
-use jangada_raft::{Index, Message, RequestVoteReply, RoleKind, ServerId, Time};
+use jangada_raft::{Entries, Index, Message, RequestVoteReply, RoleKind, ServerId, Time};
 
 use super::chronicle::Chronicle;
 use super::clock::Clock;
@@ -26,6 +26,7 @@ pub struct Recorder {
 
 type Watcher<T> = Box<dyn FnMut(&T)>;
 type CommandWatcher = Box<dyn FnMut(Index, &Bytes, &[u8], &FileStore)>;
+type EntryWatcher = Box<dyn FnMut(Index, &Entries)>;
 type FactWatcher = Box<dyn FnMut(Time, &Fact<'_>)>;
 
 struct Record {
@@ -36,6 +37,7 @@ struct Record {
     trace_watchers: Vec<Watcher<TraceEvent>>,
     fact_watcher: Option<FactWatcher>,
     command_watcher: Option<CommandWatcher>,
+    entry_watcher: Option<EntryWatcher>,
     /// Whether applied commands are recorded, and votes.
     commands: bool,
     /// The latest votes and refusals.
@@ -70,6 +72,7 @@ impl Recorder {
             trace_watchers: Vec::new(),
             fact_watcher: None,
             command_watcher: None,
+            entry_watcher: None,
             commands,
             votes: VecDeque::new(),
             violations: Vec::new(),
@@ -138,6 +141,22 @@ impl Recorder {
     pub(crate) fn report_command(&self, at: Index, command: &Bytes, answer: &[u8], to: &FileStore) {
         if let Some(watcher) = &mut self.record.borrow_mut().command_watcher {
             watcher(at, command, answer, to);
+        }
+    }
+
+    /// Calls `watcher` with the committed entries that any server hands to its state machine from
+    /// now on, and the index of the first, in place of an earlier one.
+    ///
+    /// # Panics
+    /// As [`watch`](Self::watch).
+    #[doc(hidden)]
+    pub fn watch_committed(&self, watcher: impl FnMut(Index, &Entries) + 'static) {
+        self.record.borrow_mut().entry_watcher = Some(Box::new(watcher));
+    }
+
+    pub(crate) fn report_committed(&self, first: Index, entries: &Entries) {
+        if let Some(watcher) = &mut self.record.borrow_mut().entry_watcher {
+            watcher(first, entries);
         }
     }
 

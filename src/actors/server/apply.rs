@@ -68,6 +68,7 @@ impl Server {
             let replies = self.pending.drain(..awaited).collect();
             unapplied = self.unapplied_bytes();
             let report = self.applying == window_end || unapplied >= APPLY_WINDOW_BYTES;
+            self.recorder.report_committed(first, &entries);
             self.machine.do_send(Apply { first, entries, replies, report });
             let limit = APPLY_WINDOW_BYTES as usize + MAX_COMMAND;
             self.report_usage("unapplied bytes", unapplied as usize, limit);
