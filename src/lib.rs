@@ -58,11 +58,13 @@
 //! | build a server yourself, also for your own state machine | [`Replica`](actors::Replica); `examples/own_servers.rs` |
 //! | read and write files in a cluster | [`client::Client`] over HTTP, [`Connection`](actors::Connection) over the servers' own protocol |
 //!
-//! **Runtime.** Servers and clients are actors and tasks of one thread, in an actix system:
-//! [`actors::run`] creates one, and so does [`client::run`]. In a program with `#[tokio::main]`,
-//! give them a thread of their own. Other threads reach a server through its
-//! [`ReplicaHandle`](actors::ReplicaHandle), and a [`Proposer`](actors::Proposer) works on any
-//! thread.
+//! **Runtime.** Clients work in any tokio runtime, such as that of `#[tokio::main]`, and a
+//! [`daemon::Server`] has threads of its own. The servers of a [`Sandbox`](actors::Sandbox) or a
+//! [`Replica`](actors::Replica) are actors of the thread that starts them, inside [`actors::run`] or
+//! a tokio `LocalSet`; other threads reach a replica through its
+//! [`ReplicaHandle`](actors::ReplicaHandle). A call that starts a runtime, such as `actors::run` or
+//! [`sim::run`], belongs outside any other, or in `spawn_blocking`. In the wrong place, each returns
+//! an error that says so.
 //!
 //! **Other crates** whose types are part of the API: `bytes` 1 and `uuid` 1. Only a
 //! [`Transport`](net::Transport) of your own needs more: `tokio` 1.

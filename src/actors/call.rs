@@ -21,9 +21,9 @@ pub(crate) struct Call {
 /// It can be used on any thread, and in any runtime. There is no timeout: a paused server does not
 /// answer. A command whose future is dropped may be applied all the same.
 ///
-/// The caller decides which server to ask, and how long to retry. On a thread with an actix system
-/// or a `LocalSet`, a [`StateMachineClient`](super::StateMachineClient) does that. Elsewhere, it
-/// takes a loop:
+/// The caller decides which server to ask, and how long to retry. A
+/// [`StateMachineClient`](super::StateMachineClient) does that, but stays on its thread. Without it,
+/// that takes a loop:
 ///
 /// ```
 /// use std::time::Duration;

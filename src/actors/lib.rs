@@ -16,7 +16,9 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]
 
+mod background;
 mod call;
+mod caller;
 mod chronicle;
 mod client;
 mod clock;
@@ -75,6 +77,8 @@ pub use traffic::Traffic;
 pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use background::Background;
+pub use caller::{check_outside_runtime, has_local_set, is_in_runtime};
 pub use chronicle::Chronicle;
 pub use client::{LockRequest, Renewal, Tenure};
 pub use order::{

@@ -25,6 +25,7 @@ pub use single_messages::InFlight;
 use single_messages::{Caught, Trap};
 
 use super::call::{Call, answer};
+use super::caller::try_quietly;
 use super::client::{BUSY_WITHIN, ClientTransport};
 use super::clock::Clock;
 use super::messages::{PeerAudit, PeerGone};
@@ -359,15 +360,18 @@ impl Network {
         let sent = inner.pipes.values().filter_map(Pipe::next_due);
         let Some(due) = sent.chain(arrival).min() else { return };
         if inner.armed.is_none_or(|armed| due < armed) {
-            inner.armed = Some(due);
             // The task must not keep the network alive.
             let (network, clock) = (Rc::downgrade(&self.0), inner.clock);
-            actix_rt::spawn(async move {
+            let deliver = async move {
                 clock.sleep_until(due).await;
                 if let Some(inner) = network.upgrade() {
                     Network(inner).deliver_due(due);
                 }
-            });
+            };
+            // A client may be used outside the `LocalSet` of its sandbox, which stands still then.
+            if try_quietly(|| actix_rt::spawn(deliver)).is_some() {
+                inner.armed = Some(due);
+            }
         }
     }
 

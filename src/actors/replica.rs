@@ -28,6 +28,7 @@ pub use disturb::DisturbError;
 
 use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
+use super::caller::has_local_set;
 use super::client::{Client, Requester, StateMachineClient, UploadWindow};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
@@ -145,16 +146,17 @@ pub struct ClusterView {
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Replica {
-    /// Starts a server. Call it inside [`run`](super::run).
+    /// Starts a server, as tasks of this thread: inside [`run`](super::run), another actix system,
+    /// or a `LocalSet`.
     ///
     /// # Errors
-    /// If the timings are inconsistent.
-    ///
-    /// # Panics
-    /// Outside an actix system or a `LocalSet`.
+    /// Anywhere else, or if the timings are inconsistent.
     pub fn start(options: ReplicaOptions) -> Result<Self, StartError> {
         let ReplicaOptions { id, seed, raft, .. } = options;
         raft.timing.check()?;
+        if !has_local_set() {
+            return Err(StartError::NoLocalSet);
+        }
         install_panic_hook();
         let (clock, timing, leases) = (Clock::start(), Cell::new(raft.timing), raft.leases);
         let recorder = Recorder::new(clock, false, None, None).with_metrics(options.metrics);
@@ -298,8 +300,8 @@ impl ReplicaHandle {
         self.0.server.do_send(Synced);
     }
 
-    /// Returns a client of the file store with its own session, for the calling thread, which must
-    /// run an actix system or a `LocalSet`. When that has ended, the client gets no answers.
+    /// Returns a client of the file store with its own session. It stays on the calling thread, and
+    /// works in any tokio runtime with timers.
     pub fn client(&self) -> Client {
         Client::new(self.requester())
     }

@@ -95,17 +95,22 @@ pub use api::{
     Holder, Member, MemberLevel, Membership, NewLimits, NewMember, Part, Priority, Progress,
     Renamed, Stat as FileDetails, Status, StoreLimits, Upload,
 };
-use jangada_actors::ClockKind;
+use jangada_actors::{Background, ClockKind, is_in_runtime};
 
 jangada_actors::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>);
 
-/// Runs a future that uses [`Client`]s to completion, on the current thread. Any other actix system
-/// works as well.
+/// Runs a future that uses [`Client`]s to completion, on the current thread, in an actix system of
+/// its own.
+///
+/// Within another runtime, such as that of `#[tokio::main]`, await the future instead. This function
+/// works there, but blocks that runtime's thread, and has no actix system.
 ///
 /// # Panics
-/// Inside another runtime, such as that of `#[tokio::main]`. Call it on a separate thread there.
-/// Also if the system refuses a runtime.
+/// If the system refuses a runtime.
 pub fn run<F: Future>(program: F) -> F::Output {
-    let done = jangada_actors::run(ClockKind::Real, program);
+    let done = match is_in_runtime() {
+        true => Background::get().map(|background| background.block_on(program)),
+        false => jangada_actors::run(ClockKind::Real, program),
+    };
     done.unwrap_or_else(|error| panic!("the system refuses a runtime: {error}"))
 }

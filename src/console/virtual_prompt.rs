@@ -107,6 +107,8 @@ fn run_with(
     options: SessionOptions,
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {
+    // Before the terminal is taken over.
+    jangada_actors::check_outside_runtime()?;
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(now));

@@ -30,6 +30,7 @@ mod monitoring;
 mod platforms;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod process;
+mod runtimes;
 mod s3;
 mod script;
 mod torture;

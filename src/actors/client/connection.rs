@@ -7,7 +7,9 @@ use std::sync::Arc;
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::ServerId;
 
-use super::{BUSY_WITHIN, Client, ClientTransport, Requester, StateMachineClient};
+use super::{
+    BUSY_WITHIN, Client, ClientTransport, PortableTransport, Requester, StateMachineClient,
+};
 use crate::call::{Call, Proposer};
 use crate::clock::Clock;
 use crate::pending_calls::PendingCalls;
@@ -32,32 +34,29 @@ struct RemoteTransport {
 /// ```no_run
 /// use std::collections::BTreeMap;
 ///
-/// use jangada_actors::{ClockKind, Connection, run};
+/// use jangada_actors::Connection;
 /// use jangada_net::{PeersConfig, Role, Security};
 /// use jangada_raft::ServerId;
 /// use uuid::Uuid;
 ///
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let cluster = Uuid::nil();
-/// run(ClockKind::Real, async {
-///     // With `Security::Tls` in its place, both ends prove who they are.
-///     let security = Security::Insecure;
-///     let mut config = PeersConfig::new(cluster, Role::Client("ada".to_owned()), security);
-///     config.peers = BTreeMap::from([
-///         (ServerId(1), "127.0.0.1:4001".to_owned()),
-///         (ServerId(2), "127.0.0.1:4002".to_owned()),
-///     ]);
-///     let client = Connection::open(config).await?.client();
+/// # async fn example(cluster: Uuid) -> Result<(), Box<dyn std::error::Error>> {
+/// // With `Security::Tls` in its place, both ends prove who they are.
+/// let security = Security::Insecure;
+/// let mut config = PeersConfig::new(cluster, Role::Client("ada".to_owned()), security);
+/// config.peers = BTreeMap::from([
+///     (ServerId(1), "127.0.0.1:4001".to_owned()),
+///     (ServerId(2), "127.0.0.1:4002".to_owned()),
+/// ]);
+/// let client = Connection::open(config).await?.client();
 ///
-///     client.load_bytes("notes.txt", "set sail").await?;
-///     // Both are on their way before either is answered, and each is made once.
-///     let (one, other) = tokio::join!(
-///         client.append_bytes("notes.txt", " today"),
-///         client.append_bytes("notes.txt", " at noon"),
-///     );
-///     (one?, other?);
-///     Ok(())
-/// })?
+/// client.load_bytes("notes.txt", "set sail").await?;
+/// // Both are on their way before either is answered, and each is made once.
+/// let (one, other) = tokio::join!(
+///     client.append_bytes("notes.txt", " today"),
+///     client.append_bytes("notes.txt", " at noon"),
+/// );
+/// (one?, other?);
+/// # Ok(())
 /// # }
 /// ```
 #[derive(Clone)]
@@ -70,9 +69,8 @@ pub struct Connection {
 
 impl Connection {
     /// Starts to connect as the configuration says: to which servers, in which role, and whether in
-    /// plain text. Every process needs another seed. Call this, and use its clients, inside
-    /// [`run`](crate::run), in another actix system, or in a `LocalSet` of a runtime with timers:
-    /// large contents are sent by tasks of the same thread.
+    /// plain text. Every process needs another seed. The connections are tasks of the current tokio
+    /// runtime, which can be of any kind.
     ///
     /// # Errors
     /// If the configuration asks to listen, and that fails.
@@ -139,6 +137,11 @@ impl ClientTransport for RemoteTransport {
 
     fn is_busy(&self, server: ServerId) -> bool {
         self.peers.is_sending(server, BUSY_WITHIN) || self.peers.is_receiving(server, BUSY_WITHIN)
+    }
+
+    fn portable(&self) -> Option<PortableTransport> {
+        let (peers, pending_calls) = (self.peers.clone(), self.pending_calls.clone());
+        Some(Box::new(|| Rc::new(Self { peers, pending_calls, up: Cell::new(None) })))
     }
 
     fn voters_up(&self) -> Option<(usize, usize)> {

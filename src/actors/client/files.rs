@@ -10,18 +10,19 @@ mod read;
 mod session;
 mod settings;
 mod staged;
+mod tasks;
 mod upload;
 mod write;
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::cell::{Cell, OnceCell};
 use std::io;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
-use jangada_raft::{Index, ServerId, Time};
+use jangada_raft::{Index, ServerId};
 use rand::Rng;
 use uuid::Uuid;
 
@@ -30,6 +31,8 @@ pub use guard::Lock;
 pub use holders::Holder;
 use session::Serials;
 pub use staged::Staged;
+use tasks::Twin;
+use upload::Abandoned;
 pub use write::Source;
 
 use super::{Attempts, NotDone, Outcome, Permit, RequestError, Requester};
@@ -55,6 +58,9 @@ use answer;
 /// [`set_timeout`](Self::set_timeout) says otherwise; an upload takes as long as the cluster goes
 /// on confirming its chunks. A change is made once all the same. If its future is dropped, it may
 /// have been made, or may still be.
+///
+/// It works in any tokio runtime with timers. Outside an actix system, a thread that all clients of
+/// the process share renews its locks, and discards the uploads that it has given up.
 ///
 /// Keep a client, and clone it: each new one opens a session, and the cluster forgets all but the
 /// 4,096 that were used last. A change in a forgotten session is refused once, with
@@ -85,13 +91,18 @@ pub struct Client {
 /// What the clones of a client share.
 struct Shared {
     requester: Requester,
-    /// The session, once it is open (Raft thesis, section 6.3).
-    session: tokio::sync::Mutex<Option<u64>>,
-    serials: RefCell<Serials>,
-    /// Uploads that nobody will use but that may be in the cluster, and since when that is known.
-    abandoned: RefCell<VecDeque<(Time, Uuid)>>,
-    /// Whether a task is discarding them.
-    discarding: Cell<bool>,
+    session: Arc<Session>,
+    /// Works for it in the background, where its own thread cannot.
+    twin: OnceCell<Twin>,
+}
+
+/// What a client shares with its twin, too.
+#[derive(Default)]
+struct Session {
+    /// Its id, once it is open (Raft thesis, section 6.3).
+    id: tokio::sync::Mutex<Option<u64>>,
+    serials: Mutex<Serials>,
+    abandoned: Mutex<Abandoned>,
 }
 
 /// The answer to a command or a query, and the index that it belongs to.
@@ -139,17 +150,20 @@ pub enum ClientError {
         /// The file.
         name: String,
     },
+    /// No thread can renew the lock, so it was not kept.
+    #[error("cannot renew the lock in the background: {0}")]
+    NotRenewable(io::Error),
+}
+
+impl Shared {
+    fn new(requester: Requester, session: Arc<Session>) -> Rc<Self> {
+        Rc::new(Self { requester, session, twin: OnceCell::new() })
+    }
 }
 
 impl Client {
     pub(crate) fn new(requester: Requester) -> Self {
-        Self::from_shared(Rc::new(Shared {
-            requester,
-            session: tokio::sync::Mutex::new(None),
-            serials: RefCell::default(),
-            abandoned: RefCell::default(),
-            discarding: Cell::new(false),
-        }))
+        Self::from_shared(Shared::new(requester, Arc::default()))
     }
 
     fn from_shared(shared: Rc<Shared>) -> Self {

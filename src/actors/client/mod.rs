@@ -27,6 +27,8 @@ pub use files::{Client, ClientError, ClientResponse, Holder, Lock, LockRequest, 
 pub use state_machine::StateMachineClient;
 pub use tenure::{Loss, Renewal, Tenure};
 pub(crate) use transport::ClientTransport;
+#[cfg(feature = "tcp")]
+pub(crate) use transport::PortableTransport;
 use upload_window::Permit;
 pub(crate) use upload_window::UploadWindow;
 

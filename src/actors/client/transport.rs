@@ -1,10 +1,15 @@
 //! How a client reaches the servers.
 
+use std::rc::Rc;
+
 use jangada_raft::ServerId;
 use tokio::sync::watch;
 
 use super::UploadWindow;
 use crate::call::Call;
+
+/// Builds a transport on the thread that will use it.
+pub(crate) type PortableTransport = Box<dyn FnOnce() -> Rc<dyn ClientTransport> + Send>;
 
 /// Sends calls to the servers of one cluster.
 pub(crate) trait ClientTransport {
@@ -32,6 +37,11 @@ pub(crate) trait ClientTransport {
 
     /// Whether data that a call to this server may be waiting behind is moving.
     fn is_busy(&self, server: ServerId) -> bool;
+
+    /// Returns a way to the same servers for another thread, if there is one.
+    fn portable(&self) -> Option<PortableTransport> {
+        None
+    }
 
     /// Returns the server to ask first.
     fn default_server(&self) -> ServerId {

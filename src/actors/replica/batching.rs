@@ -3,6 +3,8 @@
 //! Waking another thread costs more than everything else about a small call. So what clients
 //! request in one turn of their thread's event loop is queued together: the server is woken once,
 //! and logs it as one batch. The answers come back to one task on the thread, which hands them out.
+//!
+//! That takes an actor system. Without one, each call and each answer goes by itself.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,14 +16,16 @@ use tokio::sync::watch;
 
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};
-use crate::client::{BUSY_WITHIN, ClientTransport, UploadWindow};
+use crate::caller::{has_actor_system, has_local_set};
+use crate::client::{BUSY_WITHIN, ClientTransport, PortableTransport, UploadWindow};
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
     leader: watch::Receiver<Option<ServerId>>,
     /// Calls that were made in this turn.
     queued: Rc<RefCell<Vec<Call>>>,
-    /// Takes answers back to this thread: no more than there are calls that a server holds.
+    /// Takes answers back to this thread: no more than there are calls that a server holds. It is
+    /// closed if there is no actor system, or no longer.
     replies: UnboundedSender<(ReplySender, Result<Response, CallError>)>,
 }
 
@@ -32,7 +36,7 @@ impl BatchingTransport {
     /// Call it on the thread whose clients will use it.
     pub(super) fn new(handle: ReplicaHandle) -> Self {
         let (replies, mut answers) = mpsc::unbounded_channel();
-        actix_rt::spawn(async move {
+        let hand_out = async move {
             let mut batch: Vec<(ReplySender, _)> = Vec::new();
             while answers.recv_many(&mut batch, MAX_ANSWERS_PER_TURN).await > 0 {
                 for (waiting, answer) in batch.drain(..) {
@@ -40,7 +44,10 @@ impl BatchingTransport {
                     let _ = waiting.send(answer);
                 }
             }
-        });
+        };
+        if has_actor_system() && has_local_set() {
+            actix_rt::spawn(hand_out);
+        }
         Self { leader: handle.0.leader.subscribe(), handle, queued: Rc::default(), replies }
     }
 
@@ -57,11 +64,13 @@ impl BatchingTransport {
 
 impl ClientTransport for BatchingTransport {
     fn call(&self, to: ServerId, mut call: Call) {
-        if let Reply::SameThread(waiting) = call.reply {
+        let batches = !self.replies.is_closed();
+        if batches && let Reply::SameThread(waiting) = call.reply {
             call.reply = Reply::OtherThread(waiting, self.replies.clone());
         }
         match to == self.handle.0.id {
-            true => self.enqueue(call),
+            true if batches => self.enqueue(call),
+            true => self.handle.0.call_queue.push([call]),
             false => self.handle.send(to, call),
         }
     }
@@ -83,6 +92,11 @@ impl ClientTransport for BatchingTransport {
         self.handle.0.transport.get().is_some_and(|link| {
             link.is_sending(server, BUSY_WITHIN) || link.is_receiving(server, BUSY_WITHIN)
         })
+    }
+
+    fn portable(&self) -> Option<PortableTransport> {
+        let handle = self.handle.clone();
+        Some(Box::new(|| Rc::new(Self::new(handle))))
     }
 
     fn default_server(&self) -> ServerId {

@@ -19,6 +19,7 @@ pub use runtime::{ClockKind, run};
 pub use virtual_time::VirtualTime;
 
 use super::call::Proposer;
+use super::caller::has_local_set;
 use super::client::{Client, Requester, StateMachineClient};
 use super::clock::Clock;
 use super::messages::{End, Peek};
@@ -50,17 +51,19 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Starts the servers. Call it inside [`run`].
+    /// Starts the servers, as tasks of this thread: inside [`run`], another actix system, or a
+    /// `LocalSet`.
     ///
     /// # Errors
-    /// If there are to be no servers, or too many, or if the timings are inconsistent.
-    ///
-    /// # Panics
-    /// Outside an actix system or a `LocalSet`.
+    /// Anywhere else; if there are to be no servers, or too many; or if the timings are
+    /// inconsistent.
     pub fn start(mut options: SandboxOptions) -> Result<Self, StartError> {
         options.raft.timing.check()?;
         if !(1..=MAX_MEMBERS as u64).contains(&options.servers) {
             return Err(StartError::Servers(options.servers));
+        }
+        if !has_local_set() {
+            return Err(StartError::NoLocalSet);
         }
         let clock = Clock::start();
         let servers = (1..=options.servers).map(ServerId);

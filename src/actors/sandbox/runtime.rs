@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::virtual_time::{VirtualTime, with_bug};
+use crate::caller::check_outside_runtime;
 
 /// The clock that drives a sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,14 +21,13 @@ pub enum ClockKind {
 /// Runs `main` to completion on this thread, in an actor system of its own.
 ///
 /// # Errors
-/// If the runtime cannot be created.
-///
-/// # Panics
-/// Inside another runtime, such as that of `#[tokio::main]`: use a thread of its own there.
+/// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it in
+/// `spawn_blocking` there, or on a thread of its own.
 pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
     if kind == ClockKind::Virtual {
         return Ok(VirtualTime::start()?.block_on(main));
     }
+    check_outside_runtime()?;
     let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
     let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
     let done = with_bug(&Cell::new(None), || system.block_on(main));

@@ -10,6 +10,8 @@ use actix_rt::SystemRunner;
 use jangada_museum::{Bug, replace_bug_of_run};
 use jangada_net::lock;
 
+use crate::caller::check_outside_runtime;
+
 /// An actor system whose virtual time passes only inside [`block_on`](Self::block_on), and stands
 /// still between two calls. Dividing a run into several calls does not change it: tokio polls the
 /// future of `block_on` before the tasks that are ready, so the tasks run in the same order whether
@@ -54,8 +56,9 @@ impl VirtualTime {
     /// Starts a system at time zero.
     ///
     /// # Errors
-    /// If the runtime cannot be created.
+    /// If the runtime cannot be created, as within another.
     pub fn start() -> io::Result<Self> {
+        check_outside_runtime()?;
         let idle = Arc::<Mutex<IdleState>>::default();
         let hook = idle.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -80,6 +83,11 @@ impl VirtualTime {
         let done = with_bug(&self.bug, || self.system.block_on(main));
         DRIVEN.set(None);
         done
+    }
+
+    /// Whether this thread is inside [`block_on`](Self::block_on).
+    pub(crate) fn is_driven() -> bool {
+        DRIVEN.with_borrow(Option::is_some)
     }
 
     /// Waits until nothing is left to do at the current time. Looking at the actors then, with

@@ -127,6 +127,8 @@ impl Connections {
 
     /// Requests the status of these servers concurrently. Returns those that answered.
     pub(super) async fn refresh(&self, ids: &[ServerId]) -> Vec<ServerId> {
+        // The caller may have none.
+        let tasks = tokio::task::LocalSet::new();
         let requests: Vec<_> = {
             let servers = self.servers.borrow();
             let clients = ids.iter().filter_map(|id| Some((*id, servers.get(id)?.client.clone())));
@@ -134,11 +136,11 @@ impl Connections {
                 let all = tokio::time::timeout(STATUS_TIMEOUT, client.statuses()).await.ok()?;
                 all.into_iter().next()?.1.ok()
             };
-            clients.map(|(id, client)| (id, actix_rt::spawn(fetch(client)))).collect()
+            clients.map(|(id, client)| (id, tasks.spawn_local(fetch(client)))).collect()
         };
         let mut answered = Vec::new();
         for (id, request) in requests {
-            let Ok(Some(status)) = request.await else { continue };
+            let Ok(Some(status)) = tasks.run_until(request).await else { continue };
             if let Some(known) = self.servers.borrow_mut().get_mut(&id) {
                 known.status = Some(status);
                 answered.push(id);

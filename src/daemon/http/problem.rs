@@ -312,7 +312,7 @@ impl Problem {
             },
             ClientError::Unknown => Code::OutcomeUnknown,
             ClientError::Source(_) => Code::Incomplete,
-            ClientError::Sink(_) => Code::Internal,
+            ClientError::Sink(_) | ClientError::NotRenewable(_) => Code::Internal,
             ClientError::SizeChanged { .. } => Code::BadBody,
             ClientError::Damaged { .. } => Code::Damaged,
             _ => unreachable!("invariant: the lint finds a variant that is not listed"),

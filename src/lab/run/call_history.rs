@@ -389,6 +389,7 @@ pub(super) fn outcome_of(error: &ClientError) -> Outcome {
         | ClientError::NotDone(_)
         | ClientError::Source(_)
         | ClientError::Sink(_)
+        | ClientError::NotRenewable(_)
         | ClientError::SizeChanged { .. } => Outcome::NotDone,
         _ => unreachable!("invariant: the lint finds a variant that is not listed"),
     }

@@ -138,6 +138,7 @@ impl<C: Cluster> Runner<C> {
 impl Caller {
     /// Starts a claim, and waits until it has the lock, is a candidate for it, or is refused.
     pub(super) async fn take(&self, take: &Take) -> Result<String, Failure> {
+        super::jobs::check_local_set()?;
         let claim = &take.claim;
         self.holders.borrow().check_new(claim)?;
         // The file comes and goes without a call of the history.

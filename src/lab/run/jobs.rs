@@ -15,6 +15,12 @@ const MAX_RUNNING: usize = 64;
 /// The most failures that are kept until someone waits for the jobs; further ones are only counted.
 const MAX_FAILURES: usize = 10;
 
+/// Checks that this thread can run commands in the background.
+pub(super) fn check_local_set() -> Result<(), Failure> {
+    let advice = "only a runner inside `actors::run` or a `LocalSet` can work in the background";
+    if jangada_actors::has_local_set() { Ok(()) } else { Err(Failure::Other(advice.to_owned())) }
+}
+
 /// The commands and clients in the background.
 #[derive(Default)]
 pub(super) struct Jobs {
@@ -82,6 +88,7 @@ impl Jobs {
 
     /// Reserves the number of the next job, which must then be started.
     pub(super) fn register(&mut self) -> Result<u64, Failure> {
+        check_local_set()?;
         if self.state.borrow().running == MAX_RUNNING {
             let message = format!(
                 "{MAX_RUNNING} commands and clients run in the background already, which is the \

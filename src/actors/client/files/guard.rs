@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{Client, ClientError, LockRequest};
 use crate::client::{Attempts, Loss, Renewal, Tenure};
 
-/// A lock that is held, an election that is won, or a presence that is announced. A task of this
-/// thread renews it. If it is dropped, the task releases it.
+/// A lock that is held, an election that is won, or a presence that is announced. A task renews
+/// it in the background. If it is dropped, the task releases it.
 ///
 /// A process can be paused between any check and the next instruction. So only a change that is
 /// [fenced](Client::if_lock) with the [token](Self::token) is certain to be made under the lock.
@@ -82,8 +82,7 @@ impl Client {
         let (stop, stopped) = oneshot::channel();
         // The conditions under which the lock was taken do not apply to its release.
         let client = Self { attempts: self.attempts, ..Self::from_shared(self.shared.clone()) };
-        let keeper = client.clone();
-        actix_rt::spawn(async move {
+        let spawned = self.spawn(move |keeper| async move {
             let keeping = async {
                 let confirmed = |tenure| tell.send_modify(|it| it.0 = tenure);
                 let loss = keeper.keep(token, tenure, confirmed).await;
@@ -100,6 +99,10 @@ impl Client {
                 drop(keeper.release(token).await);
             }
         });
+        if let Err(error) = spawned {
+            drop(client.release(token).await);
+            return Err(ClientError::NotRenewable(error));
+        }
         Ok(Lock { name: request.name.to_owned(), token, client, standing, stop })
     }
 

@@ -1,12 +1,12 @@
 //! Sessions and serial numbers, by which a change is made once however often it is sent (Raft
 //! thesis, section 6.3).
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Mutex;
 
 use jangada_files::{Answer, Command, IdempotencyKey};
-use jangada_net::Request;
+use jangada_net::{Request, lock};
 use tokio::sync::MutexGuard;
 
 use super::{Client, ClientError, ClientResponse, decode};
@@ -22,7 +22,7 @@ pub(super) struct Serials {
 
 /// The serial number of a request, until it is answered or given up.
 struct Serial<'a> {
-    serials: &'a RefCell<Serials>,
+    serials: &'a Mutex<Serials>,
     number: u64,
     /// No answer is awaited below this number.
     acknowledged: u64,
@@ -50,7 +50,7 @@ impl Client {
             }
             _ => None,
         };
-        let serial = Serial::begin(&self.shared.serials);
+        let serial = Serial::begin(&self.shared.session.serials);
         let Serial { number, acknowledged, .. } = serial;
         let request = jangada_files::Request { session, serial: number, acknowledged, command };
         let payload = match key {
@@ -69,7 +69,7 @@ impl Client {
         let expired = matches!(refusal, jangada_files::Refusal::SessionExpired { .. });
         if expired {
             // The next command opens a new one.
-            self.shared.session.lock().await.take_if(|open| *open == session);
+            self.shared.session.id.lock().await.take_if(|open| *open == session);
         }
         // The lost attempt may have been applied before the session expired, or may still be when
         // the session has space for its answer.
@@ -83,14 +83,14 @@ impl Client {
     /// As [`ClientError`] says.
     #[doc(hidden)]
     pub async fn session(&self) -> Result<u64, ClientError> {
-        if let Ok(session) = self.shared.session.try_lock() {
+        if let Ok(session) = self.shared.session.id.try_lock() {
             return self.open_session(session).await;
         }
         // Another request is opening the session. If that fails, this one has to, all within its
         // timeout. However impatient it is, it waits as long as for a server.
         let timeout =
             self.shared.requester.timeout.get().min(self.attempts.patience.max(ATTEMPT_TIMEOUT));
-        let opening = async { self.open_session(self.shared.session.lock().await).await };
+        let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
         opened.unwrap_or(Err(ClientError::NotDone(NotDone::Timeout(timeout))))
     }
@@ -138,7 +138,7 @@ impl Client {
     /// under way, or one for long. Every clone counts, because it may be about to send one.
     #[doc(hidden)]
     pub fn is_session_nearly_full(&self) -> bool {
-        let Serials { last, open } = &*self.shared.serials.borrow();
+        let Serials { last, open } = &*lock(&self.shared.session.serials);
         Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
             || open.front().is_some_and(|first| last - first >= MAX_OPEN_REQUESTS)
     }
@@ -146,8 +146,8 @@ impl Client {
 
 impl<'a> Serial<'a> {
     /// Assigns the next number.
-    fn begin(serials: &'a RefCell<Serials>) -> Self {
-        let Serials { last, open } = &mut *serials.borrow_mut();
+    fn begin(serials: &'a Mutex<Serials>) -> Self {
+        let Serials { last, open } = &mut *lock(serials);
         *last += 1;
         open.push_back(*last);
         let acknowledged = open.front().copied().unwrap_or(*last);
@@ -157,7 +157,7 @@ impl<'a> Serial<'a> {
 
 impl Drop for Serial<'_> {
     fn drop(&mut self) {
-        let open = &mut self.serials.borrow_mut().open;
+        let open = &mut lock(self.serials).open;
         if let Ok(place) = open.binary_search(&self.number) {
             open.remove(place);
         }

@@ -2,18 +2,29 @@
 
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::future::pending;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::Command;
-use jangada_raft::Refusal;
-use tokio::task::JoinHandle;
+use jangada_net::lock;
+use jangada_raft::{Refusal, Time};
+use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
 use super::write::Source;
 use super::{Client, ClientError, ClientResponse, Shared};
 use crate::client::NotDone;
+
+/// Uploads that nobody will use, but that may be in the cluster.
+#[derive(Default)]
+pub(super) struct Abandoned {
+    /// Each with the time since when that is known.
+    uploads: VecDeque<(Time, Uuid)>,
+    /// Whether a task is discarding them.
+    has_task: bool,
+}
 
 /// Abandons an upload if the future that makes it is dropped.
 struct UploadGuard<'a> {
@@ -58,6 +69,8 @@ impl Client {
         let mut reached = false;
         let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
         let lost = Rc::<Cell<_>>::default();
+        // Where the thread has no place for the tasks of the chunks, this future runs them.
+        let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
         let staging = async {
             let (mut offset, mut staged) = (0, 0);
             let (mut at_hand, mut ended) = (Bytes::new(), false);
@@ -90,16 +103,21 @@ impl Client {
                     let command = command(upload, offset);
                     let chunk = at_hand.split_to(length);
                     offset += length as u64;
-                    under_way.push_back(actix_rt::spawn(async move {
+                    let send = async move {
                         client.request(command, chunk, None).await.map(|_| length as u64)
-                    }));
+                    };
+                    under_way.push_back(match &own_tasks {
+                        Some(tasks) => tasks.spawn_local(send),
+                        None => actix_rt::spawn(send),
+                    });
                 }
             }
         };
-        let outcome = staging.await;
+        let outcome = beside(own_tasks.as_ref(), staging).await;
         if outcome.is_err() {
             for chunk in under_way {
-                reached |= !matches!(joined(chunk).await, Err(ClientError::NotDone(_)));
+                let sent = beside(own_tasks.as_ref(), joined(chunk)).await;
+                reached |= !matches!(sent, Err(ClientError::NotDone(_)));
             }
         }
         // Whatever happened to the chunk, the change that needs the upload was not requested.
@@ -150,8 +168,9 @@ impl Client {
     /// Discards an upload while the caller goes on. After one command failed for lack of an answer,
     /// waiting for another would double the time until the caller learns of it.
     fn discard_in_background(&self, upload: Uuid) {
-        let client = self.clone();
-        actix_rt::spawn(async move { client.discard(upload).await });
+        if self.spawn(move |client| async move { client.discard(upload).await }).is_err() {
+            self.shared.abandon(upload);
+        }
     }
 
     /// Discards an upload after a while, because it takes space on every server.
@@ -163,43 +182,46 @@ impl Client {
     /// Makes sure that a task discards the abandoned uploads; one is enough for a client. When the
     /// client is gone, its session soon expires, with all its uploads.
     pub(super) fn ensure_discard_task(&self) {
-        let is_covered =
-            self.shared.abandoned.borrow().is_empty() || self.shared.discarding.replace(true);
-        if is_covered {
-            return;
+        let mut abandoned = lock(&self.shared.session.abandoned);
+        if !abandoned.uploads.is_empty() && !abandoned.has_task {
+            // If it cannot be started, the next request tries again.
+            let task = |client: Client| discard_abandoned(Rc::downgrade(&client.shared));
+            abandoned.has_task = self.spawn(task).is_ok();
         }
-        let (clock, shared) = (self.shared.requester.clock, Rc::downgrade(&self.shared));
-        actix_rt::spawn(async move {
-            loop {
-                let Some(client) = shared.upgrade().map(Self::from_shared) else { return };
-                let Some(first) = client.shared.abandoned.borrow().front().copied() else {
-                    client.shared.discarding.set(false);
-                    return;
-                };
-                let (since, upload) = first;
-                let waited = clock.now().since(since);
-                if waited < DISCARD_INTERVAL {
-                    drop(client);
-                    clock.sleep(DISCARD_INTERVAL - waited).await;
-                    continue;
-                }
-                let discarded = client.request(Command::Discard { upload }, [], None).await;
-                let abandoned = &mut *client.shared.abandoned.borrow_mut();
-                abandoned.retain(|it| *it != first);
-                if is_unresolved(&discarded) {
-                    abandoned.push_back((clock.now(), upload));
-                }
-            }
-        });
+    }
+}
+
+/// Discards each abandoned upload when its time has come, until none is left or the client is gone.
+async fn discard_abandoned(shared: Weak<Shared>) {
+    while let Some(client) = shared.upgrade().map(Client::from_shared) {
+        let clock = client.shared.requester.clock;
+        let first = {
+            let abandoned = &mut *lock(&client.shared.session.abandoned);
+            abandoned.has_task = !abandoned.uploads.is_empty();
+            abandoned.uploads.front().copied()
+        };
+        let Some(first @ (since, upload)) = first else { return };
+        let waited = clock.now().since(since);
+        if waited < DISCARD_INTERVAL {
+            drop(client);
+            clock.sleep(DISCARD_INTERVAL - waited).await;
+            continue;
+        }
+        let discarded = client.request(Command::Discard { upload }, [], None).await;
+        let uploads = &mut lock(&client.shared.session.abandoned).uploads;
+        uploads.retain(|it| *it != first);
+        if is_unresolved(&discarded) {
+            uploads.push_back((clock.now(), upload));
+        }
     }
 }
 
 impl Shared {
     /// Remembers an upload that nobody will use.
     pub(super) fn abandon(&self, upload: Uuid) {
-        let mut abandoned = self.abandoned.borrow_mut();
-        if abandoned.len() < MAX_ABANDONED {
-            abandoned.push_back((self.requester.clock.now(), upload));
+        let uploads = &mut lock(&self.session.abandoned).uploads;
+        if uploads.len() < MAX_ABANDONED {
+            uploads.push_back((self.requester.clock.now(), upload));
         }
     }
 }
@@ -217,6 +239,17 @@ impl Drop for UploadGuard<'_> {
         if let Some(upload) = self.upload {
             self.shared.abandon(upload);
         }
+    }
+}
+
+/// Runs these tasks while it waits for `main`. That stays outside their set, where the code of a
+/// [`Source`] could not use `block_in_place`.
+async fn beside<T>(tasks: Option<&LocalSet>, main: impl Future<Output = T>) -> T {
+    let Some(tasks) = tasks else { return main.await };
+    tokio::select! {
+        biased;
+        done = main => done,
+        never = tasks.run_until(pending()) => never,
     }
 }
 

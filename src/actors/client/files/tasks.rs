@@ -1,0 +1,76 @@
+//! Work that goes on after a call has returned: renewing locks, and discarding uploads.
+//!
+//! In an actor system, that is a task of the client's thread. Elsewhere there may be no place for a
+//! task that is not `Send`. There the client has a twin on the [`Background`] thread, with the same
+//! session, because only that can discard its uploads.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use super::{Client, Shared};
+use crate::background::Background;
+use crate::caller::{has_actor_system, has_local_set, has_own_clock};
+use crate::client::Requester;
+
+/// Takes work to a twin: one job for each lock or upload. The twin ends when this is dropped, and
+/// its work is done.
+pub(super) type Twin = UnboundedSender<Box<dyn FnOnce(&Rc<Shared>) + Send>>;
+
+impl Client {
+    /// Whether its tasks belong on this thread, and can run there.
+    pub(super) fn spawns_locally(&self) -> bool {
+        let is_bound = || self.shared.requester.transport.portable().is_none() || has_own_clock();
+        (has_actor_system() || is_bound()) && has_local_set()
+    }
+
+    /// Starts a task, and gives it a client with this session, but without conditions.
+    ///
+    /// # Errors
+    /// If no thread can run it.
+    pub(super) fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce(Client) -> F + Send + 'static,
+    ) -> io::Result<()> {
+        let (attempts, timeout) = (self.attempts, self.shared.requester.timeout.get());
+        let start = move |shared: &Rc<Shared>| {
+            shared.requester.timeout.set(timeout);
+            actix_rt::spawn(task(Self { attempts, ..Self::from_shared(Rc::clone(shared)) }));
+        };
+        // The page has no threads, and need not carry the code for them.
+        if cfg!(target_family = "wasm") || self.spawns_locally() {
+            start(&self.shared);
+            return Ok(());
+        }
+        let sent = self.shared.twin()?.send(Box::new(start));
+        sent.map_err(|_| io::Error::other("the background thread has ended"))
+    }
+}
+
+impl Shared {
+    fn twin(&self) -> io::Result<&Twin> {
+        if let Some(twin) = self.twin.get() {
+            return Ok(twin);
+        }
+        let Requester { transport, clock, rng, .. } = &self.requester;
+        let Some(transport) = transport.portable().filter(|_| !has_own_clock()) else {
+            return Err(io::Error::other("in a sandbox or in virtual time, it takes a `LocalSet`"));
+        };
+        let (clock, rng) = (*clock, ChaCha8Rng::from_rng(&mut *rng.borrow_mut()));
+        let session = Arc::clone(&self.session);
+        let (twin, mut jobs): (Twin, _) = unbounded_channel();
+        Background::get()?.call(move || {
+            let shared = Self::new(Requester::new(transport(), clock, rng), session);
+            actix_rt::spawn(async move {
+                while let Some(job) = jobs.recv().await {
+                    job(&shared);
+                }
+            });
+        });
+        Ok(self.twin.get_or_init(|| twin))
+    }
+}
