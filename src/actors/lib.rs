@@ -87,7 +87,7 @@ pub use order::{
 };
 pub use panic::{Panic, catch_panics};
 pub use sandbox::VirtualTime;
-pub use state_machine::recover_files;
+pub use state_machine::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine, recover_files};
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
 /// all that it shows.

@@ -17,6 +17,7 @@
 //! | [`End`] | sandbox | supervisor | a bug |
 //! | [`SnapshotRequest`] | server | state machine | a bug |
 //! | [`Applied`], [`SnapshotReply`], [`End`] | state machine | server | a bug |
+//! | `Report` | the thread of a machine on disk | state machine | a bug |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -136,6 +137,8 @@ pub(crate) enum SnapshotReply {
     /// A chunk of the state cannot be read any more. Nothing is applied or answered until the state
     /// has been restored.
     Lost(ChunkId),
+    /// A machine that keeps its state on disk has failed for this reason, whatever it was doing.
+    Failed(String),
 }
 
 /// Client calls wait in the queue.

@@ -9,6 +9,7 @@ mod batching;
 mod disturb;
 
 use std::cell::Cell;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -47,7 +48,7 @@ use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch,
 };
-use super::state_machine::StateMachineFactory;
+use super::state_machine::{MachineHome, StateMachineFactory};
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
@@ -212,6 +213,12 @@ impl Replica {
         self.running.shared.set_recorded_level(RecordedLevel(Box::new(recorded)));
     }
 
+    /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
+    /// it right after [`start`](Self::start), before awaiting anything.
+    pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
+        self.running.shared.set_machine_home(MachineHome::Directory(directory.as_ref().into()));
+    }
+
     /// Returns a handle for other threads.
     pub fn handle(&self) -> ReplicaHandle {
         self.handle.clone()
@@ -246,7 +253,11 @@ impl Replica {
     /// Ends the server when it no longer leads and its disk has synced everything, but after
     /// `timeout` at the latest. From then on, nothing of it uses its disk. Its connections end when
     /// they are [closed](jangada_net::Peers::close).
+    ///
+    /// A state machine on disk has what is left of the `timeout` for its last commit. If it blocks
+    /// for longer, its thread closes it later.
     pub async fn end(&self, timeout: Duration) {
+        let began = tokio::time::Instant::now();
         let in_order = async {
             // It may lead again since it stepped down: others hand over to the highest priority.
             self.step_down(timeout / 2).await;
@@ -268,6 +279,10 @@ impl Replica {
         }
         while address.connected() || machine.connected() {
             tokio::task::yield_now().await;
+        }
+        let home = self.running.shared.machine_home();
+        while home.is_some_and(MachineHome::is_in_use) && began.elapsed() < timeout {
+            self.clock.sleep(POLL_INTERVAL).await;
         }
     }
 }

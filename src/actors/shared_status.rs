@@ -9,6 +9,7 @@ use jangada_files::FeatureLevel;
 use jangada_raft::{Index, RoleKind, Term};
 
 use super::level::RecordedLevel;
+use super::state_machine::MachineHome;
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.
@@ -18,6 +19,7 @@ pub(crate) struct SharedStatus(Rc<StatusCells>);
 #[derive(Debug, Default)]
 struct StatusCells {
     ended: Cell<bool>,
+    diverged: Cell<bool>,
     paused: Cell<bool>,
     timer_held: Cell<bool>,
     role: Cell<Option<(RoleKind, Term)>>,
@@ -26,6 +28,7 @@ struct StatusCells {
     removals: Cell<Removals>,
     recorded_level: OnceCell<RecordedLevel>,
     applied_level: Cell<FeatureLevel>,
+    machine_home: OnceCell<MachineHome>,
 }
 
 /// How much was removed from the state.
@@ -64,6 +67,25 @@ impl SharedStatus {
     /// Marks the server as ended.
     pub(super) fn end(&self) {
         self.0.ended.set(true);
+    }
+
+    /// Whether the server has ended because its state differs from that of a majority.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.0.diverged.get()
+    }
+
+    pub(crate) fn set_diverged(&self) {
+        self.0.diverged.set(true);
+    }
+
+    /// Where the state machine keeps its state, if it keeps it on disk.
+    pub(crate) fn machine_home(&self) -> Option<&MachineHome> {
+        self.0.machine_home.get()
+    }
+
+    /// Only the first home counts.
+    pub(super) fn set_machine_home(&self, home: MachineHome) {
+        self.0.machine_home.get_or_init(|| home);
     }
 
     /// The feature level on its disk, if it is a file server that keeps one there.

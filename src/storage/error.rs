@@ -91,6 +91,9 @@ pub enum StorageError {
          fails again, replace it by a new server with a new number"
     )]
     Diverged(Index),
+    /// A state machine that keeps its state on disk cannot read or write it.
+    #[error("its state machine has failed: {0}")]
+    Machine(String),
     /// The log belongs to another server.
     #[error("{file} belongs to {found}, but this is {expected}: the server has the wrong disk")]
     IdentityMismatch {

@@ -129,6 +129,7 @@ impl Server {
     fn diverged(&mut self, index: Index) {
         if self.failure.is_none() {
             self.recorder.record(EventKind::Diverged { server: self.id, index });
+            self.shared.set_diverged();
             self.failure = Some(StorageError::Diverged(index));
         }
     }

@@ -91,6 +91,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         launch.machine,
         &*storage,
         Owner {
+            cluster: launch.cluster,
             applied: ctx.address().recipient(),
             snapshots: ctx.address().recipient(),
             end: ctx.address().recipient(),

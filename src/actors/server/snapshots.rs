@@ -337,6 +337,7 @@ impl Server {
                 }
             }
             SnapshotReply::Invalid(reason) => self.failure = Some(StorageError::Snapshot(reason)),
+            SnapshotReply::Failed(reason) => self.failure = Some(StorageError::Machine(reason)),
             SnapshotReply::Lost(chunk) => self.repair_state(chunk),
         }
     }

@@ -2,6 +2,7 @@
 //! with its server.
 
 mod apply;
+mod disk;
 mod locks;
 mod multiparts;
 mod queries;
@@ -20,6 +21,7 @@ use jangada_raft::{ChunkId, Index, ServerId, Time};
 use jangada_storage::{ChunkReader, ChunkWalk, Storage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::chunk_reader::TrackingChunkReader;
 use super::{StateMachine, StateRestorer, StateSnapshot};
@@ -86,11 +88,13 @@ pub struct StateMachineActor {
     locks: locks::Locks,
     /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
     next_sweep: Time,
+    disk: disk::Disk,
     _panic_guard: PanicGuard,
 }
 
 /// The server of a state machine, as the recipient of each message that it is sent, and its clocks.
 pub(crate) struct Owner {
+    pub(crate) cluster: Uuid,
     pub(crate) applied: Recipient<Applied>,
     pub(crate) snapshots: Recipient<SnapshotReply>,
     pub(crate) end: Recipient<End>,
@@ -140,6 +144,7 @@ impl StateMachineActor {
         }
         Self {
             id,
+            disk: disk::Disk::new(machine.opener(), server.cluster),
             machine,
             server,
             shared,
@@ -208,17 +213,29 @@ impl StateMachineActor {
 impl Drop for StateMachineActor {
     fn drop(&mut self) {
         self.server.end.do_send(End);
+        if self.is_on_disk() {
+            self.close_machine();
+        }
     }
 }
 
 impl Actor for StateMachineActor {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        if self.is_on_disk() && !self.shared.has_ended() {
+            self.open_machine(ctx);
+        }
+    }
 }
 
 impl Handler<Inspect> for StateMachineActor {
     type Result = MessageResult<Inspect>;
 
     fn handle(&mut self, _: Inspect, _: &mut Context<Self>) -> Self::Result {
+        if self.is_on_disk() {
+            return MessageResult(self.inspect_disk());
+        }
         MessageResult(Inspection { applied: self.shared.applied(), digest: self.machine.digest() })
     }
 }
@@ -236,6 +253,9 @@ impl Handler<Wake> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
+        if self.is_on_disk() {
+            return self.work(ctx);
+        }
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
         self.tend_locks(ctx);

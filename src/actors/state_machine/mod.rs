@@ -3,12 +3,14 @@
 
 mod actor;
 mod chunk_reader;
+mod disk;
 mod file_store;
 mod lock_events;
 mod locks;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use jangada_files::FileStore;
@@ -17,6 +19,8 @@ use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
 
 pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
+pub use disk::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+pub(crate) use disk::{MachineHome, SandboxHome};
 pub use file_store::recover_files;
 
 /// The replicated state: a deterministic function of the commands applied to it. The same commands
@@ -189,6 +193,13 @@ pub trait StateMachine: 'static {
     /// Returns the file store, if this is one. Its server then expires its locks.
     #[doc(hidden)]
     fn file_store(&self) -> Option<&FileStore> {
+        None
+    }
+
+    /// Returns how to open the machine, if it keeps its state on disk. A server then uses this
+    /// value only for what needs no state, such as describing a command.
+    #[doc(hidden)]
+    fn opener(&self) -> Option<Arc<dyn MachineOpener>> {
         None
     }
 }

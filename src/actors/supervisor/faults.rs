@@ -105,6 +105,9 @@ impl Supervisor {
                 self.recorder.report(&Fact::DiskHarmed { server: id });
             }
             host.disk.inject_fault(fault, running.is_some()).map_err(|why| error(id, why))?;
+            if fault == DiskFault::Destroy {
+                host.machine.destroy();
+            }
             if let Some(server) = running {
                 server.address.do_send(Wake);
             }

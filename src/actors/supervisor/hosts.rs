@@ -1,5 +1,6 @@
 //! The life of a server: created, started from its disk, ended, and started again.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_invariants::Fact;
@@ -14,11 +15,14 @@ use crate::messages::End;
 use crate::order::{Order, OrderError, Servers};
 use crate::random::{RngStream, seeded_rng};
 use crate::server::{Launch, launch};
+use crate::state_machine::{MachineHome, SandboxHome};
 use crate::status::Condition;
 
 /// What outlives a server when it ends.
 pub(super) struct Host {
     pub(super) disk: ServerDisk,
+    /// The rest of the disk, if the state machine keeps its state there.
+    pub(super) machine: Rc<SandboxHome>,
     /// The server's clock, which may be wrong.
     pub(super) clock: LocalClock,
     /// How long the state machine takes to apply a batch; `None` while it is stalled.
@@ -42,6 +46,7 @@ impl Supervisor {
         let rng = seeded_rng(self.options.seed, &RngStream::Disk(id));
         let host = Host {
             disk: ServerDisk::new(self.options.disks, identity, kept.clone(), rng),
+            machine: Rc::default(),
             clock: LocalClock::new(),
             apply_delay: Some(Duration::ZERO),
             ended: Condition::Stopped,
@@ -117,6 +122,7 @@ impl Supervisor {
             black_box: None,
         });
         host.failure = None;
+        running.shared.set_machine_home(MachineHome::Sandbox(Rc::downgrade(&host.machine)));
         running.shared.set_timer_held(self.staging.borrow().held_timers.contains(&id));
         self.network.attach(id, running);
     }
@@ -150,6 +156,7 @@ impl Supervisor {
         let orderly = condition == Condition::Stopped;
         if let Some(host) = self.hosts.get_mut(&id) {
             host.disk.server_stopped(orderly, self.clock.now());
+            host.machine.close(orderly);
             host.ended = condition;
         }
         self.recorder.report(&Fact::Ended { server: id });
@@ -173,6 +180,10 @@ impl Supervisor {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             let formatted = host.disk.reformat(self.cluster, false);
             formatted.map_err(|_| OrderError::NotLost(id))?;
+            // In the same cluster, only the log is replaced, and the machine is ahead of it.
+            if self.network.cluster(id) != self.cluster {
+                host.machine.destroy();
+            }
             self.network.set_cluster(id, self.cluster);
             self.start_or_fail(id);
         }
@@ -187,6 +198,8 @@ impl Supervisor {
             SalvageError::Running => OrderError::MustBeDown(id),
             why => OrderError::Unsalvaged(id, why.to_string()),
         })?;
+        // A salvaged directory is a new one, and has only the log.
+        host.machine.destroy();
         self.cluster = cluster;
         self.network.found_cluster(id, cluster);
         self.recorder.report(&Fact::Salvaged { server: id });

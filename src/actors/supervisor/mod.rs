@@ -224,7 +224,8 @@ impl Supervisor {
 
     fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
         for server in self.resolve_awake(servers)? {
-            if restorable_snapshot(&*(self.options.machine)(), None).is_none() {
+            let machine = (self.options.machine)();
+            if machine.opener().is_none() && restorable_snapshot(&*machine, None).is_none() {
                 return Err(OrderError::NoSnapshots);
             }
             server.address.do_send(TakeSnapshot);

@@ -17,7 +17,7 @@ use crate::messages::{Applied, Apply};
 use crate::state_machine::lock_events::lock_events;
 
 /// The monitor is given the digest of the state each time this many entries were applied.
-const DIGEST_EVERY: u64 = 128;
+pub(super) const DIGEST_EVERY: u64 = 128;
 /// Commands are quick if they take no longer than this on average. Looking at the clock would be a
 /// good part of their time.
 const QUICK_COMMAND: Duration = Duration::from_micros(10);
@@ -43,6 +43,9 @@ impl StateMachineActor {
 
     /// Applies the batches in the queue, each after the configured delay.
     pub(super) fn apply_queued(&mut self, ctx: &mut Context<Self>) {
+        if self.is_on_disk() {
+            return self.work(ctx);
+        }
         while !self.busy
             && !self.queue.is_empty()
             && let Some(apply_delay) = self.current_apply_delay()
@@ -193,13 +196,18 @@ impl StateMachineActor {
         let description = (record_event && !is_routine).then(|| self.machine.describe(command));
         let answer = self.machine.apply(index, command);
         // A failed read is not a refusal: the command will be applied again.
-        if let Some(mut command) = description.filter(|_| self.lost.get().is_none()) {
-            if self.machine.is_refusal(&answer) {
-                command.push_str(", refused");
-            }
-            self.recorder.record(EventKind::Applied { server: self.id, index, command });
+        if let Some(command) = description.filter(|_| self.lost.get().is_none()) {
+            self.record_command(index, command, &answer);
         }
         answer
+    }
+
+    /// Records the event of a command that has this description.
+    pub(super) fn record_command(&self, index: Index, mut command: String, answer: &Bytes) {
+        if self.machine.is_refusal(answer) {
+            command.push_str(", refused");
+        }
+        self.recorder.record(EventKind::Applied { server: self.id, index, command });
     }
 
     pub(super) fn report_size(&self) {

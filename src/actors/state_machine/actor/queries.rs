@@ -13,7 +13,7 @@ use crate::messages::{Peek, Query, WouldRemove};
 
 /// The largest answer to a query. It must fit into a frame to another process: a client would
 /// repeat a query whose answer is lost, at one server after the other.
-const MAX_ANSWER: usize = 6 << 20;
+pub(super) const MAX_ANSWER: usize = 6 << 20;
 /// Most queries that wait.
 const MAX_WAITING: usize = 1 << 16;
 
@@ -27,13 +27,17 @@ impl Handler<Query> for StateMachineActor {
             applied = true;
         }
         let blocked = self.restoring.is_some() || self.queries_paused || self.shared.is_paused();
-        if applied && !blocked {
+        if applied && !blocked && !self.is_on_disk() {
             self.answer_query(query, ctx);
             self.report_lost_chunk();
         } else if self.waiting.len() < MAX_WAITING {
+            let index = query.index;
             self.waiting.push(query);
             let what = "queries that wait for the state";
             self.recorder.report_usage(self.id, what, self.waiting.len(), MAX_WAITING);
+            if self.is_on_disk() {
+                self.work_on_query(index, ctx);
+            }
         } else {
             answer(query.reply, Err(CallError::Refused(Refusal::Busy)));
         }
@@ -44,6 +48,9 @@ impl Handler<Peek> for StateMachineActor {
     type Result = MessageResult<Peek>;
 
     fn handle(&mut self, Peek(query): Peek, _: &mut Context<Self>) -> Self::Result {
+        if self.is_on_disk() {
+            return MessageResult(self.peek_disk(&query));
+        }
         MessageResult((self.shared.applied(), self.machine.query(&query)))
     }
 }

@@ -27,6 +27,9 @@ impl Handler<SnapshotRequest> for StateMachineActor {
         if self.shared.has_ended() {
             return;
         }
+        if self.is_on_disk() {
+            return self.on_disk_request(message, ctx);
+        }
         match message {
             SnapshotRequest::Take(_) if self.restoring.is_some() => {}
             SnapshotRequest::Take(now) => {

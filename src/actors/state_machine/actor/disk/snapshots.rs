@@ -1,0 +1,160 @@
+//! Exports a machine on disk for a snapshot, and imports one into it, with one chunk in flight.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actix::prelude::Context;
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Index};
+
+use super::StateMachineActor;
+use crate::messages::{SnapshotReply, SnapshotRequest};
+use crate::state_machine::disk::Job;
+
+/// What the server has requested, and the worker has not done yet.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// A snapshot is to begin once this entry is applied.
+    take_after: Option<Index>,
+    wants_chunk: bool,
+    restore: Option<Restore>,
+}
+
+/// How far the snapshot that ends with an entry is restored.
+enum Restore {
+    /// The server is going to name one.
+    Awaited,
+    Requested(Index, Arc<[ChunkId]>),
+    Importing {
+        index: Index,
+        chunks: Arc<[ChunkId]>,
+        /// The place of the chunk that was requested, and the job once it has come.
+        next: usize,
+        job: Option<Job>,
+    },
+    Finishing,
+}
+
+impl Snapshots {
+    pub(super) fn is_restoring(&self) -> bool {
+        self.restore.is_some()
+    }
+}
+
+impl StateMachineActor {
+    pub(in super::super) fn on_disk_request(
+        &mut self,
+        request: SnapshotRequest,
+        ctx: &mut Context<Self>,
+    ) {
+        let snapshots = &mut self.disk.snapshots;
+        match request {
+            SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
+            SnapshotRequest::Take(_) => {
+                let last = self.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
+                // A chunk that is still wanted is one of a snapshot that was given up.
+                (snapshots.take_after, snapshots.wants_chunk) =
+                    (Some(Index(last.unwrap_or(0))), false);
+            }
+            SnapshotRequest::Next => snapshots.wants_chunk = true,
+            SnapshotRequest::Saved { .. } => {}
+            SnapshotRequest::Restore(index, chunks) => {
+                self.stop_for(Restore::Requested(index, chunks));
+            }
+            SnapshotRequest::Feed(chunk) => {
+                // It may have been requested while another snapshot was being restored.
+                if let Some(Restore::Importing { index, chunks, next, job }) =
+                    &mut snapshots.restore
+                    && chunks.get(*next) == chunk.as_ref().map(|(id, _)| id)
+                {
+                    *job = Some(chunk.map_or(Job::FinishImport(*index), |it| Job::Import(it.1)));
+                }
+            }
+            SnapshotRequest::Discard(chunk) => {
+                self.stop_for(Restore::Awaited);
+                self.server.snapshots.do_send(SnapshotReply::Lost(chunk));
+            }
+        }
+        self.work(ctx);
+    }
+
+    /// Drops what is waiting: the server hands over the log again, from the snapshot on.
+    fn stop_for(&mut self, restore: Restore) {
+        self.queue.clear();
+        self.disk.snapshots = Snapshots { restore: Some(restore), ..Snapshots::default() };
+    }
+
+    /// Returns the next step of an import. A machine that has all of the snapshot needs none.
+    pub(super) fn restore_job(&mut self) -> Option<Job> {
+        let restore = self.disk.snapshots.restore.as_mut()?;
+        match restore {
+            Restore::Awaited | Restore::Finishing => None,
+            &mut Restore::Requested(index, _) if index <= self.disk.at => {
+                self.finish_restore(index);
+                None
+            }
+            Restore::Requested(index, chunks) => {
+                let (index, chunks) = (*index, Arc::clone(chunks));
+                let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());
+                self.server.snapshots.do_send(wanted);
+                *restore = Restore::Importing { index, chunks, next: 0, job: None };
+                self.disk.at = Index(0);
+                Some(Job::Clear)
+            }
+            Restore::Importing { index, chunks, next, job } => {
+                let job = job.take()?;
+                if *next == chunks.len() {
+                    *restore = Restore::Finishing;
+                } else {
+                    *next += 1;
+                    let wanted = SnapshotReply::WantsChunk(*index, chunks.get(*next).copied());
+                    self.server.snapshots.do_send(wanted);
+                }
+                Some(job)
+            }
+        }
+    }
+
+    pub(super) fn on_imported(&mut self, index: Index) {
+        (self.disk.at, self.disk.uncommitted_bytes) = (index, 0);
+        if matches!(self.disk.snapshots.restore, Some(Restore::Finishing)) {
+            self.finish_restore(index);
+        }
+    }
+
+    fn finish_restore(&mut self, index: Index) {
+        self.disk.snapshots.restore = None;
+        self.reach(index);
+        self.server.snapshots.do_send(SnapshotReply::Restored(index));
+    }
+
+    /// Returns the next step of an export. It begins when the server knows the machine's last entry
+    /// to be committed, and no chunk of an earlier one is returned meanwhile.
+    pub(super) fn export_job(&mut self) -> Option<Job> {
+        let (snapshots, at) = (&mut self.disk.snapshots, self.disk.at);
+        let Some(after) = snapshots.take_after else {
+            return std::mem::take(&mut snapshots.wants_chunk).then_some(Job::NextChunk);
+        };
+        if self.shared.applied() < at.max(after) {
+            return None;
+        }
+        snapshots.take_after = None;
+        if at == Index(0) {
+            // The server gives it up, and the machine has never committed anything to export.
+            self.begin_export();
+            return None;
+        }
+        Some(Job::Export)
+    }
+
+    pub(super) fn begin_export(&self) {
+        let began = SnapshotReply::Began { index: Some(self.disk.at), in_use: BTreeSet::new() };
+        self.server.snapshots.do_send(began);
+    }
+
+    pub(super) fn send_chunk(&self, chunk: Option<(ChunkId, Bytes)>) {
+        let is_complete = chunk.is_none();
+        let chunks = chunk.map(|(id, bytes)| (id, Some(bytes))).into_iter().collect();
+        self.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+    }
+}

@@ -1,0 +1,162 @@
+//! Where a machine on disk has its directory, and where its worker runs.
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::rc::Weak;
+use std::sync::{Arc, mpsc};
+
+use actix::Recipient;
+use uuid::Uuid;
+
+use super::MachineOpener;
+use super::worker::{Job, Report, Worker};
+use crate::panic::last_panic_message;
+
+/// Where the machine of a server is.
+#[derive(Debug)]
+pub(crate) enum MachineHome {
+    /// In this directory. The worker's thread has a clone for as long as it uses it.
+    Directory(Arc<Path>),
+    Sandbox(Weak<SandboxHome>),
+}
+
+/// The machine of a server of a sandbox. The supervisor owns it, because the directory outlives the
+/// server, and a crash must close the machine at once: the next incarnation may open it before the
+/// actor has ended.
+#[derive(Default)]
+pub(crate) struct SandboxHome {
+    worker: RefCell<Option<Worker>>,
+    /// Created when a machine needs it.
+    directory: RefCell<Option<Box<dyn AsRef<Path>>>>,
+}
+
+/// The way to a worker.
+pub(crate) enum Runner {
+    /// The actor sends the next job when the last is done, so this has one at most, and a
+    /// [`Job::Clear`]. The thread closes the machine when this is dropped.
+    Thread(mpsc::Sender<Job>),
+    Inline(Weak<SandboxHome>),
+}
+
+impl MachineHome {
+    /// Opens the machine. Returns what is to be reported at once; a thread tells the `actor`.
+    pub(crate) fn open(
+        &self,
+        opener: Arc<dyn MachineOpener>,
+        cluster: Uuid,
+        actor: Recipient<Report>,
+    ) -> Result<(Runner, Vec<Report>), String> {
+        match self {
+            Self::Directory(directory) => {
+                let (sender, jobs) = mpsc::channel();
+                let directory = Arc::clone(directory);
+                let work = move || {
+                    let work = || serve(&*opener, &directory, cluster, &jobs, &actor);
+                    match catch_unwind(AssertUnwindSafe(work)) {
+                        Ok(Ok(())) => {}
+                        Ok(Err(reason)) => actor.do_send(Report::Failed(reason)),
+                        Err(_) => actor.do_send(Report::Panicked(last_panic_message())),
+                    }
+                };
+                let thread = std::thread::Builder::new().name("jangada-machine".to_owned());
+                thread.spawn(work).map_err(|error| format!("it cannot have a thread: {error}"))?;
+                Ok((Runner::Thread(sender), Vec::new()))
+            }
+            Self::Sandbox(weak) => {
+                let home = weak.upgrade().ok_or("the sandbox has ended")?;
+                Ok((Runner::Inline(weak.clone()), home.open(&*opener, cluster)?))
+            }
+        }
+    }
+
+    /// Whether a thread still has the machine open.
+    pub(crate) fn is_in_use(&self) -> bool {
+        matches!(self, Self::Directory(directory) if Arc::strong_count(directory) > 1)
+    }
+}
+
+/// Does jobs until the actor has ended.
+fn serve(
+    opener: &dyn MachineOpener,
+    directory: &Path,
+    cluster: Uuid,
+    jobs: &mpsc::Receiver<Job>,
+    actor: &Recipient<Report>,
+) -> Result<(), String> {
+    let mut report = |report| {
+        actor.do_send(report);
+        actor.connected()
+    };
+    let mut worker = Worker::new(opener.open(directory, cluster)?, &mut report);
+    for job in jobs {
+        worker = worker.run(job, &mut report)?;
+    }
+    worker.close();
+    Ok(())
+}
+
+/// Returns a function that collects reports.
+fn collect(reports: &mut Vec<Report>) -> impl FnMut(Report) -> bool {
+    |report| {
+        reports.push(report);
+        true
+    }
+}
+
+impl SandboxHome {
+    fn open(&self, opener: &dyn MachineOpener, cluster: Uuid) -> Result<Vec<Report>, String> {
+        self.close(false);
+        let directory = &mut *self.directory.borrow_mut();
+        let directory = match directory {
+            Some(directory) => directory,
+            None => directory.insert(opener.temporary_directory()?),
+        };
+        let (machine, mut reports) = (opener.open((**directory).as_ref(), cluster)?, Vec::new());
+        self.worker.replace(Some(Worker::new(machine, &mut collect(&mut reports))));
+        Ok(reports)
+    }
+
+    fn run(&self, job: Job) -> Vec<Report> {
+        let mut reports = Vec::new();
+        let done = self.worker.take().map(|worker| worker.run(job, &mut collect(&mut reports)));
+        match done.transpose() {
+            Ok(worker) => drop(self.worker.replace(worker)),
+            Err(reason) => reports.push(Report::Failed(reason)),
+        }
+        reports
+    }
+
+    /// Closes the machine. Unless that is `orderly`, it loses what it has not committed.
+    pub(crate) fn close(&self, orderly: bool) {
+        if let Some(worker) = self.worker.take().filter(|_| orderly) {
+            worker.close();
+        }
+    }
+
+    /// Removes the directory.
+    pub(crate) fn destroy(&self) {
+        self.close(false);
+        self.directory.take();
+    }
+}
+
+impl Runner {
+    /// Begins a job. Returns what is to be reported at once.
+    pub(crate) fn run(&self, job: Job) -> Vec<Report> {
+        match self {
+            Self::Thread(jobs) => {
+                // A thread that has ended has reported why.
+                let _ = jobs.send(job);
+                Vec::new()
+            }
+            Self::Inline(home) => home.upgrade().map(|home| home.run(job)).unwrap_or_default(),
+        }
+    }
+
+    /// Looks at the worker, which is possible only in a sandbox.
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&Worker) -> T) -> Option<T> {
+        let Self::Inline(home) = self else { return None };
+        home.upgrade()?.worker.borrow().as_ref().map(look)
+    }
+}

@@ -1,0 +1,95 @@
+//! A state machine that keeps its state on disk, and blocks. The
+//! [`StateMachineActor`](super::StateMachineActor) decides what it does next, and has a
+//! worker do it: on a thread of its own, or at once in a sandbox.
+//!
+//! The log and its snapshot have the whole state all the same. So the machine's directory may be
+//! behind them, or lost, and is committed only now and then.
+
+mod home;
+mod worker;
+
+use std::path::Path;
+
+use bytes::Bytes;
+use jangada_raft::{Entry, Index, Payload};
+use uuid::Uuid;
+
+pub(crate) use home::{MachineHome, Runner, SandboxHome};
+pub(crate) use worker::{Job, Report, Worker};
+
+/// Opens a machine on the thread that is going to use it. Errors, here and in [`OpenMachine`], are
+/// the reasons for which a server ends.
+#[doc(hidden)]
+pub trait MachineOpener: Send + Sync {
+    /// Opens the machine of a server of `cluster`, or creates an empty one.
+    fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String>;
+
+    /// Creates a directory for a server of a sandbox, which is removed when it is dropped.
+    fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String>;
+}
+
+/// A machine on disk. It is dropped after any error.
+#[doc(hidden)]
+pub trait OpenMachine {
+    /// Returns what was committed last.
+    fn checkpoint(&self) -> Checkpoint;
+
+    /// As [`StateMachine::apply`](super::StateMachine::apply).
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Bytes, String>;
+
+    /// As [`StateMachine::last_executed`](super::StateMachine::last_executed).
+    fn last_executed(&self) -> Option<(u64, u64)>;
+
+    /// Returns a hash that takes no time, and differs between servers that have answered
+    /// differently.
+    fn state_hash(&self) -> u64;
+
+    /// Returns the hash as a digest. The whole state can be read only after a commit, and one for
+    /// the sake of a look would change the run of a sandbox.
+    fn digest(&self) -> [u8; 32] {
+        blake3::hash(&self.state_hash().to_le_bytes()).into()
+    }
+
+    /// As [`StateMachine::query`](super::StateMachine::query).
+    fn query(&self, query: &Bytes) -> Result<Bytes, String>;
+
+    /// Makes what was applied or imported durable, in one step with the checkpoint.
+    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String>;
+
+    /// Returns the state, which has just been committed, unaffected by whatever follows.
+    fn export(&self) -> Result<ExportedChunks, String>;
+
+    /// Replaces the machine by an empty one.
+    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String>;
+
+    /// Adds the next chunk of an export to a machine that was empty. Until the next commit, the
+    /// machine is empty when it is opened again.
+    fn import(&mut self, chunk: &Bytes) -> Result<(), String>;
+}
+
+/// The chunks of a snapshot, of at most 1 MiB each.
+#[doc(hidden)]
+pub type ExportedChunks = Box<dyn Iterator<Item = Result<Bytes, String>>>;
+
+/// How much of the log a machine has applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
+pub struct Checkpoint {
+    /// The last entry.
+    pub index: Index,
+    /// A hash of that entry, to recognise the log; `None` if the state came from a snapshot.
+    pub fingerprint: Option<u64>,
+}
+
+/// Returns the [fingerprint](Checkpoint::fingerprint) of an entry. It is stored, and so never
+/// changes.
+pub(crate) fn fingerprint(entry: &Entry) -> u64 {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&entry.term.0.to_le_bytes());
+    if let Payload::Command(command) = &entry.payload {
+        hasher.update(command);
+    }
+    let mut hash = [0; 8];
+    hasher.finalize_xof().fill(&mut hash);
+    u64::from_le_bytes(hash)
+}

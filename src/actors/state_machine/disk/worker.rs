@@ -1,0 +1,174 @@
+//! Does what blocks, one job at a time. It decides nothing.
+
+use actix::Message;
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Entries, Entry, Index, Payload};
+
+use super::{Checkpoint, ExportedChunks, OpenMachine, fingerprint};
+use crate::messages::Inspection;
+
+/// What the actor has its worker do.
+pub(crate) enum Job {
+    /// Apply the entries that follow the last one.
+    Apply(Entries),
+    Query(Vec<Bytes>),
+    Commit,
+    /// Commit, and begin a snapshot.
+    Export,
+    NextChunk,
+    /// Drop the state, for an import or because it is wrong.
+    Clear,
+    Import(Bytes),
+    /// Commit what was imported, as the state after this entry.
+    FinishImport(Index),
+}
+
+/// What a worker tells its actor. Each entry is reported at once: a leader whose progress showed
+/// later than that of its followers would hand over to one of them.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) enum Report {
+    Opened(Checkpoint),
+    /// The next entry was applied.
+    Applied {
+        answer: Bytes,
+        request: Option<(u64, u64)>,
+        hash: u64,
+    },
+    /// The answer to the next query.
+    Answered(Bytes),
+    Committed,
+    Exporting,
+    /// The next chunk of the snapshot; `None` after the last.
+    Chunk(Option<(ChunkId, Bytes)>),
+    Imported(Index),
+    /// The job is done.
+    Idle,
+    /// The machine has failed for this reason, and was closed without a commit.
+    Failed(String),
+    /// It has panicked on its thread, with this message.
+    Panicked(String),
+}
+
+/// A machine, and what is being done with it.
+pub(crate) struct Worker {
+    /// Declared first, because it reads from the machine and must be dropped before it.
+    export: Option<ExportedChunks>,
+    machine: Box<dyn OpenMachine>,
+    applied: Index,
+    /// The last entry that was applied, unless it is committed.
+    uncommitted: Option<Entry>,
+}
+
+impl Worker {
+    pub(super) fn new(
+        machine: Box<dyn OpenMachine>,
+        report: &mut dyn FnMut(Report) -> bool,
+    ) -> Self {
+        let checkpoint = machine.checkpoint();
+        report(Report::Opened(checkpoint));
+        report(Report::Idle);
+        Self { export: None, machine, applied: checkpoint.index, uncommitted: None }
+    }
+
+    /// Does a job, or as much of it as `report` returns that somebody listens. An error or a panic
+    /// takes the worker with it, so that nothing commits an entry that is half applied.
+    pub(super) fn run(
+        mut self,
+        job: Job,
+        report: &mut dyn FnMut(Report) -> bool,
+    ) -> Result<Self, String> {
+        match job {
+            Job::Apply(entries) => {
+                for entry in entries.iter() {
+                    if !report(self.apply(entry)?) {
+                        break;
+                    }
+                }
+            }
+            Job::Query(queries) => {
+                for query in queries {
+                    if !report(Report::Answered(self.machine.query(&query)?)) {
+                        break;
+                    }
+                }
+            }
+            Job::Commit => {
+                self.commit()?;
+                report(Report::Committed);
+            }
+            Job::Export => {
+                self.export = None;
+                self.commit()?;
+                report(Report::Committed);
+                self.export = Some(self.machine.export()?);
+                report(Report::Exporting);
+            }
+            Job::NextChunk => {
+                let chunk = self.export.as_mut().and_then(Iterator::next).transpose()?;
+                if chunk.is_none() {
+                    self.export = None;
+                }
+                report(Report::Chunk(chunk.map(|it| (ChunkId(blake3::hash(&it).into()), it))));
+            }
+            Job::Clear => {
+                (self.export, self.applied, self.uncommitted) = (None, Index(0), None);
+                self.machine = self.machine.clear()?;
+            }
+            Job::Import(chunk) => self.machine.import(&chunk)?,
+            Job::FinishImport(index) => {
+                self.machine.commit(Checkpoint { index, fingerprint: None })?;
+                self.applied = index;
+                report(Report::Imported(index));
+            }
+        }
+        report(Report::Idle);
+        Ok(self)
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Result<Report, String> {
+        let index = self.applied.next();
+        let (answer, request) = match &entry.payload {
+            Payload::Command(command) => {
+                (self.machine.apply(index, command)?, self.machine.last_executed())
+            }
+            Payload::NoOp | Payload::Configuration(_) => (Bytes::new(), None),
+        };
+        (self.applied, self.uncommitted) = (index, Some(entry.clone()));
+        Ok(Report::Applied { answer, request, hash: self.machine.state_hash() })
+    }
+
+    fn commit(&mut self) -> Result<(), String> {
+        let Some(last) = self.uncommitted.take() else { return Ok(()) };
+        let fingerprint = Some(fingerprint(&last));
+        self.machine.commit(Checkpoint { index: self.applied, fingerprint })
+    }
+
+    /// Closes the machine after a last commit, so that the next start has nothing to apply again.
+    pub(super) fn close(mut self) {
+        if let Err(reason) = self.commit() {
+            log::warn!("the last commit of the state machine has failed: {reason}");
+        }
+    }
+
+    pub(crate) fn inspect(&self) -> Inspection {
+        Inspection { applied: self.applied, digest: self.machine.digest() }
+    }
+
+    /// Answers a query out of turn. An error is left for the next job to find.
+    pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
+        (self.applied, self.machine.query(query).unwrap_or_default())
+    }
+
+    /// Reads the whole state, and returns its digest; `None` unless all of it is committed.
+    pub(crate) fn export_digest(&self) -> Option<[u8; 32]> {
+        if self.uncommitted.is_some() || self.applied == Index(0) {
+            return None;
+        }
+        let mut hasher = blake3::Hasher::new();
+        for chunk in self.machine.export().ok()? {
+            hasher.update(&chunk.ok()?);
+        }
+        Some(hasher.finalize().into())
+    }
+}
