@@ -219,6 +219,16 @@ pub mod invariants {
     };
 }
 
+/// A typed state machine of your own, whose commands are applied once, and its clients.
+///
+/// [`jangada_machine`] has the introduction.
+pub mod machine {
+    pub use jangada_machine::{
+        AnyMachine, BlockingClient, Client, Consistency, Error, MAX_VALUE_BYTES, Machine,
+        StateHash, state_machine,
+    };
+}
+
 /// Known bugs of Raft implementations, which a build with the feature `museum` can put back.
 ///
 /// [`jangada_museum`] has the introduction.

@@ -6,6 +6,7 @@
 //! call.
 
 mod batching;
+mod beside;
 mod disturb;
 
 use std::cell::Cell;

@@ -4,12 +4,12 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(super) fn of(bytes: &[u8]) -> u64 {
+pub fn of(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
 }
 
 /// Returns the checksum of numbers, in this order.
-pub(super) fn of_words(words: &[u64]) -> u64 {
+pub fn of_words(words: &[u64]) -> u64 {
     with_words(0, words)
 }
 
@@ -19,7 +19,7 @@ pub(super) fn with_words(checksum: u64, words: &[u64]) -> u64 {
 }
 
 /// Continues a checksum with one more number: a multiplication whose halves are folded.
-pub(super) fn mix(checksum: u64, word: u64) -> u64 {
+pub fn mix(checksum: u64, word: u64) -> u64 {
     /// Digits of pi; any odd numbers without a pattern would do.
     const PI: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345];
     let product = u128::from(checksum ^ PI[0]) * u128::from(word ^ PI[1]);

@@ -59,7 +59,8 @@ mod attributes;
 mod batch;
 mod capacity;
 mod catalogue;
-mod checksum;
+#[doc(hidden)]
+pub mod checksum;
 mod chunk_cache;
 mod cleanup;
 mod command;
@@ -85,7 +86,8 @@ mod put;
 mod query;
 mod refusal;
 mod reply;
-mod session;
+#[doc(hidden)]
+pub mod session;
 mod shards;
 mod snapshot;
 mod store;

@@ -12,12 +12,27 @@ use super::limits::Limits;
 use super::refusal::Refusal;
 use super::reply::{EncodedReply, memory_cost};
 
-#[derive(Clone, Debug)]
-pub(super) struct Session {
-    /// The log index of the last request that named it.
-    pub(super) last_used: u64,
+/// Which request of which session it is, whatever its command: typed machines use the table, too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestId {
+    pub session: u64,
+    pub serial: u64,
     /// The client has received the answers to all requests below this serial number.
-    pub(super) acknowledged: u64,
+    pub acknowledged: u64,
+}
+
+impl From<&Request> for RequestId {
+    fn from(&Request { session, serial, acknowledged, .. }: &Request) -> Self {
+        Self { session, serial, acknowledged }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Session {
+    /// The log index of the last request that named it.
+    pub last_used: u64,
+    /// The client has received the answers to all requests below this serial number.
+    pub acknowledged: u64,
     /// The answers to the others, ascending by serial number. Most sessions have one at a time, and
     /// a queue keeps a small allocation.
     replies: VecDeque<StoredReply>,
@@ -36,9 +51,9 @@ struct Total {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct StoredReply {
-    pub(super) serial: u64,
-    pub(super) reply: EncodedReply,
+pub struct StoredReply {
+    pub serial: u64,
+    pub reply: EncodedReply,
     /// What it adds to the checksum of the session.
     checksum: u64,
 }
@@ -46,7 +61,7 @@ pub(super) struct StoredReply {
 /// All sessions, by ID. The table depends on the log alone, so it is the same on all servers.
 /// Copies share all sessions until they are written to.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sessions {
+pub struct Sessions {
     sessions: BTreeMap<u64, Rc<Session>>,
     total: Total,
 }
@@ -73,7 +88,7 @@ impl StoredReply {
 }
 
 impl Session {
-    pub(super) fn new(last_used: u64, acknowledged: u64) -> Self {
+    pub fn new(last_used: u64, acknowledged: u64) -> Self {
         let (kept, total) = (Total::default(), Total::default());
         Self { last_used, acknowledged, replies: VecDeque::new(), kept, total }
     }
@@ -109,7 +124,7 @@ impl Session {
     ///
     /// # Errors
     /// If the session is full, or the request itself was acknowledged.
-    fn look_up(&self, request: &Request, limits: &Limits) -> Result<Option<usize>, Refusal> {
+    fn look_up(&self, request: RequestId, limits: &Limits) -> Result<Option<usize>, Refusal> {
         let serial = request.serial;
         let acknowledged = self.acknowledged.max(request.acknowledged);
         if serial < acknowledged {
@@ -124,7 +139,7 @@ impl Session {
     }
 
     /// Returns the stored answers, by serial number.
-    pub(super) fn replies(&self) -> &VecDeque<StoredReply> {
+    pub fn replies(&self) -> &VecDeque<StoredReply> {
         &self.replies
     }
 
@@ -159,31 +174,39 @@ impl Sessions {
         self.sessions.len()
     }
 
-    pub(super) fn checksum(&self) -> u64 {
+    pub fn checksum(&self) -> u64 {
         self.total.checksum
     }
 
-    pub(super) fn has(&self, session: u64) -> bool {
+    pub fn has(&self, session: u64) -> bool {
         self.sessions.contains_key(&session)
     }
 
     /// Returns the log index of the last request that named a session; 0 if it does not exist.
-    pub(super) fn last_used(&self, session: u64) -> u64 {
+    pub fn last_used(&self, session: u64) -> u64 {
         self.sessions.get(&session).map_or(0, |session| session.last_used)
     }
 
-    pub(super) fn first(&self) -> Option<(u64, &Session)> {
+    pub fn get(&self, session: u64) -> Option<&Session> {
+        self.sessions.get(&session).map(|session| &**session)
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = u64> {
+        self.sessions.keys().copied()
+    }
+
+    pub fn first(&self) -> Option<(u64, &Session)> {
         self.sessions.first_key_value().map(|(&id, session)| (id, &**session))
     }
 
-    pub(super) fn pop_first(&mut self) {
+    pub fn pop_first(&mut self) {
         if let Some((&id, _)) = self.sessions.first_key_value() {
             self.remove(id);
         }
     }
 
     /// Adds a session that does not exist.
-    pub(super) fn insert(&mut self, id: u64, mut session: Session) {
+    pub fn insert(&mut self, id: u64, mut session: Session) {
         session.update_checksum(id, &mut self.total);
         self.sessions.insert(id, Rc::new(session));
     }
@@ -196,7 +219,7 @@ impl Sessions {
 
     /// Opens the session `index`. Returns the session that expired to make space for it: the least
     /// recently used.
-    pub(super) fn open(&mut self, index: u64, limits: &Limits) -> Option<u64> {
+    pub fn open(&mut self, index: u64, limits: &Limits) -> Option<u64> {
         let mut expired = None;
         if self.sessions.len() >= limits.sessions {
             let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
@@ -212,7 +235,7 @@ impl Sessions {
     /// Expires the sessions with the largest answers while those of all sessions take too many
     /// bytes; but never the one that is `used`. Sessions with small answers are therefore safe,
     /// whatever others do. Returns the sessions that expired.
-    pub(super) fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
+    pub fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
         let mut expired = Vec::new();
         while self.total.bytes > limits.answer_bytes {
             let others = self.sessions.iter().filter(|&(&id, _)| id != used);
@@ -228,7 +251,7 @@ impl Sessions {
     ///
     /// # Errors
     /// If there is none with this ID.
-    pub(super) fn close(&mut self, session: u64) -> Result<(), Refusal> {
+    pub fn close(&mut self, session: u64) -> Result<(), Refusal> {
         match self.remove(session) {
             Some(_) => Ok(()),
             None => Err(Refusal::SessionExpired { session }),
@@ -236,15 +259,15 @@ impl Sessions {
     }
 
     /// Returns whether the request was applied before, and would only be answered again.
-    pub(super) fn is_duplicate(&self, request: &Request) -> bool {
+    pub fn is_duplicate(&self, request: &Request) -> bool {
         let session = self.sessions.get(&request.session);
         session.is_some_and(|session| session.known(request.serial).is_some())
     }
 
     /// Returns whether the request would be [admitted](Self::admit) as a new one.
-    pub(super) fn is_new(&self, request: &Request, limits: &Limits) -> bool {
+    pub fn is_new(&self, request: &Request, limits: &Limits) -> bool {
         let session = self.sessions.get(&request.session);
-        session.is_some_and(|session| matches!(session.look_up(request, limits), Ok(None)))
+        session.is_some_and(|session| matches!(session.look_up(request.into(), limits), Ok(None)))
     }
 
     /// Looks the request up, after dropping the answers it acknowledges. If there is no answer, it
@@ -252,12 +275,13 @@ impl Sessions {
     ///
     /// # Errors
     /// If the session is unknown or full, or the request itself was acknowledged.
-    pub(super) fn admit(
+    pub fn admit(
         &mut self,
         index: u64,
-        request: &Request,
+        request: impl Into<RequestId>,
         limits: &Limits,
     ) -> Result<Option<EncodedReply>, Refusal> {
+        let request = request.into();
         let id = request.session;
         let session = self.sessions.get_mut(&id).ok_or(Refusal::SessionExpired { session: id })?;
         let session = Rc::make_mut(session);
@@ -268,7 +292,7 @@ impl Sessions {
         Ok(known.map(|place| session.replies[place].reply.clone()))
     }
 
-    pub(super) fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
+    pub fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
         if let Some(session) = self.sessions.get_mut(&id).map(Rc::make_mut) {
             session.record(serial, reply);
             session.update_checksum(id, &mut self.total);

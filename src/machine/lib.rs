@@ -1,3 +1,73 @@
 //! A typed state machine of your own for jangada, with sessions and clients.
+//!
+//! Implement [`Machine`], and call it through a [`Client`]. Each command is applied once, whichever
+//! server crashes in between. Snapshots, and the hash by which servers compare their states, follow
+//! from serde.
+//!
+//! ```
+//! use jangada_actors::{ClockKind, Order, Sandbox, SandboxOptions, Servers, run};
+//! use jangada_machine::{Client, Machine, state_machine};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Sum(u64);
+//!
+//! impl Machine for Sum {
+//!     const NAME: &str = "sum";
+//!     type Command = u32;
+//!     type Reply = u64;
+//!     type Query = ();
+//!     type Answer = u64;
+//!
+//!     fn apply(&mut self, amount: u32) -> u64 {
+//!         self.0 += u64::from(amount);
+//!         self.0
+//!     }
+//!
+//!     fn query(&self, (): ()) -> u64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! run(ClockKind::Virtual, async {
+//!     let options = SandboxOptions::default().with_state_machine(state_machine::<Sum>);
+//!     let sandbox = Sandbox::start(options)?;
+//!     let sum = Client::<Sum>::of_sandbox(&sandbox);
+//!     assert_eq!(sum.propose(3).await?, 3);
+//!     sandbox.order(Order::Crash(Servers::Leader)).await?;
+//!     assert_eq!(sum.propose(4).await?, 7);
+//!     assert_eq!(sum.query(()).await?, 7);
+//!     Ok(())
+//! })?
+//! # }
+//! ```
+//!
+//! `jangada-node` runs a machine on real disks and networks, and `jangada-lab` simulates it.
 
 #![forbid(unsafe_code)]
+
+mod blueprint;
+mod client;
+mod error;
+mod hash;
+mod machine;
+mod replicated;
+mod snapshot;
+mod table;
+mod value;
+#[doc(hidden)]
+pub mod wire;
+
+pub use client::{BlockingClient, Client};
+pub use error::Error;
+pub use hash::StateHash;
+pub use machine::{AnyMachine, Machine};
+pub use replicated::state_machine;
+pub use value::MAX_VALUE_BYTES;
+
+pub use jangada_actors::Consistency;
+
+// For the other crates of the workspace: hidden, and not promised to programs.
+pub use blueprint::Blueprint;
+pub use client::SessionClient;

@@ -21,7 +21,7 @@ fn uses(user: &str, used: &str) -> bool {
 
 #[test]
 fn the_core_and_the_actors_are_light() {
-    for (name, most) in [("jangada-raft", 15), ("jangada-actors", 80)] {
+    for (name, most) in [("jangada-raft", 15), ("jangada-actors", 80), ("jangada-machine", 85)] {
         let built = built_for(name);
         assert!(built.len() <= most, "{name} needs {} crates: {built:?}", built.len());
     }
@@ -38,6 +38,10 @@ fn crates_do_without_each_other() {
         ("jangada-s3", "actix-web"),
         ("jangada-s3", "rustls"),
         ("jangada-daemon", "s3s"),
+        ("jangada-machine", "rustls"),
+        ("jangada-node", "jangada-console"),
+        ("jangada-node", "jangada-lab"),
+        ("jangada-node", "s3s"),
         ("jangada-files", "jangada-raft"),
         ("jangada-storage", "tokio"),
         ("jangada-invariants", "tokio"),

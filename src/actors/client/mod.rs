@@ -60,6 +60,8 @@ struct Attempts {
     patience: Duration,
     /// How long to wait for a server of which nothing is known.
     per_server: Duration,
+    /// The timeout, if it is not that of the requester.
+    timeout: Option<Duration>,
 }
 
 impl Attempts {
@@ -69,6 +71,7 @@ impl Attempts {
         at_most_once: false,
         patience: Duration::MAX,
         per_server: ATTEMPT_TIMEOUT,
+        timeout: None,
     };
 }
 
@@ -200,7 +203,8 @@ impl Requester {
         let Attempts { pinned, at_most_once, patience, .. } = attempts;
         let (chunk_bytes, mut maybe_applied) = (permit.as_ref().map(|it| it.bytes), false);
         let began = Instant::now();
-        let mut timeout = Timeout { from: began, length: self.timeout.get() };
+        let length = attempts.timeout.unwrap_or(self.timeout.get());
+        let mut timeout = Timeout { from: began, length };
         // Refusals that say more than the last answer, which may only name the leader.
         let (mut full, mut last_refusal) = (None, None);
         let mut known = None;

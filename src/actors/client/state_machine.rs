@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_net::{Consistency, Request, Response};
+use jangada_raft::ServerId;
 
-use super::{Attempts, RequestError, Requester};
+use super::{Attempts, NotDone, RequestError, Requester};
 
 /// Sends opaque commands and queries to the leader, for a state machine of your own. Clones share
 /// the timeout, and stay on their thread.
+///
+/// The client of `jangada-machine` has types and sessions, and works on any thread.
 ///
 /// It is the same from a [`Sandbox`](crate::Sandbox), a
 /// [`Connection`](crate::Connection) or a [`ReplicaHandle`](crate::ReplicaHandle).
@@ -53,5 +56,25 @@ impl StateMachineClient {
         consistency: Consistency,
     ) -> Result<Response, RequestError> {
         self.0.call(Request::Read(query, consistency), Attempts::UNLIMITED, None).await.into_raw()
+    }
+
+    /// Sends one request in eight twice from now on, as a network might.
+    #[doc(hidden)]
+    pub fn duplicate_requests(&self) {
+        self.0.duplicates_requests.set(true);
+    }
+
+    /// Sends a request that does no harm if it is repeated, to the leader unless it is `pinned`.
+    /// Also returns whether an attempt that got no answer may have been applied.
+    #[doc(hidden)]
+    pub async fn repeat(
+        &self,
+        request: Request,
+        pinned: Option<ServerId>,
+        timeout: Duration,
+    ) -> (Result<Response, NotDone>, bool) {
+        let attempts = Attempts { pinned, timeout: Some(timeout), ..Attempts::UNLIMITED };
+        let outcome = self.0.call(request, attempts, None).await;
+        (outcome.answered, outcome.maybe_applied)
     }
 }

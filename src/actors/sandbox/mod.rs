@@ -199,6 +199,13 @@ impl Sandbox {
         StateMachineClient::new(self.requester())
     }
 
+    /// Returns a function that tells whether this sandbox has ended.
+    #[doc(hidden)]
+    pub fn end_probe(&self) -> impl Fn() -> bool + use<> {
+        let supervisor = self.supervisor.downgrade();
+        move || supervisor.upgrade().is_none()
+    }
+
     fn requester(&self) -> Requester {
         let number = self.clients.get();
         self.clients.set(number + 1);

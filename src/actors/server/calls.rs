@@ -76,6 +76,9 @@ impl Server {
                     if let Some(level) = self.shared.recorded_level() {
                         command = level.screen(command);
                     }
+                    if let Some(screen) = self.screen {
+                        command = screen(command);
+                    }
                     if has_times {
                         let now = date.get_or_insert_with(|| self.local.date(self.clock.now()));
                         command = timed(command, *now);

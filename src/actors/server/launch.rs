@@ -85,6 +85,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     }
     let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
+    let screen = launch.machine.screen();
     let stamp = launch.machine.file_store().map(|_| launch.cluster);
     let machine = StateMachineActor::new(
         id,
@@ -118,6 +119,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         rng,
         machine: machine.clone(),
         stamp,
+        screen,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),
         renewals: Renewals::default(),

@@ -83,6 +83,8 @@ pub struct Server {
     machine: Addr<StateMachineActor>,
     /// The uuid of the cluster, if the state machine is a file store, which needs it for locks.
     stamp: Option<Uuid>,
+    /// Makes of a client's command what is proposed, if the state machine asks for that.
+    screen: Option<fn(bytes::Bytes) -> bytes::Bytes>,
     call_queue: Arc<CallQueue>,
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.

@@ -14,6 +14,10 @@ use super::chunk_reader::TrackingChunkReader;
 use super::{StateMachine, StateRestorer, StateSnapshot};
 
 impl StateMachine for FileStore {
+    fn name(&self) -> Option<&str> {
+        Some("files")
+    }
+
     fn apply(&mut self, index: Index, command: &Bytes) -> Bytes {
         FileStore::apply(self, index.0, command)
     }

@@ -78,6 +78,11 @@ pub use file_store::recover_files;
 /// digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a cluster
 /// of processes, only a [`state_hash`](Self::state_hash) shows it.
 pub trait StateMachine: 'static {
+    /// Returns the name that tells this state machine from others; `None` if it has none.
+    fn name(&self) -> Option<&str> {
+        None
+    }
+
     /// Applies the command at `index` of the log, and returns the answer. Invalid commands are
     /// answered, too. If an answer has more than 6 MiB, a client in another process may learn only
     /// that the outcome is unknown.
@@ -137,6 +142,12 @@ pub trait StateMachine: 'static {
     /// one that does. When disks are full, only these are accepted.
     fn makes_room(&self) -> fn(&Bytes) -> bool {
         |_| false
+    }
+
+    /// Returns a function that makes of a client's command what a leader proposes.
+    #[doc(hidden)]
+    fn screen(&self) -> Option<fn(Bytes) -> Bytes> {
+        None
     }
 
     /// Called for an entry that is not a command, in place of [`apply`](Self::apply).

@@ -1,0 +1,34 @@
+//! Runs code of other threads on the thread of a server.
+
+use actix::prelude::{Context, Handler, Message};
+
+use super::ReplicaHandle;
+use crate::server::Server;
+
+/// Asks a server to call a function.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Run(Box<dyn FnOnce() + Send>);
+
+impl Handler<Run> for Server {
+    type Result = ();
+
+    fn handle(&mut self, Run(function): Run, _: &mut Context<Self>) {
+        function();
+    }
+}
+
+impl ReplicaHandle {
+    /// Calls a function on the server's thread, where it may spawn local tasks. If the server has
+    /// ended, the function is dropped.
+    #[doc(hidden)]
+    pub fn run_beside(&self, function: impl FnOnce() + Send + 'static) {
+        self.0.server.do_send(Run(Box::new(function)));
+    }
+
+    /// Whether the server has ended.
+    #[doc(hidden)]
+    pub fn has_ended(&self) -> bool {
+        !self.0.server.connected()
+    }
+}

@@ -1,0 +1,115 @@
+//! A machine without its types, so that the laboratory and the console need not be generic.
+
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jangada_actors::{SandboxOptions, StateMachine};
+
+use crate::machine::{AnyMachine, Observer};
+use crate::value::{from_json, to_json};
+
+/// Builds copies of one machine, and translates its values from and to JSON. Errors in JSON are
+/// those of `serde_json`, which end with the line and the column.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Blueprint(Arc<Parts>);
+
+struct Parts {
+    name: &'static str,
+    build: Box<dyn Fn() -> Box<dyn StateMachine> + Send + Sync>,
+    command: Codec,
+    reply: Codec,
+    query: Codec,
+    answer: Codec,
+}
+
+struct Codec {
+    from_json: fn(&str) -> Result<Bytes, String>,
+    to_json: fn(&[u8]) -> String,
+}
+
+impl Codec {
+    fn of<T: serde::Serialize + serde::de::DeserializeOwned>() -> Self {
+        Self { from_json: from_json::<T>, to_json: to_json::<T> }
+    }
+}
+
+impl Blueprint {
+    pub fn of<M: AnyMachine>() -> Self {
+        Self::new::<M>(None)
+    }
+
+    /// Every copy shows its state to `after_apply` after each command, and when it is restored.
+    pub fn observed<M: AnyMachine>(
+        after_apply: impl Fn(&M::State) + Send + Sync + 'static,
+    ) -> Self {
+        Self::new::<M>(Some(Arc::new(after_apply)))
+    }
+
+    fn new<M: AnyMachine>(observer: Option<Observer<M::State>>) -> Self {
+        Self(Arc::new(Parts {
+            name: M::NAME,
+            build: Box::new(move || M::build(observer.clone())),
+            command: Codec::of::<M::Command>(),
+            reply: Codec::of::<M::Reply>(),
+            query: Codec::of::<M::Query>(),
+            answer: Codec::of::<M::Answer>(),
+        }))
+    }
+
+    pub fn name(&self) -> &'static str {
+        self.0.name
+    }
+
+    /// Makes a sandbox replicate this machine.
+    pub fn install(&self, mut options: SandboxOptions) -> SandboxOptions {
+        let blueprint = self.clone();
+        options.machine = Rc::new(move || blueprint.fresh());
+        options
+    }
+
+    /// Returns an empty copy. It takes and gives what [`wire`](crate::wire) describes.
+    pub fn fresh(&self) -> Box<dyn StateMachine> {
+        (self.0.build)()
+    }
+
+    pub fn command_from_json(&self, json: &str) -> Result<Bytes, String> {
+        (self.0.command.from_json)(json)
+    }
+
+    pub fn reply_from_json(&self, json: &str) -> Result<Bytes, String> {
+        (self.0.reply.from_json)(json)
+    }
+
+    pub fn query_from_json(&self, json: &str) -> Result<Bytes, String> {
+        (self.0.query.from_json)(json)
+    }
+
+    pub fn answer_from_json(&self, json: &str) -> Result<Bytes, String> {
+        (self.0.answer.from_json)(json)
+    }
+
+    pub fn command_to_json(&self, command: &[u8]) -> String {
+        (self.0.command.to_json)(command)
+    }
+
+    pub fn reply_to_json(&self, reply: &[u8]) -> String {
+        (self.0.reply.to_json)(reply)
+    }
+
+    pub fn query_to_json(&self, query: &[u8]) -> String {
+        (self.0.query.to_json)(query)
+    }
+
+    pub fn answer_to_json(&self, answer: &[u8]) -> String {
+        (self.0.answer.to_json)(answer)
+    }
+}
+
+impl fmt::Debug for Blueprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Blueprint").field(&self.0.name).finish()
+    }
+}

@@ -1,0 +1,219 @@
+//! The task that does the work of a client and its clones, on the thread of their server or their
+//! connections.
+//!
+//! Commands that wait together become one entry. So the more callers there are, the less each of
+//! them costs in the log, on the network and in the session table.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, NotDone};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep_until};
+
+use super::session::{Done, SessionClient};
+use crate::error::Error;
+
+/// The most calls that wait for the driver. Further callers wait for space, in their order.
+const MAX_QUEUED: usize = 1024;
+/// The driver takes no calls while it holds this many bytes of queries and of unsent commands.
+const MAX_HELD_BYTES: usize = 64 << 20;
+/// What a call counts beside its own bytes.
+const CALL_BYTES: usize = 2048;
+/// The most entries under way, and therefore sessions.
+const MAX_ENTRIES: usize = 16;
+/// The most commands of an entry: they are applied without a pause.
+const MAX_BATCH: usize = 256;
+/// The most bytes of an entry's commands, unless it has only one.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+/// How much too late a call may be given up: unsent commands are looked at this often, and those of
+/// an entry share the last of their deadlines.
+const PRECISION: Duration = Duration::from_millis(25);
+/// An instant cannot be arbitrarily far away.
+const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
+
+/// A command, or a query if it has a consistency.
+pub(super) struct Call {
+    pub(super) value: Vec<u8>,
+    pub(super) read: Option<Consistency>,
+    pub(super) timeout: Duration,
+    pub(super) result: oneshot::Sender<Result<Bytes, Error>>,
+}
+
+/// The callers' end of a driver, which ends when this is dropped.
+pub(super) struct Handle {
+    pub(super) calls: mpsc::Sender<Call>,
+    thread: Arc<OnceLock<ThreadId>>,
+}
+
+/// The driver's end.
+pub(super) struct Inbox {
+    calls: mpsc::Receiver<Call>,
+    thread: Arc<OnceLock<ThreadId>>,
+}
+
+struct Driver {
+    client: SessionClient,
+    /// Commands that wait for an entry, with their deadlines.
+    unsent: RefCell<VecDeque<(Instant, Call)>>,
+    entries: Cell<usize>,
+    held_bytes: Cell<usize>,
+}
+
+pub(super) fn channel() -> (Handle, Inbox) {
+    let ((sender, receiver), thread) = (mpsc::channel(MAX_QUEUED), Arc::<OnceLock<_>>::default());
+    (Handle { calls: sender, thread: thread.clone() }, Inbox { calls: receiver, thread })
+}
+
+impl Handle {
+    pub(super) fn is_on_this_thread(&self) -> bool {
+        self.thread.get() == Some(&thread::current().id())
+    }
+}
+
+impl Call {
+    fn bytes(&self) -> usize {
+        CALL_BYTES + self.value.len()
+    }
+
+    fn finish(self, result: Result<Bytes, Error>) {
+        // The caller may have given up.
+        let _ = self.result.send(result);
+    }
+}
+
+impl Inbox {
+    /// Returns the driver, for this thread. It runs until the handle is dropped, or until there is
+    /// a call after the server `has_ended`.
+    pub(super) fn drive(
+        mut self,
+        client: SessionClient,
+        has_ended: impl Fn() -> bool,
+    ) -> impl Future<Output = ()> {
+        self.thread.get_or_init(|| thread::current().id());
+        let (unsent, entries, held_bytes) = Default::default();
+        let driver = Rc::new(Driver { client, unsent, entries, held_bytes });
+        async move {
+            let (mut calls, mut next_look) = (Vec::new(), Instant::now());
+            loop {
+                let has_space = driver.held_bytes.get() < MAX_HELD_BYTES;
+                let received = self.calls.recv_many(&mut calls, MAX_QUEUED);
+                let is_open = if has_space && driver.unsent.borrow().is_empty() {
+                    received.await > 0
+                } else {
+                    tokio::select! {
+                        biased;
+                        () = sleep_until(next_look) => {
+                            next_look = Instant::now() + PRECISION;
+                            driver.expire_unsent();
+                            true
+                        }
+                        count = received, if has_space => count > 0,
+                    }
+                };
+                if !is_open || has_ended() {
+                    break;
+                }
+                driver.take(&mut calls);
+            }
+            self.calls.close();
+            while self.calls.recv_many(&mut calls, MAX_QUEUED).await > 0 {}
+            let unsent = driver.unsent.take().into_iter().map(|(_, call)| call);
+            unsent.chain(calls).for_each(|call| call.finish(Err(Error::Stopped)));
+        }
+    }
+}
+
+impl Driver {
+    fn take(self: &Rc<Self>, calls: &mut Vec<Call>) {
+        let now = Instant::now();
+        for call in calls.drain(..) {
+            self.held_bytes.update(|held| held + call.bytes());
+            match call.read {
+                Some(consistency) => drop(spawn_local(self.clone().read(call, consistency))),
+                None => {
+                    let deadline = now + call.timeout.min(MAX_TIMEOUT);
+                    self.unsent.borrow_mut().push_back((deadline, call));
+                }
+            }
+        }
+        while self.entries.get() < MAX_ENTRIES
+            && let Some(batch) = self.next_batch()
+        {
+            self.entries.update(|entries| entries + 1);
+            spawn_local(self.clone().write(batch));
+        }
+    }
+
+    async fn read(self: Rc<Self>, call: Call, consistency: Consistency) {
+        let done = self.client.read(Some(&call.value), consistency, call.timeout).await;
+        self.held_bytes.update(|held| held - call.bytes());
+        call.finish(done.and_then(Done::only_result).map(|response| response.answer));
+    }
+
+    /// Proposes this batch, and then others for as long as commands wait.
+    async fn write(self: Rc<Self>, batch: (Instant, Vec<Call>)) {
+        let mut next = Some(batch);
+        while let Some((deadline, mut calls)) = next {
+            let commands = calls.iter().map(|call| &call.value[..]);
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            let done = self.client.request(commands, timeout).await;
+            let mut waiting = calls.into_iter();
+            match done {
+                Ok(done) => done.results().zip(&mut waiting).for_each(|(it, call)| call.finish(it)),
+                Err(error) => waiting.by_ref().for_each(|call| call.finish(Err(error.clone()))),
+            }
+            // Those for whose replies the outcome had no space.
+            calls = waiting.collect();
+            next = if calls.is_empty() { self.next_batch() } else { Some((deadline, calls)) };
+        }
+        self.entries.update(|entries| entries - 1);
+    }
+
+    /// Takes the commands of the next entry, and returns them with their deadline.
+    fn next_batch(&self) -> Option<(Instant, Vec<Call>)> {
+        let unsent = &mut *self.unsent.borrow_mut();
+        loop {
+            let (first, _) = *unsent.front()?;
+            let (mut count, mut bytes, mut last) = (0, 0, first);
+            for (deadline, call) in unsent.iter().take(MAX_BATCH) {
+                bytes += call.value.len();
+                let is_near = *deadline == last || (first..=first + PRECISION).contains(deadline);
+                if count > 0 && (bytes > MAX_BATCH_BYTES || !is_near) {
+                    break;
+                }
+                (count, last) = (count + 1, last.max(*deadline));
+            }
+            let mut batch = Vec::with_capacity(count);
+            for (_, call) in unsent.drain(..count) {
+                self.held_bytes.update(|held| held - call.bytes());
+                if !call.result.is_closed() {
+                    batch.push(call);
+                }
+            }
+            if !batch.is_empty() {
+                return Some((last, batch));
+            }
+        }
+    }
+
+    /// Gives up the unsent commands whose time is over.
+    fn expire_unsent(&self) {
+        let now = Instant::now();
+        for (deadline, call) in self.unsent.take() {
+            if deadline > now && !call.result.is_closed() {
+                self.unsent.borrow_mut().push_back((deadline, call));
+                continue;
+            }
+            self.held_bytes.update(|held| held - call.bytes());
+            let timeout = NotDone::Timeout(call.timeout);
+            call.finish(Err(Error::NotDone(timeout)));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The client's side of sessions, on one thread and without types.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, Response, StateMachineClient};
+use jangada_net::Request;
+use jangada_raft::{Index, ServerId};
+use tokio::time::Instant;
+
+use super::DEFAULT_TIMEOUT;
+use crate::error::Error;
+use crate::value::{MAX_VALUE_BYTES, check_size};
+use crate::wire::{self, Item, Items, Outcome};
+
+/// Sends encoded commands, each of which is applied once, and encoded queries. A session has one
+/// request at a time, so it opens as many as it has requests under way. Clones share them, and the
+/// timeout.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct SessionClient {
+    shared: Rc<Shared>,
+    pinned: Option<ServerId>,
+}
+
+struct Shared {
+    servers: StateMachineClient,
+    machine: &'static str,
+    timeout: Cell<Duration>,
+    idle: RefCell<Vec<Session>>,
+}
+
+#[derive(Clone, Copy)]
+struct Session {
+    id: u64,
+    /// The serial number of its last request.
+    serial: u64,
+}
+
+/// What a request has done.
+pub(super) struct Done {
+    index: Index,
+    outcome: Bytes,
+}
+
+jangada_actors::impl_debug!(SessionClient);
+
+impl SessionClient {
+    /// Returns a client of the machine with this name.
+    pub fn new(servers: StateMachineClient, machine: &'static str) -> Self {
+        let (timeout, idle) = (Cell::new(DEFAULT_TIMEOUT), RefCell::default());
+        Self { shared: Rc::new(Shared { servers, machine, timeout, idle }), pinned: None }
+    }
+
+    /// Returns a clone that asks only this server, and only once.
+    pub fn at(&self, server: ServerId) -> Self {
+        Self { pinned: Some(server), ..self.clone() }
+    }
+
+    pub fn set_timeout(&self, timeout: Duration) {
+        self.shared.timeout.set(timeout);
+    }
+
+    /// Sends one request in eight twice from now on, as a network might.
+    pub fn duplicate_requests(&self) {
+        self.shared.servers.duplicate_requests();
+    }
+
+    /// Returns the reply to a command, and the index at which it was applied.
+    pub async fn propose(&self, command: Bytes) -> Result<Response, Error> {
+        check_size(&command)?;
+        self.request([&command[..]].into_iter(), self.shared.timeout.get()).await?.only_result()
+    }
+
+    /// Returns the answer to a query, and an index up to which the state was applied, at least.
+    pub async fn query(&self, query: Bytes, consistency: Consistency) -> Result<Response, Error> {
+        check_size(&query)?;
+        self.read(Some(&query), consistency, self.shared.timeout.get()).await?.only_result()
+    }
+
+    /// Commits one entry that has no command, and returns its index.
+    pub async fn check_writable(&self) -> Result<Index, Error> {
+        let session = self.open(self.shared.timeout.get()).await?;
+        let idle = &mut *self.shared.idle.borrow_mut();
+        if idle.is_empty() {
+            idle.push(session);
+        }
+        Ok(Index(session.id))
+    }
+
+    /// Makes a read that has no query, and returns its index.
+    pub async fn check_readable(&self, consistency: Consistency) -> Result<Index, Error> {
+        Ok(self.read(None, consistency, self.shared.timeout.get()).await?.index)
+    }
+
+    /// Proposes commands as one entry. Those without a result were not applied.
+    pub(super) async fn request<'a>(
+        &self,
+        commands: impl Iterator<Item = &'a [u8]> + Clone,
+        timeout: Duration,
+    ) -> Result<Done, Error> {
+        let began = Instant::now();
+        let mut left = timeout;
+        loop {
+            let idle = self.shared.idle.borrow_mut().pop();
+            let Session { id, serial } = match idle {
+                Some(session) => session,
+                None => {
+                    let opened = self.open(left).await?;
+                    left = timeout.saturating_sub(began.elapsed());
+                    opened
+                }
+            };
+            let session = Session { id, serial: serial + 1 };
+            let entry = wire::request(id, session.serial, commands.clone().map(Item::Value));
+            let (answered, maybe_applied) =
+                self.shared.servers.repeat(Request::Write(entry), self.pinned, left).await;
+            let outcome = answered.as_ref().map(|response| Outcome::parse(&response.answer));
+            if outcome != Ok(Some(Outcome::Expired)) {
+                // If the request is still on its way, the next one shuts it out.
+                self.shared.idle.borrow_mut().push(session);
+            }
+            return match outcome {
+                Ok(Some(Outcome::Done { index, .. })) => {
+                    answered.map(|it| Done { index, outcome: it.answer }).map_err(Error::NotDone)
+                }
+                _ if maybe_applied => Err(Error::Unknown),
+                Ok(Some(Outcome::Expired)) => {
+                    left = timeout.saturating_sub(began.elapsed());
+                    if !left.is_zero() {
+                        continue;
+                    }
+                    Err(Error::NotDone(jangada_actors::NotDone::Timeout(timeout)))
+                }
+                Ok(other) => Err(self.refusal(other)),
+                Err(reason) => Err(Error::NotDone(*reason)),
+            };
+        }
+    }
+
+    pub(super) async fn read(
+        &self,
+        query: Option<&[u8]>,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<Done, Error> {
+        let request = Request::Read(wire::query(self.shared.machine, query), consistency);
+        let Response { index, answer } = self.call(request, timeout).await?;
+        Ok(Done { index, outcome: answer })
+    }
+
+    /// Opens a session. Doing so twice is harmless, because an unused one expires.
+    async fn open(&self, timeout: Duration) -> Result<Session, Error> {
+        // Boxed, because it is rare, and would double the size of every request's future.
+        let opened = Box::pin(self.call(Request::Write(wire::open(self.shared.machine)), timeout));
+        Ok(Session { id: opened.await?.index.0, serial: 0 })
+    }
+
+    /// Sends what changes nothing of the machine.
+    async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
+        let (answered, _) = self.shared.servers.repeat(request, self.pinned, timeout).await;
+        let response = answered.map_err(Error::NotDone)?;
+        match Outcome::parse(&response.answer) {
+            Some(Outcome::Done { .. }) => Ok(response),
+            other => Err(self.refusal(other)),
+        }
+    }
+
+    fn refusal(&self, outcome: Option<Outcome<'_>>) -> Error {
+        match outcome {
+            None | Some(Outcome::WrongMachine) => {
+                Error::WrongMachine { expected: self.shared.machine }
+            }
+            Some(_) => Error::NotUnderstood,
+        }
+    }
+}
+
+impl Done {
+    /// Returns the replies, or the answer.
+    pub(super) fn results(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
+        let results = match Outcome::parse(&self.outcome) {
+            Some(Outcome::Done { results, .. }) => results,
+            _ => Items::default(),
+        };
+        results.map(|result| match result {
+            Item::Value(value) => Ok(self.outcome.slice_ref(value)),
+            Item::Unreadable => Err(Error::NotUnderstood),
+            Item::TooLarge => {
+                Err(Error::ResultLost(format!("it has more than {MAX_VALUE_BYTES} bytes")))
+            }
+            Item::Unwritable => Err(Error::ResultLost("postcard cannot write it".to_owned())),
+        })
+    }
+
+    pub(super) fn only_result(self) -> Result<Response, Error> {
+        let answer = self.results().next().unwrap_or(Err(Error::NotUnderstood))?;
+        Ok(Response { index: self.index, answer })
+    }
+}

@@ -1,0 +1,57 @@
+//! Why a call of a client failed.
+
+use jangada_actors::{NotDone, RequestError};
+
+use crate::value::MAX_VALUE_BYTES;
+
+/// Why a command or a query failed. A command was not applied and will not be, unless
+/// [`may_have_applied`](Self::may_have_applied) says otherwise.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The cluster did not accept it within the timeout.
+    #[error("not done: {0}")]
+    NotDone(NotDone),
+    /// The command may have been applied once, or may still be. Proposing it again makes it another
+    /// command.
+    #[error("{}", RequestError::Unknown)]
+    Unknown,
+    /// The command was applied, or the query answered, but the result cannot be passed on.
+    #[error("done, but the result is lost: {0}")]
+    ResultLost(String),
+    /// The node or the sandbox of this client has stopped.
+    #[error("not done: the node of this client has stopped")]
+    Stopped,
+    /// The command or query has more than [`MAX_VALUE_BYTES`].
+    #[error("not done: it has {bytes} bytes, and the limit is {MAX_VALUE_BYTES}: split it")]
+    #[non_exhaustive]
+    TooLarge {
+        /// Its size when encoded.
+        bytes: usize,
+    },
+    /// postcard cannot write the command or query, or cannot read it back.
+    #[error("not done: postcard cannot write it and read it back: {0}")]
+    Unsupported(String),
+    /// The server cannot read the command or query.
+    #[error("not done: the server cannot read it: run the same version of the program there")]
+    NotUnderstood,
+    /// The cluster replicates another machine.
+    #[error("not done: the cluster does not run the machine `{expected}`: check its addresses")]
+    #[non_exhaustive]
+    WrongMachine {
+        /// The machine of this client.
+        expected: &'static str,
+    },
+    /// A blocking call was made on the thread that would have to answer it.
+    #[error(
+        "not done: a blocking call would stop the thread of its own server: use `.await` there"
+    )]
+    WouldDeadlock,
+}
+
+impl Error {
+    /// Whether the command was applied, may have been, or may still be.
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unknown | Self::ResultLost(_))
+    }
+}

@@ -1,0 +1,323 @@
+//! The hash of a state, from serde. Servers of different releases compare it, so it must not
+//! change.
+
+use std::any::type_name;
+use std::fmt;
+
+use jangada_files::checksum::{self, mix};
+use serde::ser::{self, Serializer};
+use serde::{Deserialize, Serialize};
+
+/// How many values are hashed for each command, on average.
+const VALUES_PER_COMMAND: u64 = 8;
+/// How many bytes of a string cost as much as one value.
+const BYTES_PER_VALUE: u64 = 32;
+
+/// The hash of a state, and what it took to compute. If the state keeps a checksum up to date
+/// itself, convert that `u64`.
+///
+/// ```
+/// use std::collections::HashSet;
+///
+/// use jangada_machine::StateHash;
+///
+/// let (up, down): (HashSet<u8>, HashSet<u8>) = ((0..99).collect(), (0..99).rev().collect());
+/// assert_eq!(StateHash::of(&up), StateHash::of(&down));
+/// assert_ne!(StateHash::of(&vec![1, 2]), StateHash::of(&vec![2, 1]));
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StateHash {
+    value: u64,
+    /// How many values were hashed.
+    cost: u64,
+}
+
+impl StateHash {
+    /// Hashes what a value serializes. The order of elements counts in tuples, arrays, slices,
+    /// `Vec` and `VecDeque`; not in maps, sets and other collections, where it may be an accident.
+    pub fn of<T: Serialize + ?Sized>(value: &T) -> Self {
+        let mut hasher = Hasher(Self::from(0));
+        // A value that fails does so on every server, but perhaps after other elements.
+        value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0)
+    }
+
+    pub(crate) fn value(self) -> u64 {
+        self.value
+    }
+}
+
+impl From<u64> for StateHash {
+    fn from(value: u64) -> Self {
+        Self { value, cost: 0 }
+    }
+}
+
+/// The hash that a state had when it was last computed. When that happens depends on the log alone.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct LastHash {
+    value: u64,
+    /// How many more commands pay for it.
+    owed: u64,
+}
+
+impl LastHash {
+    /// Counts commands that were applied, and computes the hash if it is due.
+    pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) {
+        if commands > self.owed {
+            let StateHash { value, cost } = hash();
+            *self = Self { value, owed: cost / VALUES_PER_COMMAND };
+        } else {
+            self.owed -= commands;
+        }
+    }
+
+    pub(crate) fn value(self) -> u64 {
+        self.value
+    }
+}
+
+struct Hasher(StateHash);
+
+/// A collection whose elements are hashed each by itself, and then added up.
+struct Unordered<'a> {
+    hasher: &'a mut Hasher,
+    before: u64,
+    sum: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the value cannot be serialized")]
+struct Failed;
+
+type Hashed = Result<(), Failed>;
+
+impl ser::Error for Failed {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self
+    }
+}
+
+impl Hasher {
+    #[inline]
+    fn add(&mut self, word: u64) -> &mut Self {
+        self.0 = StateHash { value: mix(self.0.value, word), cost: self.0.cost + 1 };
+        self
+    }
+
+    #[inline]
+    fn finish_with(&mut self, word: u64) -> Hashed {
+        self.add(word);
+        Ok(())
+    }
+
+    fn unordered(&mut self) -> Unordered<'_> {
+        Unordered { before: std::mem::take(&mut self.0.value), sum: 0, hasher: self }
+    }
+}
+
+/// Whether the order of this collection is known to be part of its value. To serde, a `HashSet` is
+/// a sequence like any other, so only its name tells. A difference that is missed is better than a
+/// healthy server that is stopped.
+fn is_ordered<Collection>() -> bool {
+    let name = type_name::<Collection>().trim_start_matches('&');
+    let path = name.split('<').next().unwrap_or(name);
+    name.starts_with('[') || path.ends_with("::Vec") || path.ends_with("::VecDeque")
+}
+
+macro_rules! numbers {
+    ($($method:ident: $type:ty),*) => {$(
+        #[inline]
+        fn $method(self, number: $type) -> Hashed {
+            self.finish_with(number as u64)
+        }
+    )*};
+}
+
+impl<'a> Serializer for &'a mut Hasher {
+    type Ok = ();
+    type Error = Failed;
+    type SerializeSeq = Unordered<'a>;
+    type SerializeMap = Unordered<'a>;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    numbers!(serialize_bool: bool, serialize_char: char);
+    numbers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
+    numbers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+
+    fn serialize_i128(self, number: i128) -> Hashed {
+        self.serialize_u128(number as u128)
+    }
+
+    fn serialize_u128(self, number: u128) -> Hashed {
+        self.add(number as u64).finish_with((number >> 64) as u64)
+    }
+
+    fn serialize_f32(self, number: f32) -> Hashed {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Hashed {
+        // Processors differ in the bits of a NaN.
+        self.finish_with(if number.is_nan() { u64::MAX } else { number.to_bits() })
+    }
+
+    fn serialize_str(self, text: &str) -> Hashed {
+        self.serialize_bytes(text.as_bytes())
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Hashed {
+        self.0.cost += bytes.len() as u64 / BYTES_PER_VALUE;
+        self.finish_with(checksum::of(bytes))
+    }
+
+    fn serialize_none(self) -> Hashed {
+        self.finish_with(0)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hashed {
+        value.serialize(self.add(1))
+    }
+
+    fn serialize_unit(self) -> Hashed {
+        self.finish_with(0)
+    }
+
+    fn serialize_unit_struct(self, _: &str) -> Hashed {
+        self.finish_with(0)
+    }
+
+    fn serialize_unit_variant(self, _: &str, variant: u32, _: &str) -> Hashed {
+        self.finish_with(variant.into())
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Hashed {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        variant: u32,
+        _: &str,
+        value: &T,
+    ) -> Hashed {
+        value.serialize(self.add(variant.into()))
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Hashed {
+        let mut elements = elements.into_iter();
+        if is_ordered::<I>() {
+            elements.try_for_each(|element| element.serialize(self.add(1)))?;
+            return self.finish_with(0);
+        }
+        let mut all = self.unordered();
+        elements.try_for_each(|it| ser::SerializeSeq::serialize_element(&mut all, &it))?;
+        ser::SerializeSeq::end(all)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Unordered<'a>, Failed> {
+        Ok(self.unordered())
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Unordered<'a>, Failed> {
+        Ok(self.unordered())
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Self, Failed> {
+        Ok(self)
+    }
+
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self, Failed> {
+        Ok(self)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        variant: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Failed> {
+        Ok(self.add(variant.into()))
+    }
+
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Failed> {
+        Ok(self)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &str,
+        variant: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Failed> {
+        Ok(self.add(variant.into()))
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! fields {
+    ($($trait:ident::$method:ident($($name:ty)?)),*) => {$(
+        impl ser::$trait for &mut Hasher {
+            type Ok = ();
+            type Error = Failed;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Hashed {
+                value.serialize(&mut **self)
+            }
+
+            fn end(self) -> Hashed {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+fields!(
+    SerializeTuple::serialize_element(),
+    SerializeTupleStruct::serialize_field(),
+    SerializeTupleVariant::serialize_field(),
+    SerializeStruct::serialize_field(&'static str),
+    SerializeStructVariant::serialize_field(&'static str)
+);
+
+impl ser::SerializeSeq for Unordered<'_> {
+    type Ok = ();
+    type Error = Failed;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+        value.serialize(&mut *self.hasher)?;
+        self.sum = self.sum.wrapping_add(mix(std::mem::take(&mut self.hasher.0.value), 1));
+        Ok(())
+    }
+
+    fn end(self) -> Hashed {
+        self.hasher.0.value = self.before;
+        self.hasher.finish_with(self.sum)
+    }
+}
+
+impl ser::SerializeMap for Unordered<'_> {
+    type Ok = ();
+    type Error = Failed;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Hashed {
+        key.serialize(&mut *self.hasher)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+        ser::SerializeSeq::serialize_element(self, value)
+    }
+
+    fn end(self) -> Hashed {
+        ser::SerializeSeq::end(self)
+    }
+}

@@ -1,0 +1,91 @@
+//! A program's values as bytes, and as JSON for people.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::Error;
+
+/// The most bytes of one encoded command, reply, query or answer: 4 MiB, less 1 KiB.
+pub const MAX_VALUE_BYTES: usize = (4 << 20) - 1024;
+
+pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::with_capacity(32);
+    append(value, &mut bytes).map(|()| bytes)
+}
+
+/// Appends a value to `bytes`, or part of it if it fails.
+pub(crate) fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> Result<(), String> {
+    postcard::serialize_with_flavor(value, Appending(bytes)).map_err(explain)
+}
+
+/// Decodes a value, which must take all of the bytes: the rest would be a field that it lacks.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes).map_err(explain)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(format!("{} bytes are left over", rest.len())),
+    }
+}
+
+/// Encodes a command or a query, if servers can read it.
+pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
+    let bytes = encode(value).map_err(Error::Unsupported)?;
+    check_size(&bytes)?;
+    decode::<T>(&bytes).map_err(Error::Unsupported)?;
+    Ok(bytes)
+}
+
+pub(crate) fn check_size(value: &[u8]) -> Result<(), Error> {
+    match value.len() {
+        bytes if bytes > MAX_VALUE_BYTES => Err(Error::TooLarge { bytes }),
+        _ => Ok(()),
+    }
+}
+
+#[cold]
+fn explain(error: postcard::Error) -> String {
+    use postcard::Error::{SerializeSeqLengthUnknown, WontImplement};
+    match error {
+        WontImplement | SerializeSeqLengthUnknown => {
+            "it needs a self-describing format, as `#[serde(flatten)]`, `untagged`, `tag` and \
+             `serde_json::Value` do"
+                .to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+/// Encodes the value that the JSON stands for.
+pub(crate) fn from_json<T: Serialize + DeserializeOwned>(json: &str) -> Result<Bytes, String> {
+    let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    encode_checked(&value).map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// Shows an encoded value as JSON, or by its size if it has no such form.
+pub(crate) fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
+    let json = decode::<T>(bytes).ok().and_then(|value| serde_json::to_string(&value).ok());
+    json.unwrap_or_else(|| format!("\"{} B that are not JSON\"", bytes.len()))
+}
+
+/// Makes postcard write to the end of a vector.
+struct Appending<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appending<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! What clients send and servers answer: format 1. Entries are kept in logs, and outcomes in
+//! snapshots.
+//!
+//! ```text
+//! message = 0x7f, format, ( 0, name                     an entry that opens a session
+//!                         | 1, session, serial, item*   an entry with commands
+//!                         | 2, name, item?              a query )
+//! outcome = 0x7f, format, ( 0, index, item*             replies, or the answer; or a session's id
+//!                         | 1                           the session has expired
+//!                         | 2                           another machine
+//!                         | 3                           not understood )
+//! item    = 0                     a command or query that the server could not read
+//!         | 1                     a reply or answer that is too large
+//!         | 2                     one that postcard could not write
+//!         | 3 + length, bytes     a value, by postcard
+//! name    = length, bytes
+//! ```
+//!
+//! Numbers are postcard's varints. No command or answer of the file store begins with 0x7f.
+
+use bytes::Bytes;
+use jangada_raft::Index;
+use serde::Serialize;
+
+use crate::value::{self, MAX_VALUE_BYTES};
+
+const MAGIC: u8 = 0x7f;
+const FORMAT: u8 = 1;
+/// The most bytes before the first item of an entry or an outcome.
+pub(crate) const MAX_HEAD_BYTES: usize = 23;
+/// The most bytes that an item has beside its value.
+pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
+
+/// An entry or a query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Message<'a> {
+    Open { machine: &'a [u8] },
+    Request { session: u64, serial: u64, commands: Items<'a> },
+    Query { machine: &'a [u8], query: Items<'a> },
+}
+
+/// What a server answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome<'a> {
+    /// The index is where it was applied first. There is a reply for each command that was applied;
+    /// the others, at the end, were not.
+    Done {
+        index: Index,
+        results: Items<'a>,
+    },
+    Expired,
+    WrongMachine,
+    NotUnderstood,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Item<'a> {
+    Unreadable,
+    TooLarge,
+    Unwritable,
+    Value(&'a [u8]),
+}
+
+/// Encoded items. One that is malformed is the last, and unreadable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Items<'a>(&'a [u8]);
+
+impl<'a> Message<'a> {
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
+        let (first, rest) = take_number(rest)?;
+        let name = || rest.split_at_checked(usize::try_from(first).ok()?);
+        match kind {
+            0 => name().map(|(machine, _)| Self::Open { machine }),
+            1 => take_number(rest).map(|(serial, commands)| Self::Request {
+                session: first,
+                serial,
+                commands: Items(commands),
+            }),
+            2 => name().map(|(machine, query)| Self::Query { machine, query: Items(query) }),
+            _ => None,
+        }
+    }
+}
+
+/// Whether the bytes are a message of a later release.
+pub(crate) fn is_newer(bytes: &[u8]) -> bool {
+    matches!(bytes, [MAGIC, format, ..] if *format > FORMAT)
+}
+
+/// Returns the entry that opens a session, whose id is the index of that entry.
+pub fn open(machine: &str) -> Bytes {
+    named(0, machine).into()
+}
+
+/// Returns an entry with commands.
+pub fn request<'a>(
+    session: u64,
+    serial: u64,
+    commands: impl Iterator<Item = Item<'a>> + Clone,
+) -> Bytes {
+    let length = |item| if let Item::Value(value) = item { value.len() } else { 0 };
+    let length: usize = commands.clone().map(|item| MAX_ITEM_HEAD_BYTES + length(item)).sum();
+    let mut bytes = Vec::with_capacity(MAX_HEAD_BYTES + length);
+    bytes.extend([MAGIC, FORMAT, 1]);
+    put_number(session, &mut bytes);
+    put_number(serial, &mut bytes);
+    commands.for_each(|command| command.put(&mut bytes));
+    bytes.into()
+}
+
+/// Returns a query; without a value, one that only shows that reading is possible.
+pub fn query(machine: &str, query: Option<&[u8]>) -> Bytes {
+    let mut bytes = named(2, machine);
+    if let Some(query) = query {
+        Item::Value(query).put(&mut bytes);
+    }
+    bytes.into()
+}
+
+fn named(kind: u8, machine: &str) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64);
+    bytes.extend([MAGIC, FORMAT, kind]);
+    put_number(machine.len() as u64, &mut bytes);
+    bytes.extend_from_slice(machine.as_bytes());
+    bytes
+}
+
+impl<'a> Outcome<'a> {
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
+        match kind {
+            0 => take_number(rest)
+                .map(|(index, rest)| Self::Done { index: Index(index), results: Items(rest) }),
+            1 => Some(Self::Expired),
+            2 => Some(Self::WrongMachine),
+            3 => Some(Self::NotUnderstood),
+            _ => None,
+        }
+    }
+
+    /// Returns the outcome of something that is done, to which results can be appended.
+    pub(crate) fn done(index: Index) -> Self {
+        Self::Done { index, results: Items::default() }
+    }
+
+    pub(crate) fn put(self, bytes: &mut Vec<u8>) {
+        bytes.extend([MAGIC, FORMAT]);
+        match self {
+            Self::Done { index, results } => {
+                bytes.push(0);
+                put_number(index.0, bytes);
+                bytes.extend_from_slice(results.0);
+            }
+            Self::Expired => bytes.push(1),
+            Self::WrongMachine => bytes.push(2),
+            Self::NotUnderstood => bytes.push(3),
+        }
+    }
+}
+
+impl Item<'_> {
+    #[inline]
+    pub(crate) fn put(self, bytes: &mut Vec<u8>) {
+        match self {
+            Self::Unreadable => bytes.push(0),
+            Self::TooLarge => bytes.push(1),
+            Self::Unwritable => bytes.push(2),
+            Self::Value(value) => {
+                put_number(3 + value.len() as u64, bytes);
+                bytes.extend_from_slice(value);
+            }
+        }
+    }
+}
+
+/// Appends a reply or an answer as an item.
+pub(crate) fn put_result(result: &impl Serialize, bytes: &mut Vec<u8>) {
+    let start = bytes.len();
+    // Most lengths take one byte, so that the value can be written in its place.
+    bytes.push(0);
+    let written = value::append(result, bytes).map(|()| bytes.len() - start - 1);
+    let failure = match written {
+        Ok(length @ ..125) => return bytes[start] = 3 + length as u8,
+        Ok(length @ ..=MAX_VALUE_BYTES) => {
+            let mut head = Vec::new();
+            put_number(3 + length as u64, &mut head);
+            return drop(bytes.splice(start..=start, head));
+        }
+        Ok(_) => Item::TooLarge,
+        Err(_) => Item::Unwritable,
+    };
+    bytes.truncate(start);
+    failure.put(bytes);
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = Item<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Item<'a>> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let taken = take_number(self.0).and_then(|(number, rest)| match number {
+            0 => Some((Item::Unreadable, rest)),
+            1 => Some((Item::TooLarge, rest)),
+            2 => Some((Item::Unwritable, rest)),
+            _ => {
+                let (value, rest) = rest.split_at_checked(usize::try_from(number - 3).ok()?)?;
+                Some((Item::Value(value), rest))
+            }
+        });
+        let (item, rest) = taken.unwrap_or((Item::Unreadable, &[]));
+        self.0 = rest;
+        Some(item)
+    }
+}
+
+#[inline]
+fn put_number(mut number: u64, bytes: &mut Vec<u8>) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+}
+
+#[inline]
+fn take_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    postcard::take_from_bytes(bytes).ok()
+}
