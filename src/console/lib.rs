@@ -8,6 +8,8 @@
 //! In virtual time (`--virtual`, `jangada replay`) nothing happens while a line is typed or read: a
 //! [`Debugger`](jangada_lab::replay) advances the cluster as the lines say, and all output is in order.
 //!
+//! [`prompt()`] is the same console in virtual time, for a state machine of your own.
+//!
 //! `jangada run` has no prompt, and shows the same tables on a [`PlainScreen`]. The page of
 //! `jangada web` has the session in virtual time and the tables, but no terminal: only those are
 //! built for WebAssembly.
@@ -24,6 +26,8 @@ mod members;
 mod notices;
 #[cfg(unix)]
 mod options;
+#[cfg(unix)]
+mod own_machine;
 mod paint;
 #[cfg(unix)]
 mod piped;
@@ -47,6 +51,8 @@ mod wall_clock;
 pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};
+#[cfg(unix)]
+pub use own_machine::prompt;
 pub use paint::ColorChoice;
 pub use plain::PlainScreen;
 #[cfg(unix)]

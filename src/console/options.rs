@@ -57,7 +57,7 @@ pub struct SessionOptions {
     pub color: ColorChoice,
 }
 
-fn disk_kind(word: &str) -> Result<DiskKind, String> {
+pub(super) fn disk_kind(word: &str) -> Result<DiskKind, String> {
     let known = DISK_KINDS.iter().find(|(known, _)| *known == word);
     known.map(|(_, kind)| *kind).ok_or_else(|| "expected memory or simulated".to_owned())
 }

@@ -19,7 +19,10 @@ pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
             Ok(None) => lines.done(),
             first => {
                 lines.put_back(line);
-                return Ok(matches!(first, Ok(Some(Statement::Setting(_)))));
+                return Ok(matches!(
+                    first,
+                    Ok(Some(Statement::Setting(_) | Statement::Machine(_)))
+                ));
             }
         }
     }
@@ -41,7 +44,12 @@ pub(super) async fn read_scenario(
                 lines.put_back(line);
                 break;
             }
-            Ok(Some(Statement::Why(_) | Statement::TimeTravel(_) | Statement::Save(_))) => {
+            Ok(Some(
+                Statement::Why(_)
+                | Statement::WhyFailed
+                | Statement::TimeTravel(_)
+                | Statement::Save(_),
+            )) => {
                 // The session goes on from this moment, not from the end of the jobs.
                 text.push_str(&Statement::AsTyped.to_string());
                 lines.put_back(line);

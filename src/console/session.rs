@@ -58,12 +58,12 @@ trait Explain: Cluster {
 /// after errors, it is 1 after either.
 pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
-        return virtual_prompt::open(options);
+        return virtual_prompt::open(options, None);
     }
     let ended = jangada_actors::run(ClockKind::Real, run(options)).and_then(|ended| ended);
     exit_code(ended.and_then(|ended| match ended {
         ControlFlow::Break(status) => Ok(status),
-        ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options),
+        ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options, None),
     }))
 }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use jangada_actors::ClockKind;
 use jangada_lab::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{Debugger, Timeline};
-use jangada_lab::run::{Failure, Flow};
+use jangada_lab::run::{Failure, Flow, check_scenario};
+use jangada_machine::Blueprint;
 use jangada_raft::{ServerId, Time};
 use jangada_script::{Scenario, pluralize};
 
@@ -32,11 +33,27 @@ pub fn replay(scenario: &Scenario, path: &Path, options: SessionOptions) -> Exit
     exit_code(run(Timeline::new(scenario, path), path, options))
 }
 
-/// Opens the console in virtual time, on a new cluster.
-pub(super) fn open(options: &Options) -> ExitCode {
+/// Opens the console where a scenario ends or fails, which is at the moment `end`.
+pub(super) fn open_at_end(
+    timeline: Timeline,
+    path: &Path,
+    end: Time,
+    options: SessionOptions,
+) -> ExitCode {
+    let what = format!("{} has run until {end} s; `timeline` shows its lines.", path.display());
+    let greeting = greeting(&timeline, &what);
+    exit_code(run_with(timeline, (&greeting, end), options, |session| {
+        session.debugger.skip_to_end();
+        Ok(())
+    }))
+}
+
+/// Opens the console in virtual time, on a new cluster of a user's own state machine or of the file
+/// store.
+pub(super) fn open(options: &Options, machine: Option<&Blueprint>) -> ExitCode {
     exit_code(match is_interactive() {
-        true => run(new_timeline(options), Path::new(""), options.session),
-        false => run_piped(prompt::piped_lines(), options),
+        true => run(with_machine(new_timeline(options), machine), Path::new(""), options.session),
+        false => run_piped(prompt::piped_lines(), options, machine),
     })
 }
 
@@ -44,8 +61,19 @@ fn new_timeline(options: &Options) -> Timeline {
     Timeline::interactive(options.servers, options.seed(), options.disks)
 }
 
+fn with_machine(timeline: Timeline, machine: Option<&Blueprint>) -> Timeline {
+    match machine {
+        Some(blueprint) => timeline.with_machine(blueprint.clone()),
+        None => timeline,
+    }
+}
+
 /// Runs the lines of a pipe, and first the scenario that it may begin with.
-pub(super) fn run_piped(mut lines: Lines, options: &Options) -> io::Result<u8> {
+pub(super) fn run_piped(
+    mut lines: Lines,
+    options: &Options,
+    machine: Option<&Blueprint>,
+) -> io::Result<u8> {
     let paint = |terminal| options.session.color.paint(terminal);
     let (output, errors) = (paint(io::stdout().is_terminal()), paint(io::stderr().is_terminal()));
     let bar = SharedProgressBar::default();
@@ -55,14 +83,20 @@ pub(super) fn run_piped(mut lines: Lines, options: &Options) -> io::Result<u8> {
     let wall_clock = Rc::new(WallClock::new(false)?);
     let timeline = match wall_clock.block_on(piped::is_scenario(&mut lines))? {
         false => new_timeline(options),
-        true => match wall_clock.block_on(piped::read_scenario(&mut lines, options))? {
-            Ok(scenario) => Timeline::new(&scenario, Path::new(piped::NAME)),
-            Err(error) => {
-                screen.report_failure(&Failure::Scenario { file: piped::NAME.into(), error }, None);
-                return Ok(EXIT_PARSE_ERROR);
+        true => {
+            let (read, file) = (piped::read_scenario(&mut lines, options), Path::new(piped::NAME));
+            let read = wall_clock.block_on(read)?;
+            let read = read.map_err(|error| Failure::Scenario { file: file.into(), error });
+            match read.and_then(|it| check_scenario(&it, file, machine).map(|()| it)) {
+                Ok(scenario) => Timeline::new(&scenario, file),
+                Err(failure) => {
+                    screen.report_failure(&failure, None);
+                    return Ok(EXIT_PARSE_ERROR);
+                }
             }
-        },
+        }
     };
+    let timeline = with_machine(timeline, machine);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
     let mut status = 0;
     while session.debugger.has_steps() {
@@ -96,7 +130,11 @@ pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
 }
 
 fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u8> {
-    let greeting = greeting(&timeline, path);
+    let what = match timeline.steps().len() {
+        0 => "Time stands still while you type.".to_owned(),
+        lines => format!("{} has {} to run.", path.display(), pluralize(lines, "line")),
+    };
+    let greeting = greeting(&timeline, &what);
     run_with(timeline, (&greeting, Time::default()), options, |_| Ok(()))
 }
 
@@ -158,14 +196,13 @@ fn prompt_at(now: Time) -> String {
     format!("{now}s> ")
 }
 
-fn greeting(timeline: &Timeline, path: &Path) -> String {
+fn greeting(timeline: &Timeline, what: &str) -> String {
     let servers = pluralize(timeline.servers() as usize, "server");
-    let what = match timeline.steps().len() {
-        0 => "Time stands still while you type.".to_owned(),
-        lines => format!("{} has {} to run.", path.display(), pluralize(lines, "line")),
-    };
+    let calls = timeline.machine().map_or(String::new(), |machine| {
+        format!("`propose JSON` and `query JSON` call the state machine `{}`.\n", machine.name())
+    });
     format!(
-        "a Raft cluster of {servers} in virtual time. {what}\n\
+        "a Raft cluster of {servers} in virtual time. {what}\n{calls}\
          `play 2s` lets time pass, `step` advances by one message, `rewind 1s` goes back.\n\
          `help` lists the commands, Ctrl-C stops `play`, Ctrl-D exits. Seed: {}.",
         timeline.seed()

@@ -11,8 +11,11 @@ use jangada_lab::replay::{
     Debugger, ReplayOutput, Step, StopReason, Submitted, Timeline, Until, Watcher,
 };
 use jangada_lab::run::{Failure, Flow, Screen, show_remarks};
+use jangada_lab::why::{explain_failure, explain_unless};
 use jangada_raft::Time;
-use jangada_script::{Expectation, LineError, Statement, TimeTravel, Variables, Wait, pluralize};
+use jangada_script::{
+    Expectation, Inquiry, LineError, Statement, TimeTravel, Variables, Wait, pluralize,
+};
 
 use super::notices::{Notice, NoticeFilter};
 use super::paint::{Color, Paint};
@@ -26,6 +29,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The message after a write was interrupted.
 pub(super) const OUTCOME_UNKNOWN: &str =
     "interrupted: outcome unknown, the files may have changed or not; check with `list` and `stat`";
+/// The same for a user's own state machine.
+const PROPOSAL_UNKNOWN: &str = "interrupted: outcome unknown; check with `query`";
 
 /// What a session shows besides the results of statements.
 pub(crate) trait SessionScreen: Screen {
@@ -116,33 +121,45 @@ impl Session {
             show_remarks(&*self.screen, "", text, self.debugger.variables());
         }
         let done = match statement {
-            Statement::Why(inquiry) => {
-                let now = self.debugger.now();
-                let given_up = || self.wall_clock.take_interrupt();
-                let timeline = self.debugger.timeline();
-                match jangada_lab::why::explain_unless(&given_up, timeline, None, &inquiry, now) {
-                    Ok(answer) => self.screen.print(answer.to_string().trim_end()),
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {
-                        self.screen.interrupted("interrupted");
-                    }
-                    Err(error) => return Err(error),
-                }
-                Ok(())
-            }
+            Statement::Why(inquiry) => Ok(self.explain(Some(&inquiry))?),
+            Statement::WhyFailed => Ok(self.explain(None)?),
             Statement::TimeTravel(travel) => self.travel(travel)?,
             statement => self.execute(text, &statement)?,
         };
         let differs = self.debugger.take_difference().map(|line| {
+            let suspect = match self.debugger.timeline().machine() {
+                Some(_) => "the state machine is not deterministic",
+                None => "a local file that the run loads has changed",
+            };
             Failure::Other(format!(
                 "the replay differs from the recorded run: their traces differ before line {line}. \
-                 Either a local file that the run loads has changed, or this is a bug in jangada: \
-                 please report it, with the output of `timeline`"
+                 Either {suspect}, or this is a bug in jangada: please report it, with the output \
+                 of `timeline`"
             ))
         });
         Ok(match (done, differs) {
             (Ok(()), None) => Ok(Flow::Next),
             (Err(failure), _) | (Ok(()), Some(failure)) => Err(failure),
         })
+    }
+
+    /// Answers this question or, without one, explains what has gone wrong.
+    fn explain(&self, inquiry: Option<&Inquiry>) -> io::Result<()> {
+        let given_up = || self.wall_clock.take_interrupt();
+        let (timeline, present) = (self.debugger.timeline(), self.debugger.present());
+        let answer = match inquiry {
+            Some(inquiry) => explain_unless(&given_up, timeline, None, inquiry, present.now())
+                .map(|answer| answer.to_string()),
+            None => explain_failure(&given_up, timeline, present),
+        };
+        match answer {
+            Ok(answer) => self.screen.print(answer.trim_end()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                self.screen.interrupted("interrupted");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     fn travel(&mut self, travel: TimeTravel) -> io::Result<Result<(), Failure>> {
@@ -209,7 +226,11 @@ impl Session {
             if self.wall_clock.take_interrupt() {
                 self.debugger.cancel_step();
                 let changes = may_change_files(text, self.debugger.variables());
-                self.screen.interrupted(if changes { OUTCOME_UNKNOWN } else { "interrupted" });
+                self.screen.interrupted(match (changes, self.debugger.timeline().machine()) {
+                    (false, _) => "interrupted",
+                    (true, None) => OUTCOME_UNKNOWN,
+                    (true, Some(_)) => PROPOSAL_UNKNOWN,
+                });
                 return Ok(());
             }
         }
@@ -401,9 +422,11 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
 
 pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
     match jangada_script::parse(text, variables) {
-        Ok(Some(Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call))) => {
-            call.command.is_write()
-        }
+        Ok(Some(
+            Statement::File { call, .. }
+            | Statement::TryCall { call, .. }
+            | Statement::ExpectUnknownInBackground(call),
+        )) => call.command.is_write(),
         Ok(Some(statement)) => matches!(
             statement,
             Statement::Submit(_)

@@ -90,6 +90,7 @@ fn arguments_after(words: &[&str]) -> &'static str {
     match words {
         [] => "COMMAND",
         ["&"] | ["expect", "unknown"] => "FILE-COMMAND/at",
+        ["expect", "reply" | "answer", _, .., "to"] => "propose/query/at",
         ["expect", "refused", "because", _] => "FILE-COMMAND/ORDER/at",
         ["expect", "not", condition @ ..] if condition.first() != Some(&"not") => {
             arguments_after(&[&["expect"], condition].concat())

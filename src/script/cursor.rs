@@ -11,7 +11,7 @@ use jangada_text::is_blank;
 use super::error::{ParseError, quoted};
 use super::keywords;
 use super::remark::{self, Remark};
-use super::{Value, Variables};
+use super::{Json, Value, Variables};
 
 /// The longest line, in bytes.
 #[doc(hidden)]
@@ -289,6 +289,12 @@ impl<'a> Cursor<'a> {
     pub(crate) fn quoted_bytes(&mut self) -> Result<Option<Vec<u8>>> {
         self.skip_blanks();
         if self.rest().starts_with('"') { self.double_quoted().map(Some) } else { Ok(None) }
+    }
+
+    pub(crate) fn json(&mut self) -> Result<Json> {
+        let (json, end) = Json::scan(self.line, self.at)?;
+        self.at = end;
+        Ok(json)
     }
 
     /// Whether a word begins right here, without a blank before it.

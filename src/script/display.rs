@@ -199,6 +199,8 @@ impl Display for FileCommand {
             Self::Unlock(claim) => write!(f, "unlock {claim}"),
             Self::IfLock(claim, change) => write!(f, "if-lock {claim} {change}"),
             Self::Locks => f.write_str("locks"),
+            Self::Propose(command) => write!(f, "propose {command}"),
+            Self::Query(query, consistency) => write!(f, "query {query}{}", Reading(*consistency)),
         }
     }
 }
@@ -268,6 +270,7 @@ impl Expectation {
                 write!(f, "refused because {} {call}", Quoted(reason.as_bytes()))
             }
             Self::Unknown(call) => write!(f, "unknown {call}"),
+            Self::Reply { reply, call } => write!(f, "reply {reply} to {call}"),
             Self::Content { file, content } => write!(f, "content {} {content}", MaybeQuoted(file)),
             Self::NoFile(file) => write!(f, "no file {}", MaybeQuoted(file)),
         }
@@ -288,6 +291,7 @@ impl Display for ClusterState {
                 write!(f, "snapshot {servers} {index}")
             }
             Self::FilesEqual => f.write_str("files equal"),
+            Self::StatesEqual => f.write_str("states equal"),
             Self::LogsEqual => f.write_str("logs equal"),
             Self::Role { servers, role } => write!(f, "role {servers} {role}"),
             Self::Commit { servers, index } => write!(f, "commit {servers} {index}"),
@@ -398,6 +402,9 @@ impl Display for Statement {
             Self::File { call, background: false } => call.fmt(f),
             Self::File { call, background: true } => write!(f, "& {call}"),
             Self::ExpectUnknownInBackground(call) => write!(f, "& expect unknown {call}"),
+            Self::TryCall { call, background: false } => write!(f, "try {call}"),
+            Self::TryCall { call, background: true } => write!(f, "& try {call}"),
+            Self::Machine(name) => write!(f, "machine {}", MaybeQuoted(name)),
             Self::Level(level) => write!(f, "level {level}"),
             Self::Stall(holder) => write!(f, "stall {}", MaybeQuoted(holder)),
             Self::Wake(holder) => write!(f, "wake {}", MaybeQuoted(holder)),
@@ -415,6 +422,7 @@ impl Display for Statement {
             Self::History(path) => write!(f, "history {}", MaybeQuoted(path)),
             Self::Quit => f.write_str("quit"),
             Self::Why(inquiry) => inquiry.fmt(f),
+            Self::WhyFailed => f.write_str("why"),
             Self::TimeTravel(travel) => travel.fmt(f),
             Self::Wait(wait) => wait.fmt(f),
             Self::Let { name, binding } => write!(f, "let {name} = {binding}"),

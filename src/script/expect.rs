@@ -7,7 +7,7 @@ use jangada_raft::{Index, Position, Term};
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::keywords::{self, Grammar, Keyword};
-use super::{Bound, ClusterState, Expectation, Statement, files, locks, parse, value};
+use super::{Bound, ClusterState, Expectation, Statement, files, locks, machine, parse, value};
 
 pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {
@@ -103,6 +103,14 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::FilesEqual)),
     },
     Keyword {
+        names: &["states"],
+        usage: "expect states equal [within DURATION]",
+        help: "All servers that are up hold the same state, whatever their state machine is",
+        example: "expect states equal within 5s",
+        arguments: "equal within",
+        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::StatesEqual)),
+    },
+    Keyword {
         names: &["logs"],
         usage: "expect logs equal [within DURATION]",
         help: "All servers that are up hold the same log",
@@ -183,6 +191,14 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         }),
     },
     Keyword {
+        names: &["reply", "answer"],
+        usage: "expect reply JSON to [at SERVER] propose|query ...",
+        help: "Your own state machine gives this reply to the command, or this answer to the query",
+        example: "expect reply 5 to query \"ada\"",
+        arguments: "_ to propose/query/at",
+        grammar: Grammar::Statement(machine::reply),
+    },
+    Keyword {
         names: &["refused"],
         usage: "expect refused [because TEXT] FILE-COMMAND|ORDER",
         help: "The command is refused, for a reason that contains TEXT",
@@ -209,7 +225,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {
         names: &["stale"],
         usage: "expect stale read [within DURATION]",
-        help: "A `cat` or `get` has missed a change that was acknowledged before it began",
+        help: "A `cat`, `get` or `query` has missed a change that was acknowledged before it began",
         example: "expect stale read",
         arguments: "read within",
         grammar: Grammar::Statement(|c| after(c, "read", ClusterState::StaleRead)),

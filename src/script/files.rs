@@ -165,7 +165,7 @@ fn revision(c: &mut Cursor<'_>, least: u64) -> Result<u64> {
 }
 
 /// `[linearizable|lease|stale]`.
-fn consistency(c: &mut Cursor<'_>) -> Consistency {
+pub(super) fn consistency(c: &mut Cursor<'_>) -> Consistency {
     c.eat_one_of(&value::CONSISTENCIES).unwrap_or_default()
 }
 

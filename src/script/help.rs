@@ -6,6 +6,7 @@ use super::error::quoted;
 use super::expect::EXPECTATIONS;
 use super::glossary::{self, Definition};
 use super::keywords::{self, Keyword, SECTIONS};
+use super::machine::JSON_HELP;
 
 /// The width of the column of usages. After a longer usage, the explanation is on the next line.
 const COLUMN: usize = 34;
@@ -91,6 +92,9 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         && !aliases.is_empty()
     {
         text.push_str(&format!("  Also called: {}\n", aliases.join(", ")));
+    }
+    if word.usage.contains("JSON") {
+        text.push_str(JSON_HELP);
     }
     if word.name() == "expect" {
         EXPECTATIONS.iter().for_each(|word| text.push_str(&entry(word)));

@@ -5,7 +5,7 @@ mod orders;
 use orders::{BY_HAND, DISKS, LINKS, MEMBERS, SERVERS};
 
 use super::cursor::{Cursor, Result};
-use super::{FileCommand, Statement, TimeTravel, files, locks, parse, time_travel, why};
+use super::{FileCommand, Statement, TimeTravel, files, locks, machine, parse, time_travel, why};
 
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
     ("Disks; all but `disk` and `disk-mend` need `disks simulated`", DISKS),
     ("Links between servers", LINKS),
     ("Single messages, timers, variants of Raft", BY_HAND),
-    ("Files and locks", FILES),
+    ("Files and locks, or a state machine of your own", FILES),
     ("Inspection", INSPECTION),
     ("Virtual time (jangada --virtual, jangada replay)", TIME),
     ("Scenarios", SCENARIOS),
@@ -247,6 +247,9 @@ const FILES: &[Keyword] = &[
     locks::STALL,
     locks::WAKE,
     locks::LEVEL,
+    machine::PROPOSE,
+    machine::QUERY,
+    machine::MACHINE,
 ];
 
 const INSPECTION: &[Keyword] = &[
@@ -292,8 +295,9 @@ const INSPECTION: &[Keyword] = &[
     },
     Keyword {
         names: &["why"],
-        usage: "why no-leader|S lost leadership|S refused its vote|INDEX is not committed [at TIME]",
-        help: "Finds the commands that caused this, and explains how it happened",
+        usage: "why [no-leader|S lost leadership|S refused its vote|INDEX is not committed] [at TIME]",
+        help: "Finds the commands that caused this, or else a violation or a failed call, and explains \
+               how",
         example: "why 2 lost leadership",
         arguments: "no-leader/NUMBERS lost/refused/is/at leadership/its/not vote/committed/at at",
         grammar: Grammar::Statement(why::why),
@@ -405,10 +409,10 @@ const SCENARIOS: &[Keyword] = &[
     },
     Keyword {
         names: &["try"],
-        usage: "try ORDER | try for TIME LINE",
-        help: "Continues if the order is refused, or if the line fails or takes longer",
+        usage: "try ORDER | try propose|query ... | try for TIME LINE",
+        help: "Continues if the order is refused, or if the call or the line fails or takes longer",
         example: "try crash leader",
-        arguments: "ORDER",
+        arguments: "ORDER/propose/query",
         grammar: Grammar::Statement(parse::attempt),
     },
     Keyword {

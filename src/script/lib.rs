@@ -22,6 +22,10 @@
 //! 3`, is not part of it. Before a condition, and in a `batch`, whose commands are separated by
 //! `;`, a text must be quoted.
 //!
+//! `propose`, `query` and `expect reply` take JSON, in which none of this is special. A bare word is
+//! a string, or a variant if a value follows it, and parentheses are as in Rust: `Deposit(ada, 5)`
+//! is `{"Deposit":["ada",5]}`.
+//!
 //! # Files
 //!
 //! A file is read by `jangada-text`; Latin-1 is accepted in comments only. Control characters other
@@ -44,8 +48,10 @@ mod fuzzing;
 mod glossary;
 mod help;
 mod interventions;
+mod json;
 mod keywords;
 mod locks;
+mod machine;
 mod orders;
 mod parse;
 #[cfg(test)]
@@ -74,7 +80,9 @@ pub use cursor::MAX_LINE;
 pub use display::MaybeQuoted;
 pub use glossary::{Definition, glossary};
 pub use help::help_for;
+pub use json::Json;
 pub use locks::{Claim, Manner, Take};
+pub use machine::{Part, Schema};
 pub use parse::parse;
 pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;

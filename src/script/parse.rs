@@ -76,15 +76,18 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
     let prefix = Prefix::parse(c)?;
     let token = c.next_word("a word such as `status`; `help` lists them")?;
     let word = keyword(&token, keywords::all(), "help")?;
-    let expects_in_background = prefix.background && word.name() == "expect";
+    let may_run_in_background = prefix.background && matches!(word.name(), "expect" | "try");
     let parsed = match word.grammar {
         Grammar::File(parse) => parse(c).map(|command| Statement::File {
             call: FileCall { at: prefix.at, command },
             background: prefix.background,
         }),
-        Grammar::Statement(parse) if expects_in_background => match parse(c) {
+        Grammar::Statement(parse) if may_run_in_background => match parse(c) {
             Ok(Statement::Expect(Expectation::Unknown(call))) if prefix.at.is_none() => {
                 Ok(Statement::ExpectUnknownInBackground(call))
+            }
+            Ok(Statement::TryCall { call, .. }) if prefix.at.is_none() => {
+                Ok(Statement::TryCall { call, background: true })
             }
             other => other.and_then(|other| prefix.reject_prefix(word.name()).map(|()| other)),
         },
@@ -191,11 +194,17 @@ pub(super) fn wait(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Wait(wait))
 }
 
-/// Parses the order after `try`; for file commands there is `expect refused`. The keyword is looked
-/// up here, not by a recursive call, so that a line of many `try`s cannot exhaust the stack.
+/// Parses the order, the `propose` or the `query` after `try`; for file commands there is `expect
+/// refused`. The keyword is looked up here, not by a recursive call, so that a line of many `try`s
+/// cannot exhaust the stack.
 pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("for") {
         return attempt_for(c);
+    }
+    let mut ahead = c.clone();
+    ahead.optional("at", asked_server)?;
+    if ahead.eat_keyword("propose") || ahead.eat_keyword("query") {
+        return file_call(c).map(|call| Statement::TryCall { call, background: false });
     }
     let start = c.position();
     let token = c.next_word("an order, such as `crash leader`")?;
@@ -217,7 +226,14 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     let time = value::duration(c, None)?;
     let start = c.position();
     // Checked first, so that a line of many `try`s cannot exhaust the stack.
-    let line = if c.eat_keyword("try") { None } else { Some(statement(c)?) };
+    let mut ahead = c.clone();
+    Prefix::parse(&mut ahead)?;
+    let line = if ahead.eat_keyword("try") {
+        *c = ahead;
+        None
+    } else {
+        Some(statement(c)?)
+    };
     match line {
         None
         | Some(
@@ -225,6 +241,8 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
             | Statement::AsTyped
             | Statement::Quit
             | Statement::Why(_)
+            | Statement::WhyFailed
+            | Statement::Machine(_)
             | Statement::TimeTravel(_)
             | Statement::Setting(_),
         ) => {

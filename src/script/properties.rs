@@ -47,6 +47,11 @@ const STATEMENTS: &[&str] = &[
     "clients COUNT for TIME locking COUNT",
     "clients COUNT for TIME reading READING using all",
     "level 2",
+    "machine NAME",
+    "try propose JSON",
+    "& try at NUMBER query JSON READING",
+    "expect not reply JSON to at leader propose JSON",
+    "expect states equal within TIME",
     "stall NAME",
     "wake NAME",
     "submit NAME",
@@ -122,6 +127,8 @@ const FILE_COMMANDS: &[&str] = &[
     "if-lock NAME as NAME append NAME TEXT if revision NUMBER",
     "if-lock NAME as NAME batch delete NAME ; write NAME TEXT",
     "locks",
+    "propose JSON",
+    "query JSON READING",
 ];
 const PREFIXES: &[&str] = &[
     "",
@@ -168,6 +175,7 @@ fn argument(word: &str) -> BoxedStrategy<String> {
         "ROLE" => select(ROLES.to_vec()).prop_map(|(role, _)| role.to_owned()).boxed(),
         "READING" => select(CONSISTENCIES.to_vec()).prop_map(|(word, _)| word.to_owned()).boxed(),
         "NAME" => name().prop_map(|name| escaped(name.as_bytes())).boxed(),
+        "JSON" => json().boxed(),
         "@PATH" => name().prop_map(|path| format!("@{}", escaped(path.as_bytes()))).boxed(),
         "TEXT" => prop_oneof![
             vec(any::<u8>(), 0..20).prop_map(|text| escaped(&text)),
@@ -186,6 +194,23 @@ fn name() -> impl Strategy<Value = String> {
         any::<String>().prop_filter("a name is not empty", |name| !name.is_empty()),
         select(vec!["within", "as", "at", "if", "stale", "bytes", "a;b"]).prop_map(str::to_owned),
     ]
+}
+
+/// JSON, and what may be typed in its place.
+fn json() -> impl Strategy<Value = String> {
+    let string = || r#""([^"\\\pC]|[#&$;' \t]|\\["\\n]){0,8}""#;
+    let leaf = prop_oneof![string(), "-?[0-9]{1,5}", "true|null", "[A-K][a-z]{0,5}"];
+    leaf.prop_recursive(4, 20, 3, move |value| {
+        let list = vec(value.clone(), 0..3).prop_map(|values| values.join(" , "));
+        let member = (prop_oneof![string(), "[a-z]{1,3}"], value.clone());
+        let members = vec(member.prop_map(|(key, value)| format!("{key}: {value},")), 0..3);
+        prop_oneof![
+            list.clone().prop_map(|list| format!("[{list}]")),
+            list.prop_map(|list| format!("Variant({list})")),
+            value.prop_map(|value| format!("Variant {value}")),
+            members.prop_map(|members| format!("{{ {} }}", members.concat())),
+        ]
+    })
 }
 
 /// Quotes a text, and escapes every byte.
@@ -215,7 +240,7 @@ fn plausible_line() -> impl Strategy<Value = String> {
         .flat_map(|word| word.example.split(' '))
         .chain([
             "&", "at", "|", "->", "<->", "=", ",", ";", "batch", "\"", "'", "\\", "$", "${",
-            "$old", "@", "#",
+            "$old", "@", "#", "{", "}", "[", "]", "(", ")", ":",
         ])
         .collect();
     let word = prop_oneof![select(words).prop_map(str::to_owned), "\\PC{0,3}"];

@@ -11,8 +11,8 @@ use jangada_text::{Limits, Line, Lines, trim};
 use uuid::Uuid;
 
 use super::{
-    Binding, ParseError, Setting, Snapshots, Statement, Value, Variables, check_guess, parse,
-    pluralize,
+    Binding, ParseError, Schema, Setting, Snapshots, Statement, Value, Variables, check_guess,
+    parse, pluralize,
 };
 
 /// The longest scenario, in bytes.
@@ -92,7 +92,8 @@ impl Scenario {
             (options.announces_exits, options.raft.leases) = (true, false);
         }
         // It cannot be a setting, because this type cannot get another field.
-        let first = self.steps.first().map(|step| step.statement(&Variables::new()));
+        let mut statements = self.steps.iter().map(|step| step.statement(&Variables::new()));
+        let first = statements.find(|statement| !matches!(statement, Ok(Statement::Machine(_))));
         if let Some(Ok(Statement::Level(level))) = first {
             options.machine = Rc::new(move || Box::new(FileStore::default().with_level(level)));
         }
@@ -143,6 +144,25 @@ impl Scenario {
         statements
     }
 
+    /// Checks that every line can run on a user's own state machine or, without one, on the file
+    /// store.
+    ///
+    /// # Errors
+    /// The lines that cannot. If the scenario names another machine, only that line.
+    #[doc(hidden)]
+    pub fn check_for(&self, machine: Option<&dyn Schema>) -> Result<(), ScenarioError> {
+        let mut mistakes = ScenarioError::default();
+        for (step, statement) in self.statements() {
+            if let Err(error) = statement.check_for(machine, &step.text) {
+                mistakes.push(step.number, step.text.clone(), error);
+                if let Statement::Machine(_) = statement {
+                    break;
+                }
+            }
+        }
+        if mistakes.errors.is_empty() { Ok(()) } else { Err(mistakes) }
+    }
+
     /// Returns the settings, as they stand at the top of the file.
     #[doc(hidden)]
     pub fn settings(&self) -> Vec<Setting> {
@@ -166,7 +186,7 @@ impl Scenario {
                 "the scenario has more than {MAX_BYTES} bytes, which is the limit. Split it, and \
                  use `submit`"
             );
-            reader.push_error(1, String::new(), ParseError::new(0..0, message));
+            reader.error.push(1, String::new(), ParseError::new(0..0, message));
             return Err(reader.error);
         }
         // The parser has the limit of a line, and a better message.
@@ -175,7 +195,7 @@ impl Scenario {
                 Ok(line) => reader.line(&line),
                 Err(error) => {
                     let mistake = ParseError::new(0..0, error.to_string());
-                    reader.push_error(error.line().unwrap_or(1), String::new(), mistake);
+                    reader.error.push(error.line().unwrap_or(1), String::new(), mistake);
                 }
             }
         }
@@ -237,6 +257,8 @@ struct Reader {
     comment: String,
     /// Placeholders for the values that the variables will have.
     variables: Variables,
+    /// Whether the first step is `machine`, which may stand among the settings.
+    names_machine: bool,
     error: ScenarioError,
 }
 
@@ -250,19 +272,27 @@ impl Reader {
             Ok(Some(statement)) => {
                 if let Err(message) = self.take(number, &statement) {
                     let error = ParseError::new(0..text.trim_end().len(), message);
-                    self.push_error(number, text.to_owned(), error);
+                    self.error.push(number, text.to_owned(), error);
                 } else if !matches!(statement, Statement::Setting(_)) {
                     let comment = std::mem::take(&mut self.comment);
                     self.scenario.steps.push(Step { number, text: text.to_owned(), comment });
                 }
             }
-            Err(error) => self.push_error(number, text.to_owned(), error),
+            Err(error) => self.error.push(number, text.to_owned(), error),
         }
     }
 
     fn take(&mut self, number: usize, statement: &Statement) -> Result<(), &'static str> {
+        let has_begun = self.scenario.steps.len() > usize::from(self.names_machine);
         match statement {
-            Statement::Setting(_) if !self.scenario.steps.is_empty() => {
+            Statement::Machine(_) if has_begun => {
+                Err("`machine` must be at the top of a scenario, among the settings")
+            }
+            Statement::Machine(_) => match std::mem::replace(&mut self.names_machine, true) {
+                true => Err("this setting is given twice"),
+                false => Ok(()),
+            },
+            Statement::Setting(_) if has_begun => {
                 Err("`servers`, `seed`, `disks`, `snapshots` and `failover` must be at the top of \
                      a scenario, before all other lines")
             }
@@ -270,7 +300,7 @@ impl Reader {
                 true => Err("this setting is given twice"),
                 false => Ok(()),
             },
-            Statement::Why(_) => Err(
+            Statement::Why(_) | Statement::WhyFailed => Err(
                 "`why` is not allowed in a scenario: use it at the prompt of `jangada replay`, or \
                  run `jangada why`",
             ),
@@ -284,14 +314,6 @@ impl Reader {
             }
         }
     }
-
-    fn push_error(&mut self, number: usize, text: String, error: ParseError) {
-        if self.error.errors.len() < MAX_ERRORS {
-            self.error.errors.push(LineError { number, text, error });
-        } else {
-            self.error.more += 1;
-        }
-    }
 }
 
 impl LineError {
@@ -303,6 +325,14 @@ impl LineError {
 }
 
 impl ScenarioError {
+    fn push(&mut self, number: usize, text: String, error: ParseError) {
+        if self.errors.len() < MAX_ERRORS {
+            self.errors.push(LineError { number, text, error });
+        } else {
+            self.more += 1;
+        }
+    }
+
     /// The reports of all mistakes.
     pub fn report(&self, file: &str) -> String {
         let mut text: String =

@@ -12,7 +12,7 @@ use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
-use super::{Claim, Take};
+use super::{Claim, Json, Take};
 
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
@@ -48,6 +48,14 @@ pub enum Statement {
     },
     /// `& expect unknown`: a background command whose client must not learn whether it took effect.
     ExpectUnknownInBackground(FileCall),
+    /// A `propose` or a `query` after `try`: any outcome will do.
+    TryCall {
+        call: FileCall,
+        background: bool,
+    },
+    /// Names the state machine that a scenario is for. It is its first step, and not a setting,
+    /// because a scenario cannot get another field.
+    Machine(String),
     /// Pauses the holder of locks that has this name.
     Stall(String),
     Wake(String),
@@ -71,6 +79,8 @@ pub enum Statement {
     History(String),
     Quit,
     Why(Inquiry),
+    /// `why` alone, which is about whatever has gone wrong.
+    WhyFailed,
     TimeTravel(TimeTravel),
     Wait(Wait),
     Let {
@@ -180,9 +190,10 @@ pub enum OneServer {
     Number(ServerId),
 }
 
-/// A command on the replicated files. A `file` is a uuid, a unique prefix of one, or a name; one to
-/// rename may be a folder, and then ends with `/`. A `path` is a path on the host. With a
-/// `revision`, a change applies only if the file has this revision, or does not exist if it is 0.
+/// A command on the replicated files, or on the state machine that takes their place. A `file` is a
+/// uuid, a unique prefix of one, or a name; one to rename may be a folder, and then ends with `/`. A
+/// `path` is a path on the host. With a `revision`, a change applies only if the file has this
+/// revision, or does not exist if it is 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum FileCommand {
@@ -250,6 +261,9 @@ pub enum FileCommand {
     /// A change that is fenced with the token of this claim.
     IfLock(Claim, Box<FileCommand>),
     Locks,
+    /// A command of a user's own state machine.
+    Propose(Json),
+    Query(Json, Consistency),
 }
 
 /// Which version or part of a file to read.
@@ -266,6 +280,11 @@ pub enum FileView {
 }
 
 impl FileCommand {
+    /// Whether it is for a user's own state machine.
+    pub fn is_for_machine(&self) -> bool {
+        matches!(self, Self::Propose(_) | Self::Query(..))
+    }
+
     /// Whether it only reads, and prints the result.
     pub fn prints_result(&self) -> bool {
         matches!(
@@ -274,6 +293,7 @@ impl FileCommand {
                 | Self::Cat { .. }
                 | Self::Stat { .. }
                 | Self::Locks
+                | Self::Query(..)
                 | Self::Limits { file_bytes: None, store_bytes: None, files: None }
         )
     }
@@ -287,6 +307,7 @@ impl FileCommand {
     pub fn read_consistency(&self) -> Option<Consistency> {
         match self {
             Self::List(consistency)
+            | Self::Query(_, consistency)
             | Self::Get { consistency, .. }
             | Self::Cat { consistency, .. }
             | Self::Stat { consistency, .. } => Some(*consistency),
@@ -360,6 +381,8 @@ pub enum Expectation {
     Refused { because: Option<String>, call: FileCall },
     /// Whether the command took effect is unknown to the client.
     Unknown(FileCall),
+    /// A `propose` has this reply, or a `query` this answer.
+    Reply { reply: Json, call: FileCall },
     /// A linearizable read of the file returns exactly these bytes.
     Content { file: String, content: Content },
     /// There is no such file.
@@ -383,6 +406,8 @@ pub enum ClusterState {
     Snapshot { servers: Servers, index: Option<Bound> },
     /// All servers that are up hold the same files with the same contents.
     FilesEqual,
+    /// The same, in words that fit any state machine.
+    StatesEqual,
     /// All servers that are up hold the same log.
     LogsEqual,
     /// Each of these servers has this role.

@@ -16,7 +16,7 @@ fn variables() -> Variables {
 }
 
 #[track_caller]
-fn parsed(line: &str) -> Statement {
+pub(super) fn parsed(line: &str) -> Statement {
     match parse(line, &variables()) {
         Ok(Some(statement)) => statement,
         other => panic!("{line}: {other:?}"),
@@ -25,12 +25,12 @@ fn parsed(line: &str) -> Statement {
 
 /// The canonical text of a line.
 #[track_caller]
-fn canonical(line: &str) -> String {
+pub(super) fn canonical(line: &str) -> String {
     parsed(line).to_string()
 }
 
 #[track_caller]
-fn error(line: &str) -> ParseError {
+pub(super) fn error(line: &str) -> ParseError {
     match parse(line, &variables()) {
         Err(error) => error,
         other => panic!("{line}: {other:?}"),
@@ -39,7 +39,7 @@ fn error(line: &str) -> ParseError {
 
 /// The message, and the part of the line that it is about.
 #[track_caller]
-fn message_and_span(line: &str) -> (String, &str) {
+pub(super) fn message_and_span(line: &str) -> (String, &str) {
     let ParseError { message, span, .. } = error(line);
     (message, &line[span])
 }
@@ -692,7 +692,7 @@ fn scenario_reports_all_errors() {
     assert_eq!(twice.to_string(), "line 2: this setting is given twice");
 }
 
-fn completions(line: &str) -> Vec<String> {
+pub(super) fn completions(line: &str) -> Vec<String> {
     complete(line, line.len(), &known()).candidates
 }
 

@@ -21,6 +21,9 @@ impl Inquiry {
 
 pub(super) fn why(c: &mut Cursor<'_>) -> Result<Statement> {
     c.ignore_question_mark();
+    if c.at_end() {
+        return Ok(Statement::WhyFailed);
+    }
     let question = question(c)?;
     let at = c.optional("at", |c| value::duration(c, Some("s")))?;
     Ok(Statement::Why(Inquiry { question, at }))

@@ -27,6 +27,7 @@ impl Move {
             | Statement::Watch
             | Statement::Help(_)
             | Statement::Why(_)
+            | Statement::WhyFailed
             | Statement::TimeTravel(_)
             | Statement::Quit => Self::Look,
             Statement::Submit(_)
@@ -50,9 +51,9 @@ impl Move {
         match expectation {
             Expectation::Not(other) => Self::of_expectation(other),
             Expectation::RefusedOrder { order, .. } => Self::of(order),
-            Expectation::Refused { call, .. } | Expectation::Unknown(call) => {
-                Self::of_file(&call.command)
-            }
+            Expectation::Refused { call, .. }
+            | Expectation::Unknown(call)
+            | Expectation::Reply { call, .. } => Self::of_file(&call.command),
             Expectation::Content { content: Content::Path(_), .. } => Self::Host,
             // It commits an entry of its own.
             Expectation::Progress { .. } => Self::Order("expect progress".to_owned()),

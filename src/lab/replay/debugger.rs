@@ -14,7 +14,7 @@ use super::replayer::{Replayer, StopReason, Until};
 use super::script;
 use super::timeline::{LONGEST, Timeline};
 use super::trace_sink::ReplayOutput;
-use crate::run::{Failure, Flow, Screen};
+use crate::run::{Failure, Flow, Screen, check_line};
 
 /// Called with every event of a run, and whether it is shown or only replayed.
 #[doc(hidden)]
@@ -96,6 +96,13 @@ impl Debugger {
         }
         self.replayer.show(true);
         failed
+    }
+
+    /// Executes the steps without showing them, up to the first that fails.
+    pub fn skip_to_end(&mut self) {
+        self.replayer.show(false);
+        self.go(Until::end());
+        self.replayer.show(true);
     }
 
     /// Writes a text as `save` does.
@@ -321,6 +328,10 @@ impl Debugger {
         text: &str,
         statement: &Statement,
     ) -> io::Result<Result<Submitted, Failure>> {
+        // A line that cannot run must not discard the future.
+        if let Err(misfit) = check_line(statement, text, self.timeline.machine()) {
+            return Ok(Err(misfit));
+        }
         if let Statement::Save(path) = statement {
             let observer = &self.replayer.observer;
             let saved = observer.save_with(path, |folder| self.scenario(Some(folder)));
@@ -420,7 +431,9 @@ fn looks(statement: &Statement) -> bool {
 /// Whether a statement queries the cluster, without a change that matters to others.
 fn reads(statement: &Statement) -> bool {
     match statement {
-        Statement::File { call, background: false } => !call.command.is_write(),
+        Statement::File { call, background: false }
+        | Statement::TryCall { call, background: false }
+        | Statement::Expect(Expectation::Reply { call, .. }) => !call.command.is_write(),
         Statement::Expect(expectation) => matches!(
             expectation,
             Expectation::State { within: Duration::ZERO, .. }

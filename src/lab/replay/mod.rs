@@ -27,6 +27,7 @@ mod trace_sink;
 pub use fingerprint::Fingerprint;
 pub(crate) use header::Header;
 pub use header::header;
+pub(crate) use played::{Ending, Played};
 pub use replayer::{Replayer, StopReason, Until};
 pub use timeline::{Step, Timeline};
 

@@ -1,6 +1,5 @@
 //! What became of the steps of a timeline.
 
-use jangada_actors::ClientError;
 use jangada_raft::Time;
 use jangada_script::Statement;
 
@@ -36,8 +35,10 @@ impl Ending {
             // A violation is the fault of the servers, and must show again.
             Ok(_) | Err(Failure::Violated { .. }) => Self::Done,
             Err(Failure::Parse(_) | Failure::Scenario { .. } | Failure::Host(_)) => Self::Void,
-            Err(Failure::File(ClientError::Unknown)) => Self::Unknown,
-            Err(failure @ (Failure::File(_) | Failure::Holder(_))) if failure.is_refusal() => {
+            Err(failure) if failure.is_unknown() => Self::Unknown,
+            Err(failure @ (Failure::File(_) | Failure::Machine(_) | Failure::Holder(_)))
+                if failure.is_refusal() =>
+            {
                 Self::Refused
             }
             Err(_) => Self::Failed,

@@ -138,6 +138,9 @@ impl Replayer {
         let watched = replay_screen.clone();
         sandbox.events().watch(move |event| watch(event, watched.shows_events()));
         let mut runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
+        if let Some((blueprint, attach)) = &timeline.machine {
+            runner = attach(runner, blueprint.clone());
+        }
         runner.expects_violation = timeline.expects_violation;
         runner.set_host_writes(false);
         Ok(Self {

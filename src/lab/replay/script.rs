@@ -32,7 +32,9 @@ pub(super) fn write(
         steps: Vec::new(),
         ..timeline.settings.clone()
     };
-    let text = format!("# A session, as it ran in virtual time.\n{settings}");
+    let machine = timeline.machine().map(|it| Statement::Machine(it.name().to_owned()));
+    let machine = machine.map(|line| format!("{line}\n")).unwrap_or_default();
+    let text = format!("# A session, as it ran in virtual time.\n{machine}{settings}");
     let mut script = Script { text, reached: Time::default(), as_typed: false, has_lines: false };
     for (step, played) in timeline.steps().iter().zip(played) {
         let (ended, ending) = played.end.unwrap_or((now, Ending::Interrupted));
@@ -114,7 +116,8 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
     Some(match (statement, ending) {
         (_, Ending::Void)
         | (Statement::Quit | Statement::Save(_) | Statement::History(_), _)
-        | (Statement::Setting(_) | Statement::Why(_) | Statement::TimeTravel(_), _) => return None,
+        | (Statement::Setting(_) | Statement::Machine(_), _)
+        | (Statement::Why(_) | Statement::WhyFailed | Statement::TimeTravel(_), _) => return None,
         (_, Ending::Done) => statement.clone(),
         (Statement::Let { binding: Binding::Load(load), .. }, _) => {
             let call = FileCall { at: None, command: FileCommand::Load(load.clone()) };
@@ -124,6 +127,9 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
             return None;
         }
         (Statement::TryFor { line, .. }, _) => again(line)?,
+        (Statement::TryCall { call, background }, _) => {
+            again(&Statement::File { call: call.clone(), background: *background })?
+        }
         (Statement::Try(order), _) => again(&Statement::Order(order.clone()))?,
         (Statement::Order(order), Ending::Failed) if step.was_typed() => {
             Statement::Try(order.clone())

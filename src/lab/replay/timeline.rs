@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::SandboxOptions;
+use jangada_machine::Blueprint;
 use jangada_raft::Time;
 use jangada_script::{Scenario, Statement};
 use jangada_storage::DiskKind;
@@ -16,14 +17,17 @@ use super::fingerprint::TraceCheckpoints;
 use super::played::{Ending, Played};
 use super::replayer::{Replayer, StopReason, Until};
 use super::trace_sink::TraceListener;
-use crate::run::{NoScreen, expects_violation};
+use crate::run::{NoScreen, Runner, expects_violation};
 
 /// The settings of a run, and the lines that are executed in it: at most
 /// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
 #[derive(Clone)]
 pub struct Timeline {
-    /// The settings of the sandbox. It has only the first step, which may set the feature level.
+    /// The settings of the sandbox. It has only the first steps, which may set the feature level.
     pub(super) settings: Scenario,
+    /// The user's own state machine, and how a runner gets it. That is a pointer, so that a program
+    /// without such a machine, as the page, does not contain its clients.
+    pub(super) machine: Option<(Blueprint, Attach)>,
     pub(super) steps: Vec<Step>,
     /// What is known about its trace, as far as it has run.
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
@@ -33,6 +37,8 @@ pub struct Timeline {
     pub(crate) expects_violation: bool,
     bytes: usize,
 }
+
+type Attach = fn(Runner, Blueprint) -> Runner;
 
 /// A line, and when it is executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,17 +95,31 @@ impl Timeline {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
         let bytes = steps.iter().map(|step| step.text.len()).sum();
-        let first = scenario.steps.iter().take(1).cloned().collect();
+        let first = scenario.steps.iter().take(2).cloned().collect();
         let settings = Scenario { steps: first, ..scenario.clone() };
         let expects_violation = steps.iter().any(|step| expects_violation(&step.text));
         Self {
             settings,
+            machine: None,
             steps,
             checkpoints: Rc::default(),
             end: Time::default(),
             expects_violation,
             bytes,
         }
+    }
+
+    /// Returns the same run on a user's own state machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_machine(self, blueprint: Blueprint) -> Self {
+        Self { machine: Some((blueprint, Runner::with_machine)), ..self }
+    }
+
+    /// Returns the user's own state machine, if it has one in place of the file store.
+    #[doc(hidden)]
+    pub fn machine(&self) -> Option<&Blueprint> {
+        self.machine.as_ref().map(|(blueprint, _)| blueprint)
     }
 
     /// Creates a run in which nothing has been done yet.
@@ -145,7 +165,10 @@ impl Timeline {
     }
 
     pub(super) fn options(&self) -> SandboxOptions {
-        self.settings.sandbox()
+        match self.machine() {
+            Some(blueprint) => blueprint.install(self.settings.sandbox()),
+            None => self.settings.sandbox(),
+        }
     }
 
     /// Runs the steps in a new sandbox, except those in `without`. Returns the sandbox, and why it
@@ -185,7 +208,8 @@ impl Timeline {
     pub fn without(&self, steps: &BTreeSet<usize>) -> Self {
         let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
         let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
-        Self { steps, checkpoints: Rc::default(), settings: self.settings.clone(), ..*self }
+        let (settings, machine) = (self.settings.clone(), self.machine.clone());
+        Self { steps, checkpoints: Rc::default(), settings, machine, ..*self }
     }
 
     /// Returns the run as far as it was `played`, with every step pinned to the moments at which it

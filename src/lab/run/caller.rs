@@ -18,6 +18,7 @@ use super::call_history::{CallHistory, MAX_CONTENT, PendingCall, outcome_of};
 use super::failure::Failure;
 use super::holders::Holders;
 use super::host::{self, AtomicFile, Chunks, HostError, Input};
+use super::machine::{OwnMachine, Reply};
 use super::references::NOWHERE;
 use super::screen::{Progress, Screen};
 use super::shown_calls::ShownCalls;
@@ -27,6 +28,7 @@ use super::shown_calls::ShownCalls;
 pub(super) struct Caller {
     /// Clones share its session.
     pub(super) client: Client,
+    pub(super) machine: Option<Rc<dyn OwnMachine>>,
     pub(super) clock: Clock,
     pub(super) clock_kind: ClockKind,
     pub(super) screen: Rc<dyn Screen>,
@@ -35,6 +37,8 @@ pub(super) struct Caller {
     pub(super) holders: Rc<RefCell<Holders>>,
     /// The only server that the client asks.
     pub(super) server: Option<ServerId>,
+    /// Whether it sends some requests to a user's own state machine twice, as a network might.
+    pub(super) duplicates: bool,
     /// Which client this is in the history: 0 is the foreground.
     pub(super) number: u64,
     /// The directory that relative host paths start from.
@@ -142,6 +146,10 @@ impl Caller {
                 Box::pin(self.fenced(claim)?.carry_out(change)).await
             }
             FileCommand::Locks => self.show_locks().await,
+            FileCommand::Propose(_) | FileCommand::Query(..) => {
+                let Reply { json, index } = self.call_machine(command).await?;
+                Ok(json + &as_of(command.read_consistency().unwrap_or_default(), index))
+            }
         }
     }
 

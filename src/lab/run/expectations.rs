@@ -11,11 +11,13 @@ use jangada_actors::{
 use jangada_files::{ByteSize, Query, Refusal};
 use jangada_invariants::LinearizabilityError;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId};
-use jangada_script::{Bound, ClusterState, Content, Expectation, FileCall, Role, Statement};
+use jangada_script::{Bound, ClusterState, Content, Expectation, FileCall, Json, Role, Statement};
 
 use super::caller::ReadResult;
 use super::failure::{Failure, UnmetExpectation};
 use super::host::{HostError, Input};
+use super::machine::normal_form;
+use super::shown_calls::ShownCalls;
 use super::{Cluster, Runner};
 
 const POLL: Duration = Duration::from_millis(5);
@@ -71,19 +73,23 @@ impl<C: Cluster> Runner<C> {
                 self.refused(because.as_deref().unwrap_or_default(), call).await
             }
             Expectation::Unknown(call) => self.unknown(call).await,
+            Expectation::Reply { reply, call } => self.reply(reply, call).await,
             Expectation::Content { file, content } => self.content(file, content).await,
             Expectation::NoFile(file) => self.no_file(file).await,
         }
     }
 
     /// Makes a write and a read, both of which must be answered in time.
-    async fn progress(&self, within: Duration) -> Result<(), ClientError> {
+    async fn progress(&self, within: Duration) -> Result<(), Failure> {
+        if let Some(machine) = &self.machine {
+            return machine.progress(within).await;
+        }
         let (client, clock) = (self.cluster.client(), self.cluster.clock());
         let deadline = clock.now() + within;
         client.set_timeout(within);
         client.check_writable().await?;
         client.set_timeout(deadline.since(clock.now()));
-        client.query(Query::List { after: None, limit: 1 }).await.map(drop)
+        Ok(client.query(Query::List { after: None, limit: 1 }).await.map(drop)?)
     }
 
     async fn check_state(&self, state: &ClusterState) -> CheckResult {
@@ -108,7 +114,9 @@ impl<C: Cluster> Runner<C> {
                 let index = index.unwrap_or(Bound::at_least(1));
                 check_indexes(status, &meant, snapshot, index, "has a snapshot up to")
             }),
-            ClusterState::FilesEqual => self.files_equal(status).await?,
+            ClusterState::FilesEqual | ClusterState::StatesEqual => {
+                self.states_equal(status).await?
+            }
             ClusterState::LogsEqual => self.logs_equal(status).await?,
             ClusterState::Role { servers, role } => {
                 self.resolve(servers).and_then(|meant| check_roles(status, &meant, *role))
@@ -189,6 +197,9 @@ impl<C: Cluster> Runner<C> {
     }
 
     fn linearizable(&self) -> CheckResult {
+        if let Some(machine) = &self.machine {
+            return Ok(machine.linearizable()?.map(|checked| self.screen.info(&checked)));
+        }
         let calls = self.calls.borrow();
         if let Some(false_read) = calls.false_read() {
             return Ok(Err(false_read.to_owned()));
@@ -219,9 +230,7 @@ impl<C: Cluster> Runner<C> {
     async fn refused(&self, because: &str, call: &FileCall) -> CheckResult {
         match self.caller(call.at)?.call(&call.command).await {
             Ok(result) => Ok(Err(format!("it was carried out: {result}"))),
-            Err(Failure::File(ClientError::Unknown)) => {
-                Ok(Err("its outcome is unknown".to_owned()))
-            }
+            Err(failure) if failure.is_unknown() => Ok(Err("its outcome is unknown".to_owned())),
             Err(failure) if failure.is_refusal() => Ok(self.check_reason(&failure, because)),
             Err(failure) => Err(failure),
         }
@@ -252,9 +261,20 @@ impl<C: Cluster> Runner<C> {
     async fn unknown(&self, call: &FileCall) -> CheckResult {
         match self.caller(call.at)?.call(&call.command).await {
             Ok(result) => Ok(Err(format!("it was carried out: {result}"))),
-            Err(Failure::File(ClientError::Unknown)) => Ok(Ok(())),
+            Err(failure) if failure.is_unknown() => Ok(Ok(())),
             Err(failure) => Ok(Err(format!("it is refused: {failure}"))),
         }
+    }
+
+    /// Expects a `propose` or a `query` to have this reply.
+    async fn reply(&self, expected: &Json, FileCall { at, command }: &FileCall) -> CheckResult {
+        let blueprint = self.blueprint().expect("invariant: a line is checked before it runs");
+        let expected = normal_form(blueprint, command, expected).map_err(Failure::Other)?;
+        let caller = self.caller(*at)?;
+        let mut shown = ShownCalls::begin(&self.shown, command, caller.server, caller.clock);
+        let done = caller.call_machine(command).await.map(|reply| reply.json);
+        shown.end(&done);
+        done.map(|found| if found == expected { Ok(()) } else { Err(found) })
     }
 
     /// Returns the servers that are meant. If all followers are down, that is an error: whatever is
@@ -321,7 +341,7 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    async fn files_equal(&self, status: &ClusterStatus) -> CheckResult {
+    async fn states_equal(&self, status: &ClusterStatus) -> CheckResult {
         let mut states = self.cluster.states().await?;
         states.retain(|(id, ..)| status.server(*id).is_some_and(ServerStatus::is_up));
         states.retain(|(id, ..)| status.membership(*id) != Membership::NonMember);

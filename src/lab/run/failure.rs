@@ -27,6 +27,8 @@ pub enum Failure {
     Order(OrderError),
     /// A file command was refused, or its outcome is unknown.
     File(ClientError),
+    /// A `propose` or a `query` was refused, or its outcome is unknown.
+    Machine(jangada_machine::Error),
     /// There is no file with a name, but one whose name differs only in its Unicode form.
     #[non_exhaustive]
     Twin {
@@ -95,12 +97,22 @@ impl Failure {
         }
     }
 
+    /// Whether a command may have been carried out or not.
+    pub(crate) fn is_unknown(&self) -> bool {
+        match self {
+            Self::File(error) => matches!(error, ClientError::Unknown),
+            Self::Machine(error) => error.may_have_applied(),
+            _ => false,
+        }
+    }
+
     /// Whether a command was not carried out, and will not be.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::File(error) => {
                 !matches!(error, ClientError::Unknown | ClientError::Damaged { .. })
             }
+            Self::Machine(_) => !self.is_unknown(),
             Self::Twin { .. } | Self::Host(_) | Self::Holder(_) | Self::Order(_) => true,
             _ => false,
         }
@@ -119,14 +131,15 @@ impl Display for Failure {
             }
             Self::Order(error) => error.fmt(f),
             Self::File(error) => error.fmt(f),
+            Self::Machine(error) => error.fmt(f),
             Self::Twin { error, twin } => write!(f, "{error}; {}", twins::describe(twin)),
             Self::UnmetExpectation(unmet) => unmet.fmt(f),
             Self::Undecided(undecided) => undecided.fmt(f),
             Self::Violated { violation, events } => {
                 write!(
                     f,
-                    "{violation}\n    unless `bug` has switched one on, this is a bug in jangada: its \
-                     servers violated a guarantee"
+                    "{violation}\n    unless `bug` has switched one on, or a state machine of your \
+                     own is at fault, this is a bug in jangada: its servers violated a guarantee"
                 )?;
                 write_events(f, events)
             }

@@ -38,13 +38,13 @@ struct JobState {
 }
 
 impl Jobs {
-    /// Starts a command. Sets `outcome` when it has ended; any outcome but `expected` is a failure,
-    /// whose message starts with `place`.
+    /// Starts a command. Sets `outcome` when it has ended; any outcome but an `expected` one is a
+    /// failure, whose message starts with `place`.
     pub(super) fn start(
         &mut self,
         caller: Caller,
         call: FileCall,
-        expected: CommandOutcome,
+        expected: Option<CommandOutcome>,
         outcome: Rc<Cell<CommandOutcome>>,
         place: &str,
     ) -> Result<(), Failure> {
@@ -56,14 +56,18 @@ impl Jobs {
             let done = caller.call(&call.command).await;
             outcome.set(CommandOutcome::of(&done));
             let text = match &done {
-                Ok(result) if expected == CommandOutcome::Done => result.clone(),
-                Ok(result) => format!("`{call}` was carried out: {result}"),
+                Ok(result) if expected == Some(CommandOutcome::Unknown) => {
+                    format!("`{call}` was carried out: {result}")
+                }
+                // A reply does not say what it replies to.
+                Ok(result) if call.command.is_for_machine() => format!("`{call}`: {result}"),
+                Ok(result) => result.clone(),
                 Err(failure) => format!("`{call}`: {failure}"),
             };
             caller.screen.info(&format!("[{number}] {text}"));
             let state = &mut *state.borrow_mut();
             state.running -= 1;
-            if outcome.get() != expected {
+            if expected.is_some_and(|expected| outcome.get() != expected) {
                 state.failed += 1;
                 if state.failures.len() < MAX_FAILURES {
                     let advice = match outcome.get() {

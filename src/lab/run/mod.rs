@@ -20,6 +20,7 @@ mod interventions;
 mod jobs;
 mod known_names;
 mod level;
+mod machine;
 mod record;
 mod references;
 mod saving;
@@ -45,9 +46,11 @@ pub use cluster::Cluster;
 pub use failure::{Failure, UnmetExpectation};
 pub use holders::Standing;
 pub use interventions::ONLY_IN_A_SANDBOX;
+pub use machine::check_scenario;
+pub(crate) use machine::{MachineCall, MachineOutcome, check_line};
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
-pub use scenario_file::read_scenario;
+pub use scenario_file::{read_scenario, read_scenario_for};
 pub(crate) use screen::NoScreen;
 pub use screen::{Progress, Screen, Table, show_remarks};
 pub use shown_calls::ShownCall;
@@ -59,6 +62,7 @@ pub(crate) use self::contenders::LOCKS;
 use self::expectations::followed_leader;
 use self::holders::Holders;
 use self::jobs::Jobs;
+use self::machine::OwnMachine;
 use self::record::{CommandOutcome, Recording};
 use self::references::{Reference, for_each_reference};
 use self::shown_calls::ShownCalls;
@@ -67,6 +71,7 @@ use jangada_actors::{
     ServerStatus, Servers,
 };
 use jangada_invariants::History;
+use jangada_machine::Blueprint;
 use jangada_raft::{Index, ServerId, Time};
 use jangada_script::{
     Binding, FileCall, FileCommand, LineError, OneServer, Scenario, Statement, Value, Variables,
@@ -80,6 +85,8 @@ pub struct Runner<C = Sandbox> {
     clock_kind: ClockKind,
     /// The client whose session all file commands share.
     client: Client,
+    /// The user's own state machine, if the cluster has one in place of the file store.
+    machine: Option<Rc<dyn OwnMachine>>,
     variables: Variables,
     jobs: Jobs,
     holders: Rc<RefCell<Holders>>,
@@ -135,6 +142,7 @@ impl<C: Cluster> Runner<C> {
             cluster: Rc::new(cluster),
             screen,
             clock_kind,
+            machine: None,
             variables: Variables::new(),
             jobs: Jobs::default(),
             holders: Rc::default(),
@@ -162,6 +170,7 @@ impl<C: Cluster> Runner<C> {
             screen: self.screen.clone(),
             clock_kind: self.clock_kind,
             client: self.client.clone(),
+            machine: self.machine.clone(),
             variables: self.variables.clone(),
             jobs: Jobs::default(),
             holders: self.holders.clone(),
@@ -243,6 +252,10 @@ impl<C: Cluster> Runner<C> {
         &self.cluster
     }
 
+    fn blueprint(&self) -> Option<&Blueprint> {
+        self.machine.as_deref().map(OwnMachine::blueprint)
+    }
+
     /// Shuts the cluster down cleanly.
     pub async fn end(self) {
         self.dismiss_holders().await;
@@ -279,6 +292,7 @@ impl<C: Cluster> Runner<C> {
         match parse(text, &self.variables) {
             Ok(None) => Ok(Flow::Next),
             Ok(Some(statement)) => {
+                check_line(&statement, text, self.blueprint())?;
                 let (flow, now) = (self.execute(&statement).await?, self.cluster.clock().now());
                 self.recording.borrow_mut().note_typed(text, &statement, &self.variables, now);
                 Ok(flow)
@@ -292,8 +306,9 @@ impl<C: Cluster> Runner<C> {
     ///
     /// # Errors
     /// [`Failure::AtLine`], with the line that failed; another failure if a command in the
-    /// background failed after the last line.
+    /// background failed after the last line. If it is for another state machine, no line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
+        check_scenario(scenario, path, self.blueprint())?;
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
         self.expects_violation |= scenario.steps.iter().any(|step| expects_violation(&step.text));
         let done = self.run_steps(scenario, path).await;
@@ -435,14 +450,22 @@ impl<C: Cluster> Runner<C> {
                 let unanswered = matches!(statement, Statement::ExpectUnknownInBackground(_));
                 let expected =
                     if unanswered { CommandOutcome::Unknown } else { CommandOutcome::Done };
-                let (caller, place) = (self.caller(call.at)?, &self.current_line);
-                self.jobs.start(caller, call.clone(), expected, outcome.clone(), place)?;
+                self.start_call(call, Some(expected), outcome)?;
                 if let FileCommand::Take(_) = call.command {
                     // The next line may name the holder.
                     tokio::task::yield_now().await;
                 }
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
+            Statement::TryCall { call, background } => {
+                let done = match background {
+                    true => self.start_call(call, None, outcome),
+                    false => self.call(call, outcome).await,
+                };
+                done.unwrap_or_else(|failure| self.screen.info(&failure.to_string()));
+            }
+            // The line was checked against the machine.
+            Statement::Machine(_) => {}
             Statement::Level(level) => self.set_level(*level).await?,
             Statement::Stall(holder) => self.set_stalled(holder, true)?,
             Statement::Wake(holder) => self.set_stalled(holder, false)?,
@@ -485,6 +508,11 @@ impl<C: Cluster> Runner<C> {
                 return Err(Failure::Other(format!(
                     "`{inquiry}` works only at a prompt; for a scenario, use `jangada why`"
                 )));
+            }
+            Statement::WhyFailed => {
+                let message = "`why` alone works only at a prompt in virtual time; here it needs \
+                               a question, which `help why` lists";
+                return Err(Failure::Other(message.to_owned()));
             }
             Statement::Wait(Wait::Time(time)) => self.wait_time(*time).await,
             Statement::Wait(Wait::Leader(within)) => self.wait_leader(*within).await?,
@@ -548,10 +576,24 @@ impl<C: Cluster> Runner<C> {
         let result = done?;
         // The result has been shown already, but not how stale it is.
         let stale = call.command.read_consistency() == Some(Consistency::Stale);
-        if stale || !call.command.prints_result() {
+        if let FileCommand::Query(..) = call.command {
+            self.screen.print(&result);
+        } else if stale || !call.command.prints_result() {
             self.screen.info(&result);
         }
         Ok(())
+    }
+
+    /// Starts a call in the background. Without an `expected` outcome, any will do.
+    fn start_call(
+        &mut self,
+        call: &FileCall,
+        expected: Option<CommandOutcome>,
+        outcome: &Rc<Cell<CommandOutcome>>,
+    ) -> Result<(), Failure> {
+        // Such calls are to a user's machine what `clients` are to the file store.
+        let caller = Caller { duplicates: expected.is_none(), ..self.caller(call.at)? };
+        self.jobs.start(caller, call.clone(), expected, outcome.clone(), &self.current_line)
     }
 
     async fn bind(
@@ -590,6 +632,7 @@ impl<C: Cluster> Runner<C> {
         let server = self.resolve_one(at)?;
         Ok(Caller {
             client: server.map_or_else(|| self.client.clone(), |server| self.client.at(server)),
+            machine: self.machine.clone(),
             clock: self.cluster.clock(),
             clock_kind: self.clock_kind,
             screen: self.screen.clone(),
@@ -597,6 +640,7 @@ impl<C: Cluster> Runner<C> {
             shown: self.shown.clone(),
             holders: self.holders.clone(),
             server,
+            duplicates: false,
             number: 0,
             base_dir: self.base_dir().to_owned(),
             in_scenario: self.scenario_dir().is_some(),
@@ -674,6 +718,7 @@ fn statement_to_record(
         | Statement::Try(_)
         | Statement::Intervene(_)
         | Statement::TryIntervene(_)
+        | Statement::TryCall { .. }
         | Statement::TryFor { .. }
         | Statement::BothWays { .. }
         | Statement::Clients(_)

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::{ClientError, Order};
+use jangada_actors::Order;
 use jangada_raft::{ServerId, Time};
 use jangada_script::{
-    Binding, ClusterState, Expectation, MAX_BYTES, MAX_DURATION, Scenario, Setting, Statement,
-    Variables, Wait, parse,
+    Binding, ClusterState, Expectation, MAX_BYTES, MAX_DURATION, Scenario, Statement, Variables,
+    Wait, parse,
 };
 
 use super::failure::Failure;
@@ -61,7 +61,7 @@ impl CommandOutcome {
     pub(super) fn of<T>(done: &Result<T, Failure>) -> Self {
         match done {
             Ok(_) => Self::Done,
-            Err(Failure::File(ClientError::Unknown)) => Self::Unknown,
+            Err(failure) if failure.is_unknown() => Self::Unknown,
             Err(_) => Self::Refused,
         }
     }
@@ -74,9 +74,9 @@ impl Recording {
         let matters = match statement {
             Statement::Order(_) | Statement::Try(_) | Statement::BothWays { .. } => true,
             Statement::Intervene(order) | Statement::TryIntervene(order) => !order.is_setting(),
-            Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {
-                call.at.is_some()
-            }
+            Statement::File { call, .. }
+            | Statement::TryCall { call, .. }
+            | Statement::ExpectUnknownInBackground(call) => call.at.is_some(),
             _ => false,
         };
         matters && self.leader != Some(leader)
@@ -144,11 +144,11 @@ impl Recording {
         (!self.is_full()).then_some(lines)
     }
 
-    /// Returns the text of a scenario in `folder` that lasts until `now`. It does not wait for jobs
-    /// that are `still_running`.
+    /// Returns the text of a scenario in `folder` that begins with `settings` and lasts until `now`.
+    /// It does not wait for jobs that are `still_running`.
     pub(super) fn scenario(
         &self,
-        settings: Vec<Setting>,
+        settings: &[Statement],
         folder: &Path,
         now: Time,
         still_running: bool,
@@ -163,7 +163,7 @@ impl Recording {
         let mut line = |statement: &Statement| {
             writeln!(text, "{statement}").expect("invariant: a string takes every text");
         };
-        settings.into_iter().for_each(|setting| line(&Statement::Setting(setting)));
+        settings.iter().for_each(&mut line);
         for entry in &self.entries {
             waits(rounded(entry.pause)).for_each(|wait| line(&wait));
             if let Some(server) = entry.leader {

@@ -92,7 +92,9 @@ fn of_command(command: &mut FileCommand, visit: &mut dyn FnMut(Reference<'_>)) {
         | FileCommand::Take(_)
         | FileCommand::Unlock(_)
         | FileCommand::Limits { .. }
-        | FileCommand::Locks => {}
+        | FileCommand::Locks
+        | FileCommand::Propose(_)
+        | FileCommand::Query(..) => {}
         FileCommand::IfLock(_, change) => of_command(change, visit),
         FileCommand::Get { file, path, .. } => {
             visit(Reference::File(file));

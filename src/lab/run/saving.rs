@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use jangada_script::{Setting, Snapshots, pluralize};
+use jangada_script::{Setting, Snapshots, Statement, pluralize};
 use jangada_storage::DiskKind;
 
 use super::host::{AtomicFile, HostError};
@@ -16,8 +16,11 @@ impl<C: Cluster> Runner<C> {
             [Setting::Disks(DiskKind::default()), Setting::Snapshots(Snapshots::default())];
         let mut settings = self.settings();
         settings.retain(|setting| !defaults.contains(setting));
+        let machine = self.blueprint().map(|it| Statement::Machine(it.name().to_owned()));
+        let settings: Vec<_> =
+            settings.into_iter().map(Statement::Setting).chain(machine).collect();
         let (now, running) = (self.cluster.clock().now(), self.jobs.running() > 0);
-        self.recording.borrow().scenario(settings, folder, now, running)
+        self.recording.borrow().scenario(&settings, folder, now, running)
     }
 
     /// Writes a new scenario file. `text` is called with its folder.

@@ -4,24 +4,35 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use jangada_machine::Blueprint;
 use jangada_script::{MAX_BYTES, Scenario};
 
 use super::failure::Failure;
 use super::host::{HostError, Input};
+use super::machine::check_scenario;
 
 /// Reads a scenario of at most 4 MiB from a file or a pipe, or from standard input for `-`.
 ///
 /// # Errors
-/// If it cannot be read, or does not parse.
+/// If it cannot be read, does not parse, or is for another state machine than the file store.
 pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
+    read_scenario_for(path, None)
+}
+
+/// As [`read_scenario`], for a user's own state machine, if there is one.
+#[doc(hidden)]
+pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Scenario, Failure> {
     let path = &jangada_text::expand_home(path);
-    if jangada_text::is_standard(path) {
-        read_stream(Ok(io::stdin()), Path::new(&*jangada_text::name(path)))
+    let name = jangada_text::name(path);
+    let scenario = if jangada_text::is_standard(path) {
+        read_stream(Ok(io::stdin()), Path::new(&*name))
     } else if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
         read_stream(File::open(path), path)
     } else {
         read_regular(path)
-    }
+    }?;
+    check_scenario(&scenario, Path::new(&*name), machine)?;
+    Ok(scenario)
 }
 
 /// Reads a scenario for `submit`. A pipe would block the servers, and could not be replayed.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jangada_files::Answer;
 use jangada_raft::Index;
+use jangada_script::FileCommand;
 
 /// The most files whose changes are kept.
 const MAX_FILES: usize = 4096;
@@ -29,8 +30,12 @@ impl StaleReads {
         self.first.as_deref()
     }
 
-    pub(super) fn acknowledge(&mut self, answer: &Answer, index: Index) {
+    pub(super) fn acknowledge_entry(&mut self, index: Index) {
         self.latest = self.latest.max(index);
+    }
+
+    pub(super) fn acknowledge(&mut self, answer: &Answer, index: Index) {
+        self.acknowledge_entry(index);
         let name = match answer {
             Answer::Created { file, .. } => &file.name,
             Answer::Written(written) => &written.file.name,
@@ -42,6 +47,13 @@ impl StaleReads {
             *change = index.max(*change);
         } else if self.changes.len() < MAX_FILES {
             self.changes.insert(name.to_string(), index);
+        }
+    }
+
+    /// Checks a query of a user's own state machine, for which every command counts.
+    pub(super) fn check_query(&mut self, query: &FileCommand, latest: Index, seen: Index) {
+        if seen < latest {
+            self.first.get_or_insert_with(|| format!("`{query}` missed entry {latest}"));
         }
     }
 

@@ -13,6 +13,7 @@
 //! that were not (`cause.rs`).
 
 mod cause;
+mod failure;
 mod live;
 mod trace;
 mod trial;
@@ -24,6 +25,7 @@ use std::time::Duration;
 pub use trace::explain_trace;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use failure::explain_failure;
 pub use live::{LiveRun, explain_live};
 
 use jangada_raft::Time;

@@ -1,0 +1,306 @@
+//! `propose` and `query`: calls to a user's own state machine, and their history.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, Sandbox};
+use jangada_machine::{Blueprint, SessionClient};
+use jangada_raft::{Index, Time};
+use jangada_script::{FileCommand, Json, LineError, Part, Scenario, Schema, Statement};
+
+use super::caller::Caller;
+use super::{Failure, Runner};
+
+/// The most bytes of calls that are kept for `expect linearizable`.
+const MAX_HISTORY_BYTES: usize = 256 << 20;
+
+/// A `propose` or a `query`, as its client saw it.
+#[derive(Clone, Debug)]
+pub(crate) struct MachineCall {
+    pub(crate) client: u64,
+    /// Its line.
+    pub(crate) text: String,
+    pub(crate) request: Bytes,
+    /// The consistency of a query; a command has none.
+    pub(crate) read: Option<Consistency>,
+    /// Ticks of one counter, which order the calls even within one moment of virtual time.
+    pub(crate) began: u64,
+    pub(crate) ended: Option<u64>,
+    /// When it began.
+    pub(crate) at: Time,
+    pub(crate) outcome: MachineOutcome,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum MachineOutcome {
+    /// It has not ended, or may have been applied.
+    Unknown,
+    NotApplied,
+    /// The index is that of the command's entry, or of the last one that the answer includes.
+    Answered {
+        index: Index,
+        reply: Bytes,
+    },
+}
+
+/// A reply or an answer.
+pub(super) struct Reply {
+    pub(super) json: String,
+    pub(super) index: Index,
+}
+
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
+
+/// What a runner does with a user's own state machine. It is a trait, so that a program that has no
+/// such machine, as the page, contains none of the code.
+pub(super) trait OwnMachine {
+    fn blueprint(&self) -> &Blueprint;
+
+    fn call<'a>(&'a self, command: &'a FileCommand, caller: &'a Caller) -> Pending<'a, Reply>;
+
+    /// Makes a write and a read that the machine does not see. Both must be answered in time.
+    fn progress(&self, within: Duration) -> Pending<'_, ()>;
+
+    /// Checks the calls so far. Returns what was checked, or else what is wrong.
+    fn linearizable(&self) -> Result<Result<String, String>, Failure>;
+
+    fn history(&self) -> Vec<MachineCall>;
+}
+
+/// The clients of a user's own state machine.
+struct MachineClients {
+    blueprint: Blueprint,
+    sandbox: Rc<Sandbox>,
+    /// The clients that make no call now, with their numbers: those that send no request twice, and
+    /// those that do. Calls that overlap have different clients.
+    idle: [RefCell<Vec<(u64, SessionClient)>>; 2],
+    created: Cell<u64>,
+    ticks: Cell<u64>,
+    history: RefCell<Vec<MachineCall>>,
+    /// The bytes of all calls, including those that were not kept.
+    bytes: Cell<usize>,
+}
+
+impl Runner {
+    /// Lets it call the machine of this blueprint, which its sandbox was started with.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_machine(mut self, blueprint: Blueprint) -> Self {
+        self.machine = Some(Rc::new(MachineClients {
+            blueprint,
+            sandbox: self.cluster.clone(),
+            idle: Default::default(),
+            created: Cell::new(0),
+            ticks: Cell::new(0),
+            history: RefCell::default(),
+            bytes: Cell::new(0),
+        }));
+        self
+    }
+
+    /// Returns the calls to a user's own state machine, in the order in which they began.
+    pub(crate) fn machine_calls(&self) -> Vec<MachineCall> {
+        self.machine.as_ref().map(|machine| machine.history()).unwrap_or_default()
+    }
+}
+
+impl Caller {
+    /// Carries out a `propose` or a `query`.
+    pub(super) async fn call_machine(&self, command: &FileCommand) -> Result<Reply, Failure> {
+        let machine = self.machine.as_ref().expect("invariant: a line is checked before it runs");
+        let latest = self.calls.borrow().stale_reads.latest();
+        let reply = machine.call(command, self).await?;
+        let stale_reads = &mut self.calls.borrow_mut().stale_reads;
+        match command.is_write() {
+            true => stale_reads.acknowledge_entry(reply.index),
+            false => stale_reads.check_query(command, latest, reply.index),
+        }
+        Ok(reply)
+    }
+}
+
+impl MachineClients {
+    fn new_client(&self) -> SessionClient {
+        SessionClient::new(self.sandbox.state_machine_client(), self.blueprint.name())
+    }
+
+    fn tick(&self) -> u64 {
+        self.ticks.replace(self.ticks.get() + 1)
+    }
+
+    /// Counts bytes of the history. Returns whether there is room for them.
+    fn has_room(&self, bytes: usize) -> bool {
+        self.bytes.set(self.bytes.get().saturating_add(bytes));
+        self.bytes.get() <= MAX_HISTORY_BYTES
+    }
+
+    /// Adds a call to the history. Returns its place there.
+    fn begin(&self, client: u64, command: &FileCommand, request: &Bytes) -> Option<usize> {
+        let (text, history) = (command.to_string(), &mut *self.history.borrow_mut());
+        self.has_room(size_of::<MachineCall>() + text.len() + request.len()).then(|| {
+            history.push(MachineCall {
+                client,
+                text,
+                request: request.clone(),
+                read: command.read_consistency(),
+                began: self.tick(),
+                ended: None,
+                at: self.sandbox.clock().now(),
+                outcome: MachineOutcome::Unknown,
+            });
+            history.len() - 1
+        })
+    }
+
+    fn end(&self, place: usize, outcome: MachineOutcome) {
+        if let MachineOutcome::Answered { reply, .. } = &outcome
+            && !self.has_room(reply.len())
+        {
+            return;
+        }
+        let call = &mut self.history.borrow_mut()[place];
+        (call.ended, call.outcome) = (Some(self.tick()), outcome);
+    }
+
+    async fn carry_out(&self, command: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
+        let request = match command {
+            FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
+            FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
+            _ => Err(format!("`{command}` is for the file store")),
+        };
+        let request = request.map_err(Failure::Other)?;
+        let pool = &self.idle[usize::from(caller.duplicates)];
+        let idle = pool.borrow_mut().pop();
+        let (number, client) = idle
+            .unwrap_or_else(|| (self.created.replace(self.created.get() + 1), self.new_client()));
+        if caller.duplicates {
+            client.duplicate_requests();
+        }
+        let asking = caller.server.map_or_else(|| client.clone(), |server| client.at(server));
+        let place = self.begin(number, command, &request);
+        let done = match command.read_consistency() {
+            None => asking.propose(request).await,
+            Some(consistency) => asking.query(request, consistency).await,
+        };
+        pool.borrow_mut().push((number, client));
+        let outcome = match &done {
+            Ok(done) => MachineOutcome::Answered { index: done.index, reply: done.answer.clone() },
+            Err(error) if error.may_have_applied() => MachineOutcome::Unknown,
+            Err(_) => MachineOutcome::NotApplied,
+        };
+        if let Some(place) = place {
+            self.end(place, outcome);
+        }
+        let done = done.map_err(Failure::Machine)?;
+        let json = match command.is_write() {
+            true => self.blueprint.reply_to_json(&done.answer),
+            false => self.blueprint.answer_to_json(&done.answer),
+        };
+        Ok(Reply { json, index: done.index })
+    }
+}
+
+impl OwnMachine for MachineClients {
+    fn blueprint(&self) -> &Blueprint {
+        &self.blueprint
+    }
+
+    fn call<'a>(&'a self, command: &'a FileCommand, caller: &'a Caller) -> Pending<'a, Reply> {
+        Box::pin(self.carry_out(command, caller))
+    }
+
+    fn progress(&self, within: Duration) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let (client, clock) = (self.new_client(), self.sandbox.clock());
+            let deadline = clock.now() + within;
+            client.set_timeout(within);
+            client.check_writable().await.map_err(Failure::Machine)?;
+            client.set_timeout(deadline.since(clock.now()));
+            client
+                .check_readable(Consistency::Linearizable)
+                .await
+                .map(drop)
+                .map_err(Failure::Machine)
+        })
+    }
+
+    fn linearizable(&self) -> Result<Result<String, String>, Failure> {
+        if !self.has_room(0) {
+            let limit = MAX_HISTORY_BYTES >> 20;
+            let message = format!("calls of more than {limit} MiB cannot be checked; make fewer");
+            return Err(Failure::Other(message));
+        }
+        check(&self.blueprint, &self.sandbox, &self.history.borrow())
+    }
+
+    fn history(&self) -> Vec<MachineCall> {
+        self.history.borrow().clone()
+    }
+}
+
+fn check(_: &Blueprint, _: &Sandbox, _: &[MachineCall]) -> Result<Result<String, String>, Failure> {
+    Err(Failure::Other("only the calls to the file store can be checked".to_owned()))
+}
+
+/// Returns an expected reply to this call as the machine itself would write it, so that neither the
+/// order of fields nor the spelling of a number matters.
+pub(super) fn normal_form(
+    blueprint: &Blueprint,
+    command: &FileCommand,
+    reply: &Json,
+) -> Result<String, String> {
+    Ok(match command.is_write() {
+        true => blueprint.reply_to_json(&blueprint.reply_from_json(reply.as_str())?),
+        false => blueprint.answer_to_json(&blueprint.answer_from_json(reply.as_str())?),
+    })
+}
+
+struct Types<'a>(&'a Blueprint);
+
+impl Schema for Types<'_> {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn check(&self, part: Part, json: &str) -> Result<(), String> {
+        let encoded = match part {
+            Part::Command => self.0.command_from_json(json),
+            Part::Reply => self.0.reply_from_json(json),
+            Part::Query => self.0.query_from_json(json),
+            Part::Answer => self.0.answer_from_json(json),
+        };
+        encoded.map(drop)
+    }
+}
+
+/// Checks that the statement of this line fits a user's own state machine or, without one, the file
+/// store.
+pub(crate) fn check_line(
+    statement: &Statement,
+    text: &str,
+    machine: Option<&Blueprint>,
+) -> Result<(), Failure> {
+    let types = machine.map(Types);
+    let checked = statement.check_for(types.as_ref().map(|it| it as &dyn Schema), text);
+    checked.map_err(|error| Failure::Parse(LineError { number: 1, text: text.into(), error }))
+}
+
+/// Checks that all lines of a scenario from this file fit a user's own state machine or, without
+/// one, the file store.
+///
+/// # Errors
+/// The lines that do not.
+#[doc(hidden)]
+pub fn check_scenario(
+    scenario: &Scenario,
+    file: &Path,
+    machine: Option<&Blueprint>,
+) -> Result<(), Failure> {
+    let types = machine.map(Types);
+    let checked = scenario.check_for(types.as_ref().map(|it| it as &dyn Schema));
+    checked.map_err(|error| Failure::Scenario { file: file.to_owned(), error })
+}

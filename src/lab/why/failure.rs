@@ -1,0 +1,169 @@
+//! `why` alone: finds what has gone wrong in a run, and explains that.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use jangada_raft::Time;
+use jangada_script::{ClusterState, Expectation, Inquiry, Question, Statement, pluralize};
+use jangada_why::Verdict;
+
+use super::{PATIENCE, explain_unless};
+use crate::replay::{Ending, Played, Replayer, StopReason, Timeline, Until};
+use crate::run::{Failure, ShownCall};
+
+/// The most replays for one answer.
+const MAX_REPLAYS: usize = 256;
+
+/// Explains the first violation in a run that has come as far as `present`. If there is none,
+/// explains the latest check of safety that failed, or call that failed or still waits.
+///
+/// # Errors
+/// As [`explain_unless`].
+#[doc(hidden)]
+pub fn explain_failure(
+    given_up: &dyn Fn() -> bool,
+    timeline: &Timeline,
+    present: &Replayer,
+) -> io::Result<String> {
+    let (now, played) = (present.now(), present.played());
+    let run = Run { given_up, timeline, played };
+    if let Some((at, violation)) = present.sandbox().events().timed_violations().first() {
+        let begun = played.partition_point(|step| step.began <= *at);
+        let lines = run.lines_needed(begun, begun, *at, &|replayer, _| {
+            replayer.sandbox().violation().is_some_and(|it| it.property == violation.property)
+        })?;
+        return Ok(format!("At {at} s, {violation}\n{lines}"));
+    }
+    let check = played.iter().enumerate().rev().find_map(|(place, step)| match step {
+        Played { statement: Some(statement), end: Some((at, Ending::Failed)), .. } => {
+            checks_safety(statement).then_some((place, statement, *at))
+        }
+        _ => None,
+    });
+    let calls = present.latest_calls();
+    let call = calls.iter().rev().find(|call| call.done != Some(true));
+    match (check, call) {
+        (Some((place, check, at)), _) if call.is_none_or(|call| call.began <= at) => {
+            let lines =
+                run.lines_needed(place, place + 1, at, &|_, unmet| unmet.contains(&place))?;
+            Ok(format!("At {at} s, `{check}` did not hold.\n{lines}"))
+        }
+        (_, Some(call)) => run.explain_call(call, now),
+        _ => Ok("Nothing is violated, and none of the latest calls has failed or waits; `help \
+                 why` has other questions."
+            .to_owned()),
+    }
+}
+
+/// Whether it expects what holds in a run without any line, so that some must cause its failure.
+fn checks_safety(statement: &Statement) -> bool {
+    use ClusterState::{FilesEqual, StatesEqual};
+    use Expectation::{Linearizable, State};
+    matches!(
+        statement,
+        Statement::Expect(Linearizable | State { state: FilesEqual | StatesEqual, .. })
+    )
+}
+
+struct Run<'a> {
+    given_up: &'a dyn Fn() -> bool,
+    timeline: &'a Timeline,
+    played: &'a [Played],
+}
+
+impl Run<'_> {
+    /// Says what became of a call, and what kept the cluster from answering it.
+    fn explain_call(&self, call: &ShownCall, now: Time) -> io::Result<String> {
+        let (command, at) = (&call.command, call.ended.unwrap_or(now));
+        let what = match call.ended {
+            None => format!("`{command}` has waited for an answer since {} s.", call.began),
+            Some(ended) => format!("At {ended} s, `{command}` ended with: {}", call.text),
+        };
+        let mut then = self.timeline.replayer(None)?;
+        then.follow_past_failures(self.timeline.steps(), &BTreeSet::new(), Until::time(at));
+        let servers = then.status().map(|status| status.servers).unwrap_or_default();
+        drop(then);
+        let committed = servers.iter().map(|server| server.commit_index).max().unwrap_or_default();
+        let mut questions = vec![Question::NoLeader, Question::NotCommitted(committed.next())];
+        // A command that was not refused may be in a log.
+        if call.done.is_none() && command.is_write() {
+            questions.reverse();
+        }
+        questions.extend(call.server.map(Question::LostLeadership));
+        for question in questions {
+            let inquiry = Inquiry { question, at: None };
+            let answer = explain_unless(self.given_up, self.timeline, None, &inquiry, at)?;
+            if answer.verdict != Verdict::NotTrue {
+                return Ok(format!("{what}\n{answer}"));
+            }
+        }
+        Ok(format!("{what}\nAt {at} s the cluster had a leader, and no entry was stuck."))
+    }
+
+    /// Leaves out as many of the first `optional` steps as it can while a replay of the first
+    /// `steps` still `shows` what happened `at` this time. That gets the steps whose expectations
+    /// were not met. Describes the optional steps that remain.
+    fn lines_needed(
+        &self,
+        optional: usize,
+        steps: usize,
+        at: Time,
+        shows: &dyn Fn(&Replayer, &[usize]) -> bool,
+    ) -> io::Result<String> {
+        let pinned = self.timeline.pinned(&self.played[..steps], PATIENCE);
+        let is_enough = |kept: &[usize]| -> io::Result<bool> {
+            if (self.given_up)() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            let without = (0..optional).filter(|step| kept.binary_search(step).is_err()).collect();
+            let mut replayer = pinned.replayer(None)?;
+            let (until, mut unmet) = (Until::time(at + PATIENCE), Vec::new());
+            while let StopReason::Failed { step, failure } =
+                replayer.follow(pinned.steps(), &without, until)
+            {
+                unmet.extend(matches!(failure, Failure::UnmetExpectation(_)).then_some(step));
+            }
+            Ok(shows(&replayer, &unmet))
+        };
+        let mut kept: Vec<usize> = (0..optional).collect();
+        if !is_enough(&kept)? {
+            return Ok(
+                "A replay does not show it again. A state machine that depends on a clock, \
+                       on random numbers or on the order of a `HashMap` differs from run to run."
+                    .to_owned(),
+            );
+        }
+        let (mut replays, mut before) = (1, Vec::new());
+        while kept != before {
+            before.clone_from(&kept);
+            let mut groups = vec![&before[..]];
+            while let Some(group) = groups.pop().filter(|group| !group.is_empty())
+                && replays < MAX_REPLAYS
+            {
+                replays += 1;
+                let mut fewer = kept.clone();
+                fewer.retain(|step| group.binary_search(step).is_err());
+                if is_enough(&fewer)? {
+                    kept = fewer;
+                } else if group.len() > 1 {
+                    groups.extend(group.chunks(group.len().div_ceil(2)));
+                }
+            }
+        }
+        let mut text = match (kept.len(), replays < MAX_REPLAYS) {
+            (0, _) => "It happens without any line",
+            (1, _) => "This line is enough to cause it",
+            (_, true) => "These lines are enough to cause it, and each is needed",
+            (_, false) => "These lines are enough to cause it",
+        }
+        .to_owned();
+        text.push_str(&format!(" ({})", pluralize(replays, "replay")));
+        text.push(if kept.is_empty() { '.' } else { ':' });
+        for place in kept {
+            let (step, began) = (&self.timeline.steps()[place], self.played[place].began);
+            let line = step.line.map(|line| format!("  (line {line})")).unwrap_or_default();
+            text.push_str(&format!("\n{began:>8} s  {}{line}", step.text.trim_end()));
+        }
+        Ok(text)
+    }
+}
