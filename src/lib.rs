@@ -224,8 +224,8 @@ pub mod invariants {
 /// [`jangada_machine`] has the introduction.
 pub mod machine {
     pub use jangada_machine::{
-        AnyMachine, BlockingClient, Client, Consistency, Error, MAX_VALUE_BYTES, Machine,
-        StateHash, state_machine,
+        AnyMachine, BlockingClient, Client, Consistency, DiskMachine, DiskResult, Error,
+        MAX_VALUE_BYTES, Machine, OnDisk, StateHash, state_machine,
     };
 }
 

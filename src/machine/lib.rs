@@ -49,6 +49,7 @@
 
 mod blueprint;
 mod client;
+mod disk;
 mod error;
 mod hash;
 mod machine;
@@ -60,6 +61,7 @@ mod value;
 pub mod wire;
 
 pub use client::{BlockingClient, Client};
+pub use disk::{DiskMachine, DiskResult, OnDisk};
 pub use error::Error;
 pub use hash::StateHash;
 pub use machine::{AnyMachine, Machine};

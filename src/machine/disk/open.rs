@@ -1,0 +1,257 @@
+//! A [`DiskMachine`] with its sessions and its directory.
+
+use std::error::Error;
+use std::path::Path;
+
+use bytes::Bytes;
+use jangada_actors::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
+use jangada_files::checksum;
+use jangada_raft::Index;
+use uuid::Uuid;
+
+use super::directory::Directory;
+use super::format::{self, Head, SavedCheckpoint};
+use super::stream::{Chunks, Frames, LENGTH_BYTES};
+use super::{DiskMachine, OnDisk};
+use crate::machine::Observer;
+use crate::table::{self, SessionTable};
+use crate::value;
+
+/// An import commits after this many bytes, because a transaction may be kept in memory.
+const IMPORT_COMMIT_BYTES: usize = 16 << 20;
+/// How the name of a temporary directory begins. The rest is random, and stays out of traces.
+const TEMPORARY: &str = "jangada-machine-";
+/// What to do about a directory that is refused.
+const ADVICE: &str = "Remove that directory, and the server builds the state again from its log";
+
+pub(super) struct Opener<D>(pub(super) Option<Observer<D>>);
+
+struct Open<D> {
+    /// Declared first, so that it is closed before the directory is unlocked.
+    state: D,
+    directory: Directory,
+    cluster: Uuid,
+    sessions: SessionTable,
+    /// A hash of all replies so far.
+    replies: u64,
+    checkpoint: Checkpoint,
+    import: Option<Import>,
+    observer: Option<Observer<D>>,
+}
+
+#[derive(Default)]
+struct Import {
+    frames: Frames,
+    has_head: bool,
+    uncommitted_bytes: usize,
+}
+
+impl<D: DiskMachine> MachineOpener for Opener<D> {
+    fn open(&self, path: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
+        let directory =
+            Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
+        Open::load(directory, cluster, self.0.clone())
+    }
+
+    fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
+        let made = tempfile::Builder::new().prefix(TEMPORARY).tempdir();
+        Ok(Box::new(made.map_err(failed::<D, _>("have a directory", &std::env::temp_dir()))?))
+    }
+}
+
+/// Names a directory in an error.
+fn place(path: &Path) -> String {
+    match path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(TEMPORARY)) {
+        true => "its temporary directory".to_owned(),
+        false => path.display().to_string(),
+    }
+}
+
+/// Returns a function that says what a machine could not do, with all causes.
+fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
+    what: &'a str,
+    path: &'a Path,
+) -> impl FnOnce(E) -> String {
+    move |error| {
+        let error = error.into();
+        let mut text = format!("`{}` cannot {what} in {}: {error}", D::NAME, place(path));
+        for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        text
+    }
+}
+
+impl<D: DiskMachine> Open<D> {
+    /// Opens the state that was committed last, or an empty one.
+    fn load(
+        mut directory: Directory,
+        cluster: Uuid,
+        observer: Option<Observer<D>>,
+    ) -> Result<Box<dyn OpenMachine>, String> {
+        let path = &directory.path().to_owned();
+        if !directory.is_complete() {
+            directory.clear().map_err(failed::<D, _>("clear its state", path))?;
+        }
+        let state = D::open(&directory.state()).map_err(failed::<D, _>("open its state", path))?;
+        let mut open = Box::new(Self {
+            state,
+            directory,
+            cluster,
+            sessions: SessionTable::default(),
+            replies: 0,
+            checkpoint: Checkpoint::default(),
+            import: None,
+            observer,
+        });
+        if open.directory.is_complete() {
+            let saved = open.state.checkpoint();
+            match saved.map_err(failed::<D, _>("read its checkpoint", path))? {
+                Some(saved) => open.resume(&saved)?,
+                // Its files were lost, or some of them.
+                None => return open.clear(),
+            }
+        }
+        Ok(open)
+    }
+
+    fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
+        let what = &format!("the state in {}", place(self.directory.path()));
+        let refused = |reason| format!("{reason}. {ADVICE}");
+        let SavedCheckpoint { head, cluster, index, fingerprint } =
+            format::decode(what, checkpoint).map_err(refused)?;
+        self.adopt(what, head).map_err(refused)?;
+        if cluster != self.cluster {
+            let own = self.cluster;
+            return Err(refused(format!("{what} belongs to the cluster {cluster}, not to {own}")));
+        }
+        self.checkpoint = Checkpoint { index: Index(index), fingerprint };
+        self.observe();
+        Ok(())
+    }
+
+    fn head(&self) -> Head {
+        let (machine, sessions) = (D::NAME.to_owned(), self.sessions.save_all());
+        Head { machine, replies: self.replies, sessions }
+    }
+
+    fn adopt(&mut self, what: &str, head: Head) -> Result<(), String> {
+        if head.machine != D::NAME {
+            let found = head.machine.escape_debug();
+            return Err(format!("{what} is of the machine `{found}`, not of `{}`", D::NAME));
+        }
+        (self.sessions, self.replies) = (SessionTable::restore(head.sessions), head.replies);
+        Ok(())
+    }
+
+    fn observe(&self) {
+        if let Some(observer) = &self.observer {
+            observer(&self.state);
+        }
+    }
+
+    fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
+        let (head, cluster, index) = (self.head(), self.cluster, index.0);
+        let saved = format::encode(&SavedCheckpoint { head, cluster, index, fingerprint });
+        self.state.commit(&saved).map_err(failed::<D, _>("commit", self.directory.path()))
+    }
+}
+
+impl<D: DiskMachine> OpenMachine for Open<D> {
+    fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint
+    }
+
+    fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        let Self { state, directory, sessions, observer, .. } = self;
+        let outcome = sessions.apply::<OnDisk<D>>(index, entry, |command| {
+            let reply = state.apply(command).map_err(|error| {
+                failed::<D, _>(&format!("apply entry {index}"), directory.path())(error)
+            })?;
+            if let Some(observer) = observer {
+                observer(state);
+            }
+            Ok(reply)
+        });
+        let outcome = Bytes::copy_from_slice(outcome?);
+        self.replies = checksum::mix(self.replies, self.sessions.checksum());
+        Ok(outcome)
+    }
+
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        self.sessions.last_executed()
+    }
+
+    fn state_hash(&self) -> u64 {
+        self.replies
+    }
+
+    fn query(&self, query: &Bytes) -> Result<Bytes, String> {
+        table::answer::<OnDisk<D>, _>(query, |query| self.state.query(query))
+            .map_err(failed::<D, _>("answer a query", self.directory.path()))
+    }
+
+    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        let import = self.import.take();
+        if import.as_ref().is_some_and(|import| !import.has_head || !import.frames.is_empty()) {
+            return Err(format!("the snapshot of `{}` ends in the middle of a record", D::NAME));
+        }
+        self.save(checkpoint)?;
+        self.checkpoint = checkpoint;
+        if import.is_some() {
+            self.observe();
+        }
+        let marked = self.directory.mark_complete();
+        marked.map_err(failed::<D, _>("commit", self.directory.path()))
+    }
+
+    fn export(&self) -> Result<ExportedChunks, String> {
+        let path = self.directory.path().to_owned();
+        let records = self.state.export().map_err(failed::<D, _>("begin an export", &path))?;
+        let frames = records.map(move |record| {
+            let record = record.map_err(failed::<D, _>("export a record", &path))?;
+            // The log is dropped for it. If it could not be read, that would show too late.
+            let readable = value::encode(&record)
+                .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes));
+            readable.map_err(failed::<D, _>("write a record and read it back", &path))
+        });
+        Ok(Box::new(Chunks::new(&format::encode(&self.head()), frames)?))
+    }
+
+    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
+        let Self { state, mut directory, cluster, observer, .. } = *self;
+        drop(state);
+        directory.clear().map_err(failed::<D, _>("clear its state", directory.path()))?;
+        Self::load(directory, cluster, observer)
+    }
+
+    fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
+        let what = "the snapshot";
+        if self.import.is_none() {
+            // That of another machine would be taken for the beginning of a huge frame.
+            format::check_beginning(what, chunk.get(LENGTH_BYTES..).unwrap_or_default())?;
+        }
+        let mut import = self.import.take().unwrap_or_default();
+        import.frames.feed(chunk);
+        for frame in &mut import.frames {
+            if !std::mem::replace(&mut import.has_head, true) {
+                self.adopt(what, format::decode(what, &frame)?)?;
+                continue;
+            }
+            let path = self.directory.path();
+            let record = value::decode(&frame)
+                .map_err(failed::<D, _>("read a record that another version has exported", path))?;
+            self.state.import(record).map_err(failed::<D, _>("import a record", path))?;
+        }
+        import.uncommitted_bytes += chunk.len();
+        if import.uncommitted_bytes >= IMPORT_COMMIT_BYTES {
+            import.uncommitted_bytes = 0;
+            self.save(Checkpoint::default())?;
+        }
+        self.import = Some(import);
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! A snapshot as a stream of frames, cut into chunks. A frame is its length, in four bytes with the
+//! lowest first, and that many bytes. Neither end holds more than a chunk and a frame.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use jangada_files::checksum;
+use jangada_storage::MAX_CHUNK_BYTES;
+
+/// A chunk has at least this many bytes, and about twice as many on average.
+const MIN_CHUNK_BYTES: usize = MAX_CHUNK_BYTES / 4;
+pub(super) const LENGTH_BYTES: usize = size_of::<u32>();
+
+/// Cuts frames into chunks. A frame's own bytes decide whether a chunk ends after it, so a change
+/// leaves most other chunks as they were, and those are neither stored nor sent again.
+pub(super) struct Chunks<F> {
+    frames: F,
+    pending: BytesMut,
+    /// Whether a chunk ends after the pending bytes.
+    is_cut: bool,
+}
+
+impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
+    /// The `header` changes all the time, and shares its chunk with no other frame.
+    pub(super) fn new(header: &[u8], frames: F) -> Result<Self, String> {
+        let mut chunks = Self { frames, pending: BytesMut::new(), is_cut: true };
+        chunks.add(header)?;
+        Ok(chunks)
+    }
+
+    fn add(&mut self, frame: &[u8]) -> Result<(), String> {
+        let length = u32::try_from(frame.len());
+        self.pending.put_u32_le(length.map_err(|_| "a record has 4 GiB or more")?);
+        self.pending.put_slice(frame);
+        Ok(())
+    }
+
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, String> {
+        while !self.is_cut
+            && self.pending.len() < MAX_CHUNK_BYTES
+            && let Some(frame) = self.frames.next().transpose()?
+        {
+            self.add(&frame)?;
+            let draw = (checksum::of(&frame) % MIN_CHUNK_BYTES as u64) as usize;
+            self.is_cut =
+                self.pending.len() >= MIN_CHUNK_BYTES && draw < LENGTH_BYTES + frame.len();
+        }
+        let chunk = self.pending.split_to(self.pending.len().min(MAX_CHUNK_BYTES)).freeze();
+        self.is_cut &= !self.pending.is_empty();
+        Ok((!chunk.is_empty()).then_some(chunk))
+    }
+}
+
+impl<F: Iterator<Item = Result<Vec<u8>, String>>> Iterator for Chunks<F> {
+    type Item = Result<Bytes, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_chunk().transpose()
+    }
+}
+
+/// Joins chunks, and yields the frames that are complete.
+#[derive(Default)]
+pub(super) struct Frames(BytesMut);
+
+impl Frames {
+    pub(super) fn feed(&mut self, chunk: &[u8]) {
+        self.0.put_slice(chunk);
+    }
+
+    /// Whether no frame is begun.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Iterator for Frames {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let (length, rest) = self.0.split_first_chunk()?;
+        let length = u32::from_le_bytes(*length) as usize;
+        if rest.len() < length {
+            return None;
+        }
+        self.0.advance(LENGTH_BYTES);
+        Some(self.0.split_to(length).freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chunks(frames: &[Vec<u8>]) -> Vec<Bytes> {
+        let chunks = Chunks::new(b"header", frames.iter().cloned().map(Ok)).unwrap();
+        chunks.collect::<Result<_, _>>().unwrap()
+    }
+
+    #[test]
+    fn frames_of_any_size_come_back() {
+        let sizes = [0, 1, MAX_CHUNK_BYTES * 5 / 2, 7, MAX_CHUNK_BYTES - LENGTH_BYTES, 0];
+        let sent: Vec<_> = (1..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
+        let (mut frames, mut received) = (Frames::default(), Vec::new());
+        for chunk in chunks(&sent) {
+            assert!(chunk.len() <= MAX_CHUNK_BYTES);
+            frames.feed(&chunk);
+            received.extend(&mut frames);
+        }
+        assert!(frames.is_empty());
+        assert_eq!(received.remove(0), "header");
+        assert!(received == sent);
+    }
+
+    #[test]
+    fn inserted_record_changes_few_chunks() {
+        let record = |number: u32| number.to_le_bytes().repeat(250);
+        let mut records: Vec<_> = (0..10_000).map(record).collect();
+        let before = chunks(&records);
+        records.insert(10, record(u32::MAX));
+        let new = chunks(&records).iter().filter(|chunk| !before.contains(chunk)).count();
+        assert!(before.len() > 10 && (1..=2).contains(&new), "{new} of {}", before.len());
+    }
+
+    #[test]
+    fn endless_state_is_read_as_needed() {
+        let mut chunks = Chunks::new(b"", std::iter::repeat(Ok(vec![0; 100]))).unwrap();
+        assert!(chunks.nth(3).is_some());
+        assert!(chunks.pending.len() <= 100 + LENGTH_BYTES);
+    }
+}
