@@ -84,6 +84,8 @@ enum Command {
     Join(bootstrap::Join),
     /// Make a new cluster from one server, after the permanent loss of a majority.
     Salvage(bootstrap::Salvage),
+    /// State which state machine a data directory belongs to.
+    Adopt(bootstrap::Adopt),
     /// Show the settings of a server.
     #[command(subcommand)]
     Config(serve::Config),
@@ -187,6 +189,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Init(arguments)) => bootstrap::init(&arguments),
         Some(Command::Join(arguments)) => bootstrap::join_cluster(&arguments),
         Some(Command::Salvage(arguments)) => bootstrap::salvage(&arguments),
+        Some(Command::Adopt(arguments)) => bootstrap::adopt(&arguments),
         Some(Command::Config(serve::Config::Show(given))) => serve::show(&given),
         Some(Command::Remote(remote)) => Ok(remote::run(*remote)),
         Some(Command::Completions(arguments)) => shell::completions(&arguments, Cli::command()),

@@ -259,10 +259,11 @@ pub mod raft {
         AppendEntries, AppendEntriesReply, AppendOutcome, Change, ChangeRefusal, ChangeRequest,
         ChunkId, Configuration, DEFAULT_PRIORITY, Effect, Entries, Entry, EntryMeta, Fetched,
         ForcedBy, HandoverReason, HandoverRefusal, Index, Input, InstallSnapshot,
-        InstallSnapshotReply, Limits, Message, Node, Options, Payload, PeerStatus, PersistentState,
-        Position, RandomSource, ReadIndex, ReadIndexReply, Refusal, Rejoin, RejoinReply,
-        RequestVote, RequestVoteReply, RoleChangeReason, RoleKind, Round, ServerId, SnapshotMeta,
-        SnapshotPart, Status, Term, Ticket, Time, TimeoutNow, Timing, TimingError, VoteRefusal,
+        InstallSnapshotReply, InvalidMachineName, Limits, MachineName, Message, Node, Options,
+        Payload, PeerStatus, PersistentState, Position, RandomSource, ReadIndex, ReadIndexReply,
+        Refusal, Rejoin, RejoinReply, RequestVote, RequestVoteReply, RoleChangeReason, RoleKind,
+        Round, ServerId, SnapshotMeta, SnapshotPart, Status, Term, Ticket, Time, TimeoutNow,
+        Timing, TimingError, VoteRefusal,
     };
 }
 
@@ -311,8 +312,8 @@ pub mod storage {
     pub use jangada_storage::{
         ChunkReader, ChunkWrite, DataDir, DataDirError, DiskError, DiskFault, DiskKind,
         DiskMetrics, DiskSpeed, DiskUsage, Durable, ExpectedIdentity, FileId, Identity, Inspection,
-        LogDumpLine, LogSummary, MAX_CHUNK_BYTES, MemoryDisk, Recovered, Reserve, Salvage,
-        Snapshot, Storage, StorageError, TornTail, WriteId, inspect,
+        LogDumpLine, LogSummary, MAX_CHUNK_BYTES, MachineMismatch, MemoryDisk, Recovered, Reserve,
+        Salvage, Snapshot, Storage, StorageError, TornTail, WriteId, inspect,
     };
 }
 

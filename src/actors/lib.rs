@@ -23,6 +23,7 @@ mod chronicle;
 mod client;
 mod clock;
 mod event;
+mod identity;
 mod level;
 mod messages;
 mod metrics;
@@ -81,6 +82,7 @@ pub use background::Background;
 pub use caller::{check_outside_runtime, has_local_set, is_in_runtime};
 pub use chronicle::Chronicle;
 pub use client::{LockRequest, Renewal, Tenure};
+pub use identity::claim_disk;
 pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,

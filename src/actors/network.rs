@@ -431,6 +431,21 @@ impl Links for Network {
         }
     }
 
+    #[cfg(feature = "tcp")]
+    fn nameless_peers(&self) -> Option<(jangada_raft::MachineName, Vec<ServerId>)> {
+        let inner = self.0.borrow();
+        let machines = inner.transport.as_ref()?.1.machines()?;
+        let nameless = Some(machines.nameless()).filter(|all| !all.is_empty())?;
+        Some((machines.own()?, nameless))
+    }
+
+    #[cfg(feature = "tcp")]
+    fn suspect(&self, peer: ServerId, is_other: bool) {
+        if let Some(machines) = self.0.borrow().transport.as_ref().and_then(|it| it.1.machines()) {
+            machines.suspect(peer, is_other);
+        }
+    }
+
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>) {
         let members = &mut self.0.borrow_mut().members;
         if members.as_ref().is_none_or(|(known, _)| at > *known) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "tcp")]
-use jangada_net::Peers;
 use jangada_net::{Attachment, Audit, CallError, Request};
+#[cfg(feature = "tcp")]
+use jangada_net::{Machines, Peers};
 use jangada_raft::{Message, ServerId};
 
 /// Sends messages and calls to the servers of other processes. No method may block.
@@ -32,6 +32,13 @@ pub trait PeerTransport: Send + Sync {
     fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
         false
     }
+
+    /// Returns what keeps the servers of other state machines away, if there is such a thing.
+    #[cfg(feature = "tcp")]
+    #[doc(hidden)]
+    fn machines(&self) -> Option<&Machines> {
+        None
+    }
 }
 
 #[cfg(feature = "tcp")]
@@ -54,5 +61,9 @@ impl PeerTransport for Peers {
 
     fn is_sending(&self, to: ServerId, within: Duration) -> bool {
         Peers::is_sending(self, to, within)
+    }
+
+    fn machines(&self) -> Option<&Machines> {
+        Some(Peers::machines(self))
     }
 }

@@ -20,7 +20,7 @@ use actix::Addr;
 use jangada_files::{FeatureLevel, FileStore};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::{CallError, Delivery, lock};
-use jangada_raft::{ChangeRequest, ServerId, Timing};
+use jangada_raft::{ChangeRequest, MachineName, ServerId, Timing};
 use jangada_storage::{Identity, Storage};
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
@@ -34,6 +34,7 @@ use super::caller::has_local_set;
 use super::client::{Client, Requester, StateMachineClient, UploadWindow};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
+use super::identity::{borrow_disk, claim_disk, name_of};
 use super::level::RecordedLevel;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
@@ -123,6 +124,7 @@ pub struct ReplicaHandle(Arc<Shared>);
 struct Shared {
     id: ServerId,
     seed: u64,
+    machine: Option<MachineName>,
     server: Addr<Server>,
     call_queue: Arc<CallQueue>,
     transport: OnceLock<Arc<dyn PeerTransport>>,
@@ -152,12 +154,19 @@ impl Replica {
     /// or a `LocalSet`.
     ///
     /// # Errors
-    /// Anywhere else, or if the timings are inconsistent.
+    /// Anywhere else, if the timings are inconsistent, or if the disk is a data directory of another
+    /// state machine. One without data gets the [name](super::StateMachine::name) of this one.
     pub fn start(options: ReplicaOptions) -> Result<Self, StartError> {
         let ReplicaOptions { id, seed, raft, .. } = options;
         raft.timing.check()?;
         if !has_local_set() {
             return Err(StartError::NoLocalSet);
+        }
+        let machine = (options.machine)();
+        let name = name_of(&*machine)?;
+        match name {
+            Some(name) => claim_disk(&*options.storage, name)?,
+            None => borrow_disk(&*options.storage)?,
         }
         install_panic_hook();
         let (clock, timing, leases) = (Clock::start(), Cell::new(raft.timing), raft.leases);
@@ -177,7 +186,7 @@ impl Replica {
             clock,
             local: LocalClock::of_system(),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
-            machine: (options.machine)(),
+            machine,
             apply_delay: Some(Duration::ZERO),
             black_box: options.black_box,
         });
@@ -185,6 +194,7 @@ impl Replica {
         let handle = ReplicaHandle(Arc::new(Shared {
             id,
             seed,
+            machine: name,
             server: running.address.clone(),
             call_queue: running.call_queue.clone(),
             transport: OnceLock::new(),
@@ -200,8 +210,12 @@ impl Replica {
         Ok(Self { handle, network, recorder, clock, running, timing, leases })
     }
 
-    /// Connects it to the other servers, once. Whatever it sends them before is lost.
+    /// Connects it to the other servers, once. Whatever it sends them before is lost. From now
+    /// on, [`Peers`](jangada_net::Peers) refuse the servers and clients of other state machines.
     pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
+        if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
+            machines.set_own(own);
+        }
         self.network.set_transport(self.handle.0.id, transport.clone());
         // If it is connected twice, only the network uses the new transport.
         let _ = self.handle.0.transport.set(transport);
@@ -292,6 +306,12 @@ impl ReplicaHandle {
     /// Returns the server's number.
     pub fn id(&self) -> ServerId {
         self.0.id
+    }
+
+    /// Returns the name of its state machine; `None` if that gives none, and nothing shows whether
+    /// it is the file store.
+    pub fn machine(&self) -> Option<MachineName> {
+        self.0.machine
     }
 
     /// Delivers what arrived over a connection.

@@ -1,4 +1,5 @@
-//! `jangada init`, `jangada join` and `jangada salvage`, which create data directories.
+//! `jangada init`, `jangada join` and `jangada salvage`, which create data directories, and
+//! `jangada adopt`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,8 +7,8 @@ use std::process::ExitCode;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{self, BootstrapError, bootstrap, join, rejoin, server_ids};
-use jangada::raft::ServerId;
-use jangada::storage::Identity;
+use jangada::raft::{MachineName, ServerId};
+use jangada::storage::{DataDir, Identity};
 use jangada_daemon::bootstrap_if_missing;
 use uuid::Uuid;
 
@@ -102,6 +103,31 @@ pub(crate) struct Salvage {
     cluster: Option<Uuid>,
 }
 
+const ADOPT_EXAMPLES: &str = "\
+Examples:
+  jangada adopt data/1 --machine bank
+                  the data is that of the state machine `bank`, which had no name so far
+  jangada adopt data/1 --machine ledger --replace bank
+                  the machine was renamed
+
+Only for a directory that a server refuses or warns of: a new one gets its name from the first
+server that starts from it. The data is neither checked nor converted, and the wrong machine
+destroys it.";
+
+#[derive(Args)]
+#[command(after_help = ADOPT_EXAMPLES)]
+pub(crate) struct Adopt {
+    /// The data directory of a server, which must be stopped
+    #[arg(value_parser = directory())]
+    directory: PathBuf,
+    /// The name of the state machine: `files` for the file store, `unnamed` if it has none
+    #[arg(long, value_name = "NAME")]
+    machine: MachineName,
+    /// The name that the directory has now, if it has one
+    #[arg(long, value_name = "NAME")]
+    replace: Option<MachineName>,
+}
+
 /// Parses the path of a file. No shell has expanded the `~` of `--file=~/a`, or of a variable.
 pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| jangada_text::expand_home(&path))
@@ -134,10 +160,11 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
         bootstrap(data, &Identity { cluster, server: *id }, voters).map(|()| (cluster, true))
     };
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
+    let machine = own_machine(data);
     let (data, voters) = (data.display(), voters.join(", "));
     let message = made.map(|(cluster, is_new)| match is_new {
         true => format!("{data} is {id} of cluster {cluster}, founded by {voters}"),
-        false => format!("{data} is already {id} of cluster {cluster}"),
+        false => format!("{data} is already {id} of cluster {cluster}{machine}"),
     });
     finish("init", message)
 }
@@ -154,7 +181,8 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
         "join",
         made.map(|aside| {
             let aside = aside.map(|path| put_aside(data, &path)).unwrap_or_default();
-            format!("{} is {id} and joins cluster {cluster}{aside}", data.display())
+            let machine = own_machine(data);
+            format!("{} is {id} and joins cluster {cluster}{machine}{aside}", data.display())
         }),
     )
 }
@@ -167,10 +195,24 @@ pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
             0 => String::new(),
             files => format!("\nfiles lost with their names: {files}"),
         };
-        let report = format!("the server of {} {salvage}{missing}", new.display());
+        let machine = own_machine(new);
+        let report = format!("the server of {}{machine} {salvage}{missing}", new.display());
         damaged.iter().fold(report, |report, name| format!("{report}\ndamaged: {name}"))
     });
     finish("salvage", message)
+}
+
+/// Records the state machine of a data directory.
+pub(crate) fn adopt(Adopt { directory, machine, replace }: &Adopt) -> Outcome {
+    let adopted = DataDir::adopt(directory, *machine, *replace).map_err(BootstrapError::from);
+    let message = format!("{} belongs to {}", directory.display(), machine.described());
+    finish("adopt", adopted.map(|()| message))
+}
+
+/// Names the state machine of a directory, in parentheses, unless it is the file store.
+fn own_machine(data: &Path) -> String {
+    let machine = DataDir::machine_of(data).ok().flatten().filter(|it| *it != MachineName::FILES);
+    machine.map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
 }
 
 /// Says where the damaged log was moved, and what to do if there is no other server.

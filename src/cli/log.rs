@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
-use jangada::storage::{Inspection, LogDumpLine, StorageError, inspect};
+use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
 
 use super::bootstrap::directory;
 use super::{Outcome, invalid, print_error};
@@ -55,6 +55,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Inspection { identity, summary, damage, in_use } = &inspection.map_err(invalid)?;
     let _ = writeln!(out, "directory   {}", directory.display());
     let _ = writeln!(out, "identity    {identity}");
+    if let Some(machine) = DataDir::machine_of(directory).map_err(invalid)? {
+        let _ = writeln!(out, "machine     {machine}");
+    }
     let _ = writeln!(out, "{summary}");
     let (verdict, next) = match damage {
         None => ("sound".to_owned(), None),

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use jangada_actors::{Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent};
+use jangada_actors::{
+    ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
+};
 use jangada_client::api::{ChangeMembers, ClusterLevel, Member, Membership, Progress, Status};
 use jangada_net::Peers;
 use jangada_raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
@@ -74,7 +76,7 @@ impl AdminService {
         });
         let round_trip = stats.as_ref().and_then(|stats| stats.round_trip);
         let connected = own || stats.is_some_and(|stats| stats.connected.is_some());
-        let refusal = if connected { None } else { peers.refusal(id) };
+        let refusal = if connected { peers.machines().mismatch(id) } else { peers.refusal(id) };
         Member {
             id: id.0,
             membership: membership(id, seen),
@@ -238,6 +240,13 @@ impl Admin for AdminService {
                     reasons.push(format!("the server has {behind} entries to apply"));
                 }
             }
+        }
+        // A stray server of another machine takes nothing from one that has its cluster.
+        let ClusterView { leader, members } = self.handle.cluster_view();
+        let mut strangers = self.links.peers.machines().mismatches();
+        strangers.retain(|(id, _)| members.is_empty() || members.contains(id));
+        if !reasons.is_empty() || strangers.iter().any(|(id, _)| Some(*id) == leader) {
+            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use jangada_actors::recover_files;
 use jangada_files::FileName;
-use jangada_raft::{Configuration, PersistentState, ServerId};
+use jangada_raft::{Configuration, MachineName, PersistentState, ServerId};
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT, Salvage};
 use uuid::Uuid;
 
@@ -140,7 +140,12 @@ pub fn salvage(
     cluster: Uuid,
 ) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
     let (mut missing, mut damaged) = (0, Vec::new());
+    let machine = DataDir::machine_of(old)?;
     let salvage = DataDir::salvage(old, data, cluster, |storage, lost| {
+        // Only the file store can do without a part of its snapshot.
+        if let Some(chunk) = lost.first().filter(|_| !MachineName::FILES.admits(machine)) {
+            return Err(storage.chunk_error(*chunk));
+        }
         (missing, damaged) = recover_files(storage, lost)?;
         Ok(())
     })?;

@@ -1,5 +1,6 @@
 //! Checks the settings of a server, for `jangada serve --check`.
 
+use jangada_raft::MachineName;
 use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 
 use super::config::{Config, Settings};
@@ -26,7 +27,10 @@ impl Config {
         let settings = &self.settings;
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match DataDir::identify(&settings.data, expected) {
-            Ok(identity) => Some(identity.cluster),
+            Ok(identity) => {
+                DataDir::expect_machine(&settings.data, MachineName::FILES)?;
+                Some(identity.cluster)
+            }
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
                 Some(cluster_of(settings)?)
             }

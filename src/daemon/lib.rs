@@ -22,6 +22,7 @@ mod idle_uploads;
 mod jobs;
 mod level;
 mod logging;
+mod machine;
 mod metrics;
 mod peers;
 mod replicas;

@@ -143,10 +143,11 @@ pub use versions::VersionInfo;
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};
-pub use logged::{LoggedRequest, expiry_of, request_of};
+pub use logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
 pub use operation::{
     command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
     raised_level, renews, report_ages, reports_ages, stamp, timed,
 };
 pub use query::awaited_turn;
 pub use reply::encode as encode_reply;
+pub use snapshot::begins_snapshot;

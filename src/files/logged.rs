@@ -24,6 +24,30 @@ pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
     Some(LoggedRequest { request, key, time: open_envelope(payload).0, data })
 }
 
+/// What a command of unknown origin would be to the file store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Sample {
+    OpensSession,
+    Request { session: u64 },
+    Other,
+    Invalid,
+}
+
+/// Returns what a payload would be to the file store. Accepts any bytes.
+#[doc(hidden)]
+pub fn sample_of(payload: &Bytes) -> Sample {
+    match Operation::decode(payload) {
+        Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
+            Sample::OpensSession
+        }
+        Ok((operation, _)) => {
+            operation.request().map_or(Sample::Other, |it| Sample::Request { session: it.session })
+        }
+        Err(_) => Sample::Invalid,
+    }
+}
+
 /// Returns the time in a payload that expires uploads in parts.
 #[doc(hidden)]
 pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {

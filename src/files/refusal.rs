@@ -27,7 +27,10 @@ pub enum Refusal {
     },
     /// The reply is not an answer that this version knows. Whether the request was executed is
     /// unknown.
-    #[error("these {bytes} bytes are not an answer of the file store; is the server newer?")]
+    #[error(
+        "these {bytes} bytes are not an answer of the file store; does the server run another \
+         state machine, or is it newer?"
+    )]
     UnknownAnswer {
         /// How many bytes were received.
         bytes: u64,

@@ -6,14 +6,16 @@
 //! the same in every version. The rest is a [`Hello`], and a reply is a [`Reply`], in postcard's
 //! wire format. The `Hello` of a server is followed by the founders of its cluster, if it knows
 //! them. Then comes the newest feature level that it understands (`peers/level.rs`), after an empty
-//! list if there are no founders, and a welcome is followed by that of the other server. Later
-//! versions may append more, which this one ignores.
+//! list if there are no founders, and a welcome is followed by that of the other server. After
+//! the level, a greeting may name a state machine (`peers/machine.rs`); a client that is for any
+//! has an empty name there. Then a welcome, or a refusal for that reason, is followed by a level and
+//! a name, too. Later versions may append more, which this one ignores.
 
 use std::fmt;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -70,6 +72,24 @@ pub struct AdvertisedAddresses {
     pub peers: Option<String>,
     /// Over HTTP: `host:port`.
     pub http: Option<String>,
+}
+
+/// What one end says about its state machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Claim {
+    /// Nothing, as in release 0.1.0.
+    Nothing,
+    /// A client that compares the server's name with what each of its calls is for.
+    Any,
+    Machine(MachineName),
+}
+
+/// What follows a greeting or a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Appendix {
+    /// The newest feature level that the sender understands.
+    pub(super) level: u32,
+    pub(super) claim: Claim,
 }
 
 /// The answer to a greeting.
@@ -169,21 +189,51 @@ impl AdvertisedAddresses {
     }
 }
 
+impl Claim {
+    pub(super) fn name(self) -> Option<MachineName> {
+        match self {
+            Self::Machine(name) => Some(name),
+            Self::Nothing | Self::Any => None,
+        }
+    }
+}
+
+impl Appendix {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.extend(to_postcard(&self.level));
+        match self.claim {
+            Claim::Nothing => {}
+            Claim::Any => out.extend(to_postcard(&"")),
+            Claim::Machine(name) => out.extend(to_postcard(&name.as_str())),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
+        let (level, rest) = postcard::take_from_bytes(bytes).unwrap_or((FIRST_LEVEL, &[]));
+        let claim = match postcard::from_bytes::<&str>(rest) {
+            Err(_) => Claim::Nothing,
+            Ok("") => Claim::Any,
+            Ok(name) => Claim::Machine(name.parse().map_err(|_| HandshakeError::Malformed)?),
+        };
+        Ok(Self { level, claim })
+    }
+}
+
 impl Hello {
     /// Appends the encoded greeting to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_with_level(None, out);
+        self.encode_with(None, out);
     }
 
-    pub(super) fn encode_with_level(&self, level: Option<u32>, out: &mut Vec<u8>) {
+    pub(super) fn encode_with(&self, appendix: Option<Appendix>, out: &mut Vec<u8>) {
         out.extend(MAGIC);
         out.extend(OLDEST_VERSION.to_le_bytes());
         out.extend(WIRE_VERSION.to_le_bytes());
         out.extend(to_postcard(self));
-        if !self.founders.is_empty() || level.is_some() {
+        if !self.founders.is_empty() || appendix.is_some() {
             out.extend(to_postcard(&self.founders));
         }
-        encode_level(level, out);
+        appendix.into_iter().for_each(|it| it.encode(out));
     }
 
     /// Decodes a greeting, and chooses the latest wire version that both ends speak.
@@ -191,10 +241,12 @@ impl Hello {
     /// # Errors
     /// If `bytes` is no greeting, or the ends have no version in common.
     pub fn decode(bytes: &Bytes) -> Result<(Self, u16), HandshakeError> {
-        Self::decode_with_level(bytes).map(|(hello, version, _)| (hello, version))
+        Self::decode_with_appendix(bytes).map(|(hello, version, _)| (hello, version))
     }
 
-    pub(super) fn decode_with_level(bytes: &Bytes) -> Result<(Self, u16, u32), HandshakeError> {
+    pub(super) fn decode_with_appendix(
+        bytes: &Bytes,
+    ) -> Result<(Self, u16, Appendix), HandshakeError> {
         let rest = bytes.strip_prefix(&MAGIC).ok_or(HandshakeError::UnknownProtocol)?;
         let (oldest, rest) = read_u16(rest)?;
         let (latest, rest) = read_u16(rest)?;
@@ -205,7 +257,7 @@ impl Hello {
         let hello = postcard::take_from_bytes::<Self>(rest);
         let (hello, rest) = hello.map_err(|_| HandshakeError::Malformed)?;
         let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-        Ok((Self { founders, ..hello }, version, decode_level(rest)))
+        Ok((Self { founders, ..hello }, version, Appendix::decode(rest)?))
     }
 }
 
@@ -220,21 +272,15 @@ pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
 /// # Errors
 /// If `bytes` is no reply.
 pub fn decode_reply(bytes: &Bytes) -> Result<Reply, HandshakeError> {
-    decode_reply_with_level(bytes).map(|(reply, _)| reply)
+    decode_reply_with_appendix(bytes).map(|(reply, _)| reply)
 }
 
-pub(super) fn decode_reply_with_level(bytes: &Bytes) -> Result<(Reply, u32), HandshakeError> {
+pub(super) fn decode_reply_with_appendix(
+    bytes: &Bytes,
+) -> Result<(Reply, Appendix), HandshakeError> {
     let rest = bytes.strip_prefix(&MAGIC).ok_or(HandshakeError::UnknownProtocol)?;
     let (reply, rest) = postcard::take_from_bytes(rest).map_err(|_| HandshakeError::Malformed)?;
-    Ok((reply, decode_level(rest)))
-}
-
-pub(super) fn encode_level(level: Option<u32>, out: &mut Vec<u8>) {
-    out.extend(level.iter().flat_map(to_postcard));
-}
-
-fn decode_level(bytes: &[u8]) -> u32 {
-    postcard::from_bytes(bytes).unwrap_or(FIRST_LEVEL)
+    Ok((reply, Appendix::decode(rest)?))
 }
 
 fn read_u16(bytes: &[u8]) -> Result<(u16, &[u8]), HandshakeError> {

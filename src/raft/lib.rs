@@ -117,6 +117,7 @@ mod input;
 mod inspect;
 mod install;
 mod log;
+mod machine_name;
 mod membership;
 mod message;
 mod node;
@@ -142,6 +143,7 @@ pub use input::{
     Change, ChangeRefusal, ChangeRequest, Effect, HandoverReason, HandoverRefusal, Input, Refusal,
     RoleChangeReason,
 };
+pub use machine_name::{InvalidMachineName, MachineName};
 pub use message::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Fetched, ForcedBy, InstallSnapshot,
     InstallSnapshotReply, Message, ReadIndex, ReadIndexReply, Rejoin, RejoinReply, RequestVote,

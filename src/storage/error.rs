@@ -80,8 +80,9 @@ pub enum StorageError {
     },
     /// The chunks of the snapshot are intact, but do not make up a valid state.
     #[error(
-        "the snapshot on its disk cannot be restored: {0}. It was taken by another version of \
-         jangada, or by one with a bug; replace the server by a new one with a new number"
+        "the snapshot on its disk cannot be restored: {0}. It was taken by another state \
+         machine, by another version of jangada, or by one with a bug; replace the server by a new \
+         one with a new number"
     )]
     Snapshot(String),
     /// A majority of the servers agrees on a different state.

@@ -37,6 +37,7 @@ mod directory;
 mod disk;
 mod error;
 mod fault;
+mod label;
 mod lists;
 mod memory;
 mod memory_log;
@@ -64,6 +65,7 @@ pub use directory::{DataDir, DataDirError, DiskMetrics, ExpectedIdentity, Inspec
 pub use disk::{DiskError, FileId};
 pub use error::{StorageError, TornTail};
 pub use fault::{DiskFault, DiskKind};
+pub use label::MachineMismatch;
 pub use memory::MemoryDisk;
 pub use salvage::Salvage;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -76,6 +78,7 @@ pub use snapshots::Snapshot;
 // For the other crates of the workspace: hidden, and not promised to programs.
 #[cfg(feature = "disk")]
 pub use directory::NEWEST_FORMAT;
+pub use label::Label;
 pub use lists::{ChunkWalk, is_list, is_named, list_id, listed};
 pub use salvage::SalvageError;
 pub use server_disk::{ServerDisk, ServerDiskError};
@@ -235,6 +238,12 @@ pub trait Storage: ChunkReader {
     /// Returns a reader of the chunks for use outside the server. Without one, state machines keep
     /// all their data in memory.
     fn chunks(&self) -> Option<Box<dyn ChunkReader>> {
+        None
+    }
+
+    /// Returns where it keeps the name of its state machine, if it does.
+    #[doc(hidden)]
+    fn label(&self) -> Option<Rc<dyn Label>> {
         None
     }
 }
@@ -414,5 +423,9 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn chunks(&self) -> Option<Box<dyn ChunkReader>> {
         Some(Box::new(Rc::clone(self)))
+    }
+
+    fn label(&self) -> Option<Rc<dyn Label>> {
+        self.borrow().label()
     }
 }

@@ -51,7 +51,7 @@ pub enum SalvageError {
     Storage(#[from] StorageError),
     /// The disk has lost a chunk that a server needs to start.
     #[error(
-        "{0}. A server needs it to restore its files, and could not start without it. If another \
+        "{0}. A server needs it to restore its state, and could not start without it. If another \
          server is left, salvage that one; otherwise create a new cluster and restore a backup"
     )]
     NeedsChunk(StorageError),

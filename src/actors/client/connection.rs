@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 
 use super::{
-    BUSY_WITHIN, Client, ClientTransport, PortableTransport, Requester, StateMachineClient,
+    BUSY_WITHIN, Client, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
 };
 use crate::call::{Call, Proposer};
 use crate::clock::Clock;
@@ -75,6 +75,22 @@ impl Connection {
     /// # Errors
     /// If the configuration asks to listen, and that fails.
     pub async fn open(config: PeersConfig) -> Result<Self, PeersError> {
+        Self::open_with(None, config).await
+    }
+
+    /// Does the same for the clients of one state machine. They talk to no server of another, and
+    /// fail with [`NotDone::OtherMachine`] if there are only such.
+    ///
+    /// # Errors
+    /// If the configuration asks to listen, and that fails.
+    pub async fn open_for(machine: MachineName, config: PeersConfig) -> Result<Self, PeersError> {
+        Self::open_with(Some(machine), config).await
+    }
+
+    async fn open_with(
+        machine: Option<MachineName>,
+        config: PeersConfig,
+    ) -> Result<Self, PeersError> {
         let seed = config.seed;
         let pending_calls = Arc::new(PendingCalls::new(seed >> 1));
         let calls = pending_calls.clone();
@@ -83,7 +99,10 @@ impl Connection {
                 calls.complete(number, answer);
             }
         };
-        let peers = Peers::start(config, inbound).await?;
+        let peers = match machine {
+            Some(machine) => Peers::start_for(machine, config, inbound).await?,
+            None => Peers::start(config, inbound).await?,
+        };
         let transport = Rc::new(RemoteTransport { peers, pending_calls, up: Cell::new(None) });
         Ok(Self { transport, clock: Clock::start(), seed, clients: Rc::default() })
     }
@@ -133,6 +152,12 @@ impl ClientTransport for RemoteTransport {
 
     fn servers(&self) -> Vec<ServerId> {
         self.peers.known()
+    }
+
+    fn other_machine(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+        let machines = self.peers.machines();
+        let wanted = wanted.or_else(|| machines.own())?;
+        NotDone::of_machine(server, machines.of(server)?, wanted)
     }
 
     fn is_busy(&self, server: ServerId) -> bool {

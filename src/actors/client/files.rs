@@ -157,7 +157,7 @@ pub enum ClientError {
 
 impl Shared {
     fn new(requester: Requester, session: Arc<Session>) -> Rc<Self> {
-        Rc::new(Self { requester, session, twin: OnceCell::new() })
+        Rc::new(Self { requester: requester.for_files(), session, twin: OnceCell::new() })
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use jangada_museum::{Bug, enabled};
 use jangada_net::{CallError, Request, Response};
-use jangada_raft::{Refusal, ServerId, majority};
+use jangada_raft::{MachineName, Refusal, ServerId, majority};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::oneshot;
@@ -44,6 +44,8 @@ pub(crate) struct Requester {
     target: Cell<Option<ServerId>>,
     timeout: Cell<Duration>,
     duplicates_requests: Cell<bool>,
+    /// The state machine that its requests are for, if only the requester knows.
+    machine: Option<MachineName>,
     /// For a transport without one.
     own_window: UploadWindow,
 }
@@ -158,6 +160,33 @@ pub enum NotDone {
     /// No server answered in time.
     #[error("no answer in {:.1} s", .0.as_secs_f64())]
     Timeout(Duration),
+    /// A server does not run the state machine that the client is for.
+    #[error(
+        "{server} {}, but this client is for {}: check the addresses",
+        runs.map_or("names no state machine".to_owned(), |it| format!("runs {}", it.described())),
+        wanted.described()
+    )]
+    #[non_exhaustive]
+    OtherMachine {
+        /// The server.
+        server: ServerId,
+        /// Its machine; `None` if it names none, as those of release 0.1.0.
+        runs: Option<MachineName>,
+        /// The client's machine.
+        wanted: MachineName,
+    },
+}
+
+impl NotDone {
+    /// Returns the error of a client that is for `wanted`, unless the server may run that.
+    #[doc(hidden)]
+    pub fn of_machine(
+        server: ServerId,
+        runs: Option<MachineName>,
+        wanted: MachineName,
+    ) -> Option<Self> {
+        (!wanted.admits(runs)).then_some(Self::OtherMachine { server, runs, wanted })
+    }
 }
 
 /// How long a client keeps trying by default.
@@ -182,8 +211,14 @@ impl Requester {
             target: Cell::new(None),
             timeout: Cell::new(DEFAULT_TIMEOUT),
             duplicates_requests: Cell::new(false),
+            machine: None,
             own_window: UploadWindow::default(),
         }
+    }
+
+    /// Returns the same one, which sends nothing to servers of another machine than the file store.
+    fn for_files(self) -> Self {
+        Self { machine: Some(MachineName::FILES), ..self }
     }
 
     /// Returns another one with the same transport and timeout, and random numbers of its own.
@@ -206,13 +241,17 @@ impl Requester {
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
         // Refusals that say more than the last answer, which may only name the leader.
-        let (mut full, mut last_refusal) = (None, None);
+        let (mut full, mut last_refusal, mut stranger) = (None, None, None);
         let mut known = None;
         let answered = loop {
             let before = std::mem::replace(&mut known, self.known_leader());
             let target = self.target(pinned.or(known.filter(|_| known != before)));
             let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
-            let answer = self.call_server(attempt, &request, &mut timeout).await;
+            let other_machine = self.transport.other_machine(target, self.machine);
+            let answer = match other_machine {
+                Some(_) => Err(CallError::Unreachable),
+                None => self.call_server(attempt, &request, &mut timeout).await,
+            };
             // Others need not wait while this one pauses.
             if let Some(permit) = permit.filter(|_| answer.is_ok()) {
                 permit.confirm();
@@ -238,7 +277,10 @@ impl Requester {
                     next = leader.or(known);
                     full.unwrap_or(refused)
                 }
-                Err(CallError::Unreachable) => last_refusal.unwrap_or(NotDone::Down(target)),
+                Err(CallError::Unreachable) => {
+                    stranger = other_machine.or(stranger);
+                    last_refusal.or(stranger).unwrap_or(NotDone::Down(target))
+                }
                 Err(CallError::Unknown) => {
                     maybe_applied |= matches!(request, Request::Write(_));
                     if enabled(Bug::ForgetsLostAttempts) {
@@ -251,7 +293,10 @@ impl Requester {
             if let Some(hopeless) = self.no_quorum(pinned) {
                 break Err(hopeless);
             }
-            let last = pinned.is_some() || (at_most_once && maybe_applied);
+            let is_stranger = |id| self.transport.other_machine(id, self.machine).is_some();
+            let has_only_strangers =
+                other_machine.is_some() && self.transport.servers().into_iter().all(is_stranger);
+            let last = pinned.is_some() || (at_most_once && maybe_applied) || has_only_strangers;
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
             if last || timeout.has_expired() || is_refused && began.elapsed() >= patience {
                 break Err(reason);

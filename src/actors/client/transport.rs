@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 use tokio::sync::watch;
 
-use super::UploadWindow;
+use super::{NotDone, UploadWindow};
 use crate::call::Call;
 
 /// Builds a transport on the thread that will use it.
@@ -22,6 +22,12 @@ pub(crate) trait ClientTransport {
     /// Returns how many voters are running, and how many there are, if somebody counts them and
     /// knows no leader. Otherwise, the servers say themselves that they have no quorum.
     fn voters_up(&self) -> Option<(usize, usize)> {
+        None
+    }
+
+    /// Returns an error if a server is known not to run the state machine that a call is for: the
+    /// `wanted` one, or else that of the transport.
+    fn other_machine(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
         None
     }
 

@@ -10,14 +10,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use jangada_net::{CallError, Response};
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::sync::watch;
 
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};
 use crate::caller::{has_actor_system, has_local_set};
-use crate::client::{BUSY_WITHIN, ClientTransport, PortableTransport, UploadWindow};
+use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, UploadWindow};
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
@@ -78,6 +78,10 @@ impl ClientTransport for BatchingTransport {
     fn servers(&self) -> Vec<ServerId> {
         let members = self.handle.cluster_view().members;
         if members.is_empty() { vec![self.handle.0.id] } else { members }
+    }
+
+    fn other_machine(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+        NotDone::of_machine(server, self.handle.machine(), wanted?)
     }
 
     fn upload_window(&self) -> Option<&UploadWindow> {

@@ -83,4 +83,16 @@ pub enum StartError {
          `LocalSet::run_until`, or inside `actors::run` on a thread of its own"
     )]
     NoLocalSet,
+    /// The state machine has an invalid [name](crate::StateMachine::name).
+    #[error("{name:?} is not valid: {why}")]
+    #[non_exhaustive]
+    MachineName {
+        /// The name.
+        name: String,
+        /// What is wrong with it.
+        why: jangada_raft::InvalidMachineName,
+    },
+    /// The disk belongs to another state machine.
+    #[error(transparent)]
+    Machine(#[from] jangada_storage::MachineMismatch),
 }

@@ -53,7 +53,7 @@ impl Server {
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
-        let mut date = None;
+        let (mut date, nameless) = (None, self.network.nameless_peers());
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
@@ -71,6 +71,11 @@ impl Server {
                     if accepts_only_cleanup && place >= vetted && self.needs_vetting(&command) =>
                 {
                     self.vet(command, reply, ctx);
+                }
+                Request::Write(command)
+                    if nameless.as_ref().is_some_and(|it| self.is_for_strangers(&command, it)) =>
+                {
+                    answer(reply, Err(CallError::Unreachable));
                 }
                 Request::Write(mut command) => {
                     if let Some(level) = self.shared.recorded_level() {

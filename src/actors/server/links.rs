@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_net::{Attachment, Audit};
-use jangada_raft::{Configuration, Index, Message, ServerId};
+use jangada_raft::{Configuration, Index, MachineName, Message, ServerId};
 use jangada_storage::StorageError;
 
 /// A server's way to the others. No method may block.
@@ -18,6 +18,14 @@ pub(crate) trait Links {
     /// Whether data is moving from one server to another, or was at most `within` ago, so that
     /// messages wait behind it.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
+
+    /// Returns the server's machine and the peers that do not name theirs, if there are any.
+    fn nameless_peers(&self) -> Option<(MachineName, Vec<ServerId>)> {
+        None
+    }
+
+    /// Sets whether the commands of such a peer are for another machine.
+    fn suspect(&self, _peer: ServerId, _is_other: bool) {}
 
     /// Records a committed configuration, and its index.
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);

@@ -16,6 +16,7 @@ mod renewals;
 mod repair;
 mod scrub;
 mod snapshots;
+mod strangers;
 mod timer;
 
 use std::collections::{BTreeMap, VecDeque};

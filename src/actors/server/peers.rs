@@ -37,7 +37,9 @@ impl Handler<Rpc<AppendEntries>> for Server {
     type Result = ();
 
     fn handle(&mut self, rpc: Rpc<AppendEntries>, ctx: &mut Context<Self>) {
-        self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+        if !self.is_from_stranger(&rpc) {
+            self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_files::{Answer, ChunkStore, ContentHash, FileName, FileStore, RestoreError};
-use jangada_raft::{ChunkId, Index, Payload, Time};
+use jangada_raft::{ChunkId, Index, MachineName, Payload, Time};
 use jangada_storage::{ChunkReader, ChunkWalk, Snapshot, Storage, StorageError, list_id};
 
 use super::chunk_reader::TrackingChunkReader;
@@ -15,7 +15,7 @@ use super::{StateMachine, StateRestorer, StateSnapshot};
 
 impl StateMachine for FileStore {
     fn name(&self) -> Option<&str> {
-        Some("files")
+        Some(MachineName::FILES.as_str())
     }
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Bytes {

@@ -78,7 +78,9 @@ pub use file_store::recover_files;
 /// digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a cluster
 /// of processes, only a [`state_hash`](Self::state_hash) shows it.
 pub trait StateMachine: 'static {
-    /// Returns the name that tells this state machine from others; `None` if it has none.
+    /// Returns its [name](jangada_raft::MachineName), by which data directories, servers and clients
+    /// of other machines are refused. Without one, it is kept apart from the file store and from
+    /// named machines, but not from other unnamed ones.
     fn name(&self) -> Option<&str> {
         None
     }

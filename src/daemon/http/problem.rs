@@ -307,7 +307,9 @@ impl Problem {
                     _ => unreachable!("invariant: the lint finds a variant that is not listed"),
                 },
                 NotDone::UploadLost => Code::UploadLost,
-                NotDone::Down(_) | NotDone::Timeout(_) => Code::Unavailable,
+                NotDone::Down(_) | NotDone::Timeout(_) | NotDone::OtherMachine { .. } => {
+                    Code::Unavailable
+                }
                 _ => unreachable!("invariant: the lint finds a variant that is not listed"),
             },
             ClientError::Unknown => Code::OutcomeUnknown,

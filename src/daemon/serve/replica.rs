@@ -7,7 +7,7 @@ use std::rc::Rc;
 use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_invariants::blackbox::{self, BlackBox};
-use jangada_raft::{Limits, Options};
+use jangada_raft::{Limits, MachineName, Options};
 use jangada_storage::{DataDir, ExpectedIdentity};
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
@@ -27,7 +27,7 @@ pub(super) fn open_directory(settings: &Settings, seed: u64) -> Result<DataDir, 
     let (id, data) = (settings.id, settings.data.display().to_string());
     // This may take minutes, in which the server answers nobody.
     log::info!(server = id.0, data; "{id} reads its disk");
-    let directory = DataDir::open(&settings.data, expected)?;
+    let directory = crate::machine::open_directory(&settings.data, expected, MachineName::FILES)?;
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
     if let Some(tail) = directory.torn() {

@@ -57,6 +57,7 @@ pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
 pub(super) use layout::Layout;
+pub use record::begins_snapshot;
 pub(super) use record::{Record, records};
 pub use restore::{Restore, RestoreError};
 pub(super) use tree::{ListFormat, Subtree};

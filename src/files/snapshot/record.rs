@@ -327,6 +327,12 @@ pub(in super::super) fn records(
     })
 }
 
+/// Returns whether a chunk is the first of a snapshot of the file store, in whatever format.
+#[doc(hidden)]
+pub fn begins_snapshot(chunk: &[u8]) -> bool {
+    matches!(records(chunk).next(), Some(Ok((Record::Header { magic: MAGIC, .. }, _))))
+}
+
 /// Returns whether a block of this size ends after the item with this uuid or ID.
 pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
     let (large, sooner) = LARGE_BLOCK;

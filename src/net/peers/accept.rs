@@ -16,13 +16,14 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::level::{Behind, LinkLevel, NEWEST_LEVEL};
+use super::machine::OtherMachine;
 use super::outbox::Outbox;
 use super::transport::{ByteStream, Listener};
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
-    ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION, Reply, Role,
-    Welcome, encode_level, encode_reply,
+    Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
+    Reply, Role, Welcome, encode_reply,
 };
 use crate::host_of;
 use crate::packet::{Packet, WIRE_VERSION};
@@ -61,11 +62,15 @@ enum AcceptError {
     Refused { from: Role, why: ConnectionRefused },
     #[error("{from} was refused: {why}")]
     Behind { from: ServerId, why: Behind },
+    #[error("{from} was refused: {why}")]
+    Machine { from: Role, why: OtherMachine },
 }
 
 /// An accepted connection: who made it, and what for.
 struct Admission {
     hello: Hello,
+    /// What this end has said about its state machine.
+    claim: Claim,
     /// The server that connected.
     peer: Option<Arc<Peer>>,
     level: Option<LinkLevel>,
@@ -209,7 +214,7 @@ async fn handshake(
         }
         greeting => greeting?.ok_or(AcceptError::Closed)?,
     };
-    let (hello, version, understands) = match Hello::decode_with_level(&greeting) {
+    let (hello, version, other) = match Hello::decode_with_appendix(&greeting) {
         Ok(hello) => hello,
         Err(error) => {
             // An end that speaks another protocol would not understand a reply.
@@ -220,11 +225,19 @@ async fn handshake(
             return Err(error.into());
         }
     };
-    let admission = admit(shared, hello, understands, address, certificate.as_ref());
+    let own = shared.machines.claim();
+    let admission = admit(shared, hello, own, other, address, certificate.as_ref());
+    // Each end is told only what it knows of.
+    let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
+    let appendix = Appendix { level: NEWEST_LEVEL, claim };
+    let named = (claim != Claim::Nothing).then_some(appendix);
     match &admission {
         Ok(Admission { peer, .. }) => {
-            let level = (peer.is_some() && understands > FIRST_LEVEL).then_some(NEWEST_LEVEL);
-            reply(&mut stream, &Ok(Welcome { version }), level).await?;
+            let level = (peer.is_some() && other.level > FIRST_LEVEL).then_some(appendix);
+            reply(&mut stream, &Ok(Welcome { version }), named.or(level)).await?;
+        }
+        Err(AcceptError::Machine { why, .. }) => {
+            reply(&mut stream, &Err(why.refusal()), named).await?;
         }
         // Of the refusals that release 0.1.0 can decode, this one tells it what to do.
         Err(AcceptError::Behind { why, .. }) => {
@@ -244,12 +257,12 @@ async fn refuse(stream: &mut Box<dyn ByteStream>, why: ConnectionRefused) -> io:
 async fn reply(
     stream: &mut Box<dyn ByteStream>,
     reply: &Reply,
-    level: Option<u32>,
+    appendix: Option<Appendix>,
 ) -> io::Result<()> {
     let mut bytes = Vec::new();
     write_frame(&mut bytes, |out| {
         encode_reply(reply, out);
-        encode_level(level, out);
+        appendix.into_iter().for_each(|it| it.encode(out));
     });
     stream.write_all(&bytes).await?;
     stream.flush().await
@@ -280,12 +293,17 @@ async fn answer_http(stream: &mut Box<dyn ByteStream>) -> io::Result<()> {
 fn admit(
     shared: &Arc<Shared>,
     hello: Hello,
-    understands: u32,
+    claim: Claim,
+    other: Appendix,
     address: SocketAddr,
     certificate: Option<&CertificateDer<'_>>,
 ) -> Result<Admission, AcceptError> {
     let config = &shared.config;
     let refused = |why| Err(AcceptError::Refused { from: hello.from.clone(), why });
+    let compare_machines = |server| {
+        let admitted = shared.machines.admit(claim, server, other.claim.name());
+        admitted.map_err(|why| AcceptError::Machine { from: hello.from.clone(), why })
+    };
     if hello.cluster != config.cluster {
         return refused(ConnectionRefused::Cluster(config.cluster));
     }
@@ -309,15 +327,16 @@ fn admit(
             if !own.is_empty() && !others.is_empty() && own != others {
                 return refused(ConnectionRefused::Founders(own.clone(), others.clone()));
             }
-            let level = shared.levels.admit(understands);
+            compare_machines(Some(id))?;
+            let level = shared.levels.admit(other.level);
             let level = level.map_err(|why| AcceptError::Behind { from: id, why })?;
             let Some(peer) = shared.peer_or_insert(id) else {
                 return refused(ConnectionRefused::Full);
             };
-            shared.levels.remember(id, understands);
+            shared.levels.remember(id, other.level);
             let advertise = hello.advertise.clone().resolve_unspecified(address);
             shared.update_advertised(&peer, advertise);
-            Ok(Admission { hello, peer: Some(peer), level: Some(level), permit: None })
+            Ok(Admission { hello, claim, peer: Some(peer), level: Some(level), permit: None })
         }
         Role::Client(_) => {
             if hello.lane != Lane::Bulk {
@@ -333,10 +352,13 @@ fn admit(
             if !proven && !hello.token.as_deref().is_some_and(token_check) {
                 return refused(ConnectionRefused::Token);
             }
+            if other.claim != Claim::Any {
+                compare_machines(None)?;
+            }
             let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
                 return refused(ConnectionRefused::Full);
             };
-            Ok(Admission { hello, peer: None, level: None, permit: Some(permit) })
+            Ok(Admission { hello, claim, peer: None, level: None, permit: Some(permit) })
         }
     }
 }
@@ -349,7 +371,8 @@ async fn run_connection(
     stream: Box<dyn ByteStream>,
     frames: FrameReader,
 ) -> ConnectionError {
-    let Admission { hello: Hello { from, lane, .. }, peer, level, permit: _permit } = admission;
+    let Admission { hello: Hello { from, lane, .. }, claim, peer, level, permit: _permit } =
+        admission;
     let outbox = Arc::new(match &peer {
         Some(_) => Outbox::default(),
         None => Outbox::of_client(shared.answer_memory.clone()),
@@ -374,6 +397,7 @@ async fn run_connection(
     let began = Instant::now();
     let broken = tokio::select! {
         biased;
+        () = shared.machines.named_since(claim) => ConnectionError::Named,
         broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
         Ok(successor) = ended => {
             // A server reconnects only after its connection has timed out. A successor that comes

@@ -44,6 +44,8 @@ pub(super) enum ConnectionError {
     Superseded,
     #[error("the server has another address now")]
     Moved,
+    #[error("this end has named its state machine, and connects again")]
+    Named,
     #[error(transparent)]
     Behind(#[from] Behind),
     #[error("its feature level cannot be taken over: {0}")]

@@ -10,10 +10,13 @@ use super::backoff::{Backoff, TRIGGERED_DELAY};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::level::{Behind, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
+use super::machine::OtherMachine;
 use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
-use crate::handshake::{ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_level};
+use crate::handshake::{
+    Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
+};
 use crate::packet::Packet;
 use crate::tls::explain;
 
@@ -43,6 +46,8 @@ enum DialError {
     Refused(ConnectionRefused),
     #[error(transparent)]
     Behind(#[from] Behind),
+    #[error(transparent)]
+    Machine(#[from] OtherMachine),
 }
 
 impl From<io::Error> for DialError {
@@ -75,7 +80,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
             retry_now.notified().await;
             continue;
         };
-        let dialed = dial(&shared, &peer, lane, &address).await;
+        let claim = shared.machines.claim();
+        let dialed = dial(&shared, &peer, lane, &address, claim).await;
         *lock(&peer.lane(lane).refusal) = dialed.as_ref().err().and_then(DialError::refusal);
         match dialed {
             Ok(connection) => {
@@ -86,7 +92,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                         peer:% = peer.id, address:%, lane:%, left_out; "connected to a server"
                     );
                 }
-                let broken = run_connection(&shared, &peer, lane, &address, connection).await;
+                let broken =
+                    run_connection(&shared, &peer, lane, &address, claim, connection).await;
                 closed_by_peer = matches!(broken, ConnectionError::Closed | ConnectionError::Io(_));
                 if let Some(left_out) = limiter.allow() {
                     log::warn!(
@@ -130,13 +137,14 @@ async fn dial(
     peer: &Peer,
     lane: Lane,
     address: &str,
+    claim: Claim,
 ) -> Result<Connection, DialError> {
     let stream = shared.config.transport.connect(address, CONNECT_TIMEOUT).await;
     let stream = stream.map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut => DialError::Timeout,
         _ => DialError::Connect(error),
     })?;
-    timeout(CONNECT_TIMEOUT, handshake(shared, peer, lane, stream))
+    timeout(CONNECT_TIMEOUT, handshake(shared, peer, lane, claim, stream))
         .await
         .unwrap_or(Err(DialError::Timeout))
 }
@@ -146,6 +154,7 @@ async fn handshake(
     shared: &Shared,
     peer: &Peer,
     lane: Lane,
+    claim: Claim,
     stream: Box<dyn ByteStream>,
 ) -> Result<Connection, DialError> {
     let mut stream = match &shared.config.security {
@@ -153,8 +162,8 @@ async fn handshake(
         Security::Insecure => stream,
     };
     let mut greeting = Vec::new();
-    let own_level = matches!(shared.config.role, Role::Server(_)).then_some(NEWEST_LEVEL);
-    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with_level(own_level, out));
+    let own = Some(Appendix { level: NEWEST_LEVEL, claim });
+    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
     let mut frames = FrameReader::new(MAX_HANDSHAKE_FRAME);
@@ -164,10 +173,16 @@ async fn handshake(
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
-    let (reply, understands) = decode_reply_with_level(&reply)?;
+    let (reply, Appendix { level: understands, claim: other }) =
+        decode_reply_with_appendix(&reply)?;
+    // Only a refusal for the state machine has a name.
+    if reply.is_ok() || other != Claim::Nothing {
+        shared.machines.admit(claim, Some(peer.id), other.name())?;
+    }
     reply.map_err(DialError::Refused)?;
     shared.levels.remember(peer.id, understands);
-    let level = own_level.map(|_| shared.levels.admit(understands)).transpose()?;
+    let is_server = matches!(shared.config.role, Role::Server(_));
+    let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
     let outgoing = peer.lane(lane);
     let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
     let load = peer.load.clone();
@@ -180,6 +195,7 @@ async fn run_connection(
     peer: &Peer,
     lane: Lane,
     address: &str,
+    claim: Claim,
     connection: Connection,
 ) -> ConnectionError {
     let outgoing = peer.lane(lane);
@@ -211,6 +227,7 @@ async fn run_connection(
     };
     let broken = tokio::select! {
         biased;
+        () = shared.machines.named_since(claim) => ConnectionError::Named,
         broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
         broken = moved => broken,
     };

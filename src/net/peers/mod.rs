@@ -30,6 +30,7 @@ mod dial;
 mod level;
 mod load;
 mod log_limiter;
+mod machine;
 mod outbox;
 mod stats;
 mod transport;
@@ -49,10 +50,11 @@ use uuid::Uuid;
 
 pub use caller::Caller;
 pub use level::{Levels, NEWEST_LEVEL};
+pub use machine::Machines;
 pub use stats::PeerStats;
 pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
 
-use jangada_raft::{Message, ServerId};
+use jangada_raft::{MachineName, Message, ServerId};
 
 use self::connection::MAX_LARGE_FRAMES;
 use self::load::LinkLoad;
@@ -187,6 +189,7 @@ pub struct Peers {
 struct Shared {
     config: PeersConfig,
     levels: Arc<Levels>,
+    machines: Machines,
     runtime: Handle,
     local: Option<SocketAddr>,
     peers: Mutex<BTreeMap<ServerId, Arc<Peer>>>,
@@ -283,6 +286,28 @@ impl Peers {
     /// Does the same for a server that keeps its feature level on a disk.
     #[doc(hidden)]
     pub async fn start_with_levels(
+        config: PeersConfig,
+        levels: Arc<Levels>,
+        inbound: impl Fn(Delivery) + Send + Sync + 'static,
+    ) -> Result<Self, PeersError> {
+        Self::start_with(None, config, levels, inbound).await
+    }
+
+    /// Does what [`start`](Self::start) does, and refuses the servers and clients of other state
+    /// machines. `Replica::connect` sees to that for a server.
+    ///
+    /// # Errors
+    /// If the configured address cannot be listened on.
+    pub async fn start_for(
+        machine: MachineName,
+        config: PeersConfig,
+        inbound: impl Fn(Delivery) + Send + Sync + 'static,
+    ) -> Result<Self, PeersError> {
+        Self::start_with(Some(machine), config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
+    }
+
+    async fn start_with(
+        machine: Option<MachineName>,
         mut config: PeersConfig,
         levels: Arc<Levels>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
@@ -299,6 +324,7 @@ impl Peers {
         let known = config.peers.clone();
         let shared = Arc::new(Shared {
             clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
+            machines: Machines::new(machine, &config.role),
             config,
             levels,
             runtime: Handle::current(),
@@ -335,6 +361,11 @@ impl Peers {
     #[doc(hidden)]
     pub fn levels(&self) -> &Levels {
         &self.shared.levels
+    }
+
+    #[doc(hidden)]
+    pub fn machines(&self) -> &Machines {
+        &self.shared.machines
     }
 
     /// The address it listens on.
@@ -384,6 +415,7 @@ impl Peers {
         if let Some(peer) = peer {
             peer.disconnect();
             self.shared.levels.forget(id);
+            self.shared.machines.forget(id);
             for (number, error) in peer.lanes.iter().flat_map(|lane| lane.outbox.close()) {
                 (self.shared.inbound)(Delivery::Answer { from: id, number, answer: Err(error) });
             }
@@ -436,10 +468,11 @@ impl Peers {
     }
 
     /// Why the latest attempt to connect to a server failed although it was reached: one of the two
-    /// refused the other.
+    /// refused the other. Or why it counts as a server of another state machine.
     pub fn refusal(&self, id: ServerId) -> Option<String> {
-        let peer = self.shared.peer(id)?;
-        peer.lanes.iter().find_map(|lane| lock(&lane.refusal).clone())
+        self.shared.machines.mismatch(id).or_else(|| {
+            self.shared.peer(id)?.lanes.iter().find_map(|lane| lock(&lane.refusal).clone())
+        })
     }
 }
 

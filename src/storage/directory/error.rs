@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use jangada_raft::MachineName;
 use rustix::process::geteuid;
 
 use super::Identity;
-use crate::{DiskError, StorageError};
+use crate::{DiskError, MachineMismatch, StorageError};
 
 /// Why a data directory cannot be created or opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -62,7 +63,8 @@ pub enum DataDirError {
     /// The file that identifies it is not valid.
     #[error(
         "{path} has no valid {what}: it is damaged, or not a file of jangada. Its lines must be \
-         `format NUMBER`, `cluster UUID` and `server NUMBER`"
+         `format NUMBER`, `cluster UUID` and `server NUMBER`{}",
+        if *what == "machine" { ", and `machine NAME`" } else { "" }
     )]
     Unreadable {
         /// The file.
@@ -92,6 +94,22 @@ pub enum DataDirError {
         found: Identity,
         /// The identity that was expected.
         expected: Identity,
+    },
+    /// It belongs to another state machine.
+    #[error(transparent)]
+    Machine(#[from] MachineMismatch),
+    /// It has a name already, so it is not [adopted](super::DataDir::adopt).
+    #[error(
+        "{path} already belongs to {}. If that name is wrong, or the machine was renamed, add \
+         `--replace {found}`",
+        found.described()
+    )]
+    #[non_exhaustive]
+    HasMachine {
+        /// The directory.
+        path: PathBuf,
+        /// The name in it.
+        found: MachineName,
     },
     /// Nothing is wrong with it, so it is not reformatted.
     #[error(

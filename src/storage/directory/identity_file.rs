@@ -6,7 +6,7 @@ use std::num::ParseIntError;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 
 use super::error::DataDirError;
 use super::{ExpectedIdentity, Identity};
@@ -19,6 +19,9 @@ pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
 /// format is the feature level that a program must understand, so that older ones refuse it.
 #[doc(hidden)]
 pub const NEWEST_FORMAT: u32 = 3;
+/// Added to the format if the state machine has a name of its own. Programs that do not look at the
+/// name then refuse the directory.
+const NAMED: u32 = 1000;
 
 /// What the file says about feature levels.
 #[derive(Clone, Copy)]
@@ -42,10 +45,10 @@ pub(super) struct Founders {
     pub(super) unanimous: bool,
 }
 
-/// Returns the text of the file: a name and its value in each line.
+/// Returns the lines of the file, each a name and its value, but for the format and the machine.
 fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     let Identity { cluster, server } = identity;
-    let mut text = format!("format {}\ncluster {cluster}\nserver {}\n", levels.format, server.0);
+    let mut text = format!("cluster {cluster}\nserver {}\n", server.0);
     if !founders.servers.is_empty() {
         let servers: Vec<_> = founders.servers.iter().map(|id| id.0.to_string()).collect();
         text += &format!("founders {}\n", servers.join(","));
@@ -63,18 +66,35 @@ pub(super) fn write(
     identity: &Identity,
     founders: &Founders,
     levels: Levels,
+    machine: Option<MachineName>,
 ) -> Result<(), DataDirError> {
-    replace(directory, &text(identity, founders, levels))
+    replace(directory, levels.format, machine, &text(identity, founders, levels))
 }
 
 /// Durably changes the format, and nothing else.
 pub(super) fn set_format(directory: &Path, format: u32) -> Result<(), DataDirError> {
-    let text = load(directory)?;
-    let others = text.split_inclusive('\n').filter(|line| !line.starts_with("format "));
-    replace(directory, &format!("format {format}\n{}", others.collect::<String>()))
+    replace(directory, format, machine(directory)?, &load(directory)?)
 }
 
-fn replace(directory: &Path, text: &str) -> Result<(), DataDirError> {
+/// Durably changes the state machine, and nothing else.
+pub(super) fn set_machine(directory: &Path, machine: MachineName) -> Result<(), DataDirError> {
+    replace(directory, levels(directory)?.format, Some(machine), &load(directory)?)
+}
+
+/// Writes this format and this machine, with the other lines of `text`.
+fn replace(
+    directory: &Path,
+    format: u32,
+    machine: Option<MachineName>,
+    text: &str,
+) -> Result<(), DataDirError> {
+    let format = format + machine.filter(|it| !it.is_reserved()).map_or(0, |_| NAMED);
+    let is_other = |line: &&str| !line.starts_with("format ") && !line.starts_with("machine ");
+    let others = text.lines().filter(is_other).map(str::to_owned);
+    let machine = machine.map(|name| format!("machine {name}"));
+    let lines: Vec<_> =
+        [format!("format {format}")].into_iter().chain(others).chain(machine).collect();
+    let text = lines.join("\n") + "\n";
     let path = directory.join(IDENTITY_FILE);
     let new = directory.join(NEW_IDENTITY_FILE);
     let written = (|| {
@@ -116,12 +136,24 @@ pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {
     let text = load(directory)?;
     let unreadable = |what| DataDirError::Unreadable { path: directory.join(IDENTITY_FILE), what };
     let number = |name| value(&text, name).map(|it| it.parse().map_err(|_| unreadable(name)));
-    let format = number("format").ok_or_else(|| unreadable("format"))??;
+    let found: u32 = number("format").ok_or_else(|| unreadable("format"))??;
+    let format = found.checked_sub(NAMED).unwrap_or(found);
     if !(1..=NEWEST_FORMAT).contains(&format) {
-        let path = directory.to_owned();
-        return Err(DataDirError::Format { path, found: format, reads: NEWEST_FORMAT });
+        let reads = NEWEST_FORMAT + (found - format);
+        return Err(DataDirError::Format { path: directory.to_owned(), found, reads });
+    }
+    if format != found && value(&text, "machine").is_none() {
+        return Err(unreadable("machine"));
     }
     Ok(Levels { format, founding: number("founding-level").transpose()? })
+}
+
+/// Reads the name of the state machine, if there is one.
+pub(super) fn machine(directory: &Path) -> Result<Option<MachineName>, DataDirError> {
+    levels(directory)?;
+    let name = value(&load(directory)?, "machine").map(str::parse).transpose();
+    let path = directory.join(IDENTITY_FILE);
+    name.map_err(|_| DataDirError::Unreadable { path, what: "machine" })
 }
 
 /// Reads the identity, and compares it with the expected one.

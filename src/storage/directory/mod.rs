@@ -2,7 +2,7 @@
 //!
 //! | in the directory | what |
 //! |---|---|
-//! | `identity` | format, cluster, server and the founders of the cluster, as text |
+//! | `identity` | format, cluster, server, founders and state machine, as text |
 //! | `lock` | locked by the process that uses the directory; contains its process ID as text |
 //! | `log/00000001.log` ... | the segments of the log |
 //! | `log/00000001.pack` ... | the chunks of the snapshots |
@@ -19,6 +19,7 @@ mod error;
 mod identity_file;
 mod inspect;
 mod lock;
+mod machine;
 mod metrics;
 mod reader;
 #[cfg(test)]
@@ -34,7 +35,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-use jangada_raft::{ChunkId, PersistentState, ServerId, Time};
+use jangada_raft::{ChunkId, MachineName, PersistentState, ServerId, Time};
 use uuid::Uuid;
 
 use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
@@ -43,6 +44,7 @@ use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
 use disk::{FileDisk, InlineDisk};
 use identity_file::{Founders, Levels};
 use lock::{LOCK, Lock};
+use machine::DirectoryLabel;
 use reader::Reader;
 use writer::RESERVE;
 
@@ -128,7 +130,7 @@ impl DataDir {
     ) -> Result<(), DataDirError> {
         let founders = Founders { servers: founding.snapshot.configuration.voters(), unanimous };
         let levels = Levels { founding: Some(level), ..Levels::FIRST };
-        create_directory(path, identity, &founders, levels, || {
+        create_directory(path, identity, &founders, levels, None, || {
             create_log(path, identity, founding, FILE_OPTIONS)
         })
     }
@@ -145,6 +147,7 @@ impl DataDir {
             identity,
             &Founders { servers, unanimous: false },
             Levels::FIRST,
+            None,
             || create_log(path, identity, founding, options),
         )
     }
@@ -186,7 +189,7 @@ impl DataDir {
         let identity = Identity { cluster, ..old_identity };
         let founders = Founders { servers: vec![old_identity.server], unanimous: false };
         let levels = Levels { founding: None, ..directory.levels };
-        create_directory(path, &identity, &founders, levels, || {
+        create_directory(path, &identity, &founders, levels, Self::machine_of(old)?, || {
             create_log(path, &identity, &salvaged_state(&*storage), FILE_OPTIONS)?;
             let folder = path.join(NEW_LOG);
             let copied = copy_log(&folder, &mut *storage, &old_identity, cluster, mend);
@@ -214,6 +217,7 @@ impl DataDir {
     ) -> Result<Self, DataDirError> {
         let (lock, identity) = lock_existing(path, expected)?;
         let (founders, levels) = (identity_file::founders(path)?, identity_file::levels(path)?);
+        let label = Rc::new(DirectoryLabel::read(path)?);
         let folder = path.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
@@ -228,7 +232,8 @@ impl DataDir {
             Arc::clone(&wake),
         );
         let disk = disk.map_err(|error| failed(error.into()))?;
-        let log = SegmentLog::open(disk, identity, options).map_err(failed)?;
+        let mut log = SegmentLog::open(disk, identity, options).map_err(failed)?;
+        log.label = Some(label);
         let (path, log) = (path.to_owned(), Rc::new(RefCell::new(log)));
         Ok(Self { path, identity, founders, levels, log, metrics, wake })
     }
@@ -396,6 +401,7 @@ fn create_directory<T>(
     identity: &Identity,
     founders: &Founders,
     levels: Levels,
+    machine: Option<MachineName>,
     log: impl FnOnce() -> Result<T, DataDirError>,
 ) -> Result<T, DataDirError> {
     let made = create_dir_durably(path, |above| File::open(above)?.sync_all());
@@ -411,7 +417,7 @@ fn create_directory<T>(
     // closed to others all the same.
     let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
     let made = log()?;
-    identity_file::write(path, identity, founders, levels)?;
+    identity_file::write(path, identity, founders, levels, machine)?;
     rename(path, NEW_LOG, LOG)?;
     Ok(made)
 }

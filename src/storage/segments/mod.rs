@@ -51,6 +51,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,8 +84,8 @@ use super::memory_log::MemoryLog;
 use super::server_disk::DiskUsage;
 use super::snapshots::Snapshots;
 use super::{
-    ChunkReader, ChunkWrite, Durable, FileId, Recovered, Reserve, Snapshot, Storage, StorageError,
-    TornTail, WriteId,
+    ChunkReader, ChunkWrite, Durable, FileId, Label, Recovered, Reserve, Snapshot, Storage,
+    StorageError, TornTail, WriteId,
 };
 
 /// How long the log has to be idle before the sync mark is written.
@@ -129,6 +130,8 @@ pub(crate) struct Options {
 pub(crate) struct SegmentLog<D> {
     disk: D,
     identity: Identity,
+    /// Set by a data directory.
+    pub(crate) label: Option<Rc<dyn Label>>,
     options: Options,
     vote: Vote,
     /// `current_term` when the log last changed.
@@ -312,6 +315,7 @@ impl<D: Disk> SegmentLog<D> {
         let mut log = Self {
             disk,
             identity,
+            label: None,
             options: Options { salt: found.salt, ..options },
             vote: found.vote,
             last_append_term,
@@ -432,6 +436,10 @@ impl<D: Disk> ChunkReader for SegmentLog<D> {
 }
 
 impl<D: Disk> Storage for SegmentLog<D> {
+    fn label(&self) -> Option<Rc<dyn Label>> {
+        self.label.clone()
+    }
+
     fn load(&self) -> Recovered {
         let Vote { term, voted_for, mut recovering } = self.vote;
         if enabled(Bug::ForgetsRecovering) {

@@ -1,0 +1,189 @@
+//! Decides which state machine a server runs, and whether a disk or a log is that machine's.
+//!
+//! Names settle it. Release 0.1.0 has none, and then the data is the evidence: the file store can
+//! be recognised by its snapshots and commands, and all other machines only by not being it.
+
+use std::collections::BTreeSet;
+
+use jangada_files::{FileStore, Sample, begins_snapshot, sample_of};
+use jangada_raft::{Entries, Index, MachineName, Payload};
+use jangada_storage::{ChunkWalk, MachineMismatch, Storage, is_list};
+
+use crate::sandbox::StartError;
+use crate::state_machine::{StateMachine, restorable_snapshot};
+
+/// How many bytes of a log are read at a time.
+const PIECE: u64 = 4 << 20;
+
+/// What a snapshot and a log say about their machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Evidence {
+    /// There is no snapshot and no command.
+    Empty,
+    /// They are of [`MachineName::FILES`] or [`MachineName::UNNAMED`].
+    Of(MachineName),
+    /// The few commands could be those of any machine.
+    Unclear,
+}
+
+/// Counts commands. One alone says little: a file store logs whatever a client sends, and the short
+/// commands of another machine may be valid ones of the file store by chance.
+#[derive(Default)]
+struct Tally {
+    /// The indexes of the entries that would open a session of the file store.
+    sessions: BTreeSet<u64>,
+    /// Whether there is a request in one of these sessions, which is no chance.
+    has_request: bool,
+    valid: u64,
+    invalid: u64,
+}
+
+impl Tally {
+    fn add(&mut self, after: Index, entries: &Entries) {
+        for (index, entry) in (after.next().0..).zip(entries.iter()) {
+            let Payload::Command(command) = &entry.payload else { continue };
+            let sample = sample_of(command);
+            match sample {
+                Sample::OpensSession => _ = self.sessions.insert(index),
+                Sample::Request { session } => self.has_request |= self.sessions.contains(&session),
+                Sample::Other | Sample::Invalid => {}
+            }
+            *if sample == Sample::Invalid { &mut self.invalid } else { &mut self.valid } += 1;
+        }
+    }
+}
+
+impl Evidence {
+    /// Looks at a storage, as it would be with the `new` entries after that index.
+    pub(crate) fn of(storage: &dyn Storage, new: Option<(Index, &Entries)>) -> Self {
+        let mut read = Index(0);
+        if let Some(snapshot) = storage.snapshot() {
+            read = snapshot.meta.last_included.index;
+            let first = ChunkWalk::new(snapshot.chunks).next_leaf(storage);
+            match first.map(|id| storage.chunk(&id).filter(|_| !is_list(&id))) {
+                _ if read == Index(0) => {}
+                Some(Some(chunk)) if begins_snapshot(&chunk) => {
+                    return Self::Of(MachineName::FILES);
+                }
+                // It is damaged, and the server will get it from another.
+                Some(None) => {}
+                _ => return Self::Of(MachineName::UNNAMED),
+            }
+        }
+        let (has_snapshot, mut tally) = (read > Index(0), Tally::default());
+        let last = new.map_or(Index(u64::MAX), |(after, _)| after);
+        while !tally.has_request && read < last {
+            let entries = storage.read(read, last, PIECE);
+            if entries.is_empty() {
+                break;
+            }
+            tally.add(read, &entries);
+            read = Index(read.0 + entries.len() as u64);
+        }
+        if let Some((after, entries)) = new {
+            tally.add(after, entries);
+        }
+        match tally {
+            Tally { has_request: true, .. } => Self::Of(MachineName::FILES),
+            Tally { valid, invalid, .. } if invalid > valid => Self::Of(MachineName::UNNAMED),
+            Tally { valid: 0, .. } if !has_snapshot => Self::Empty,
+            _ => Self::Unclear,
+        }
+    }
+
+    /// Whether these entries would show that a log is not that of `machine`, which is one of the
+    /// reserved names. The log is read only if one of them gives cause.
+    pub(crate) fn speaks_against(
+        machine: MachineName,
+        storage: &dyn Storage,
+        (after, entries): (Index, &Entries),
+    ) -> bool {
+        let gives_cause = |payload: &Payload| match payload {
+            Payload::Command(command) => match sample_of(command) {
+                Sample::Invalid => machine == MachineName::FILES,
+                Sample::Request { .. } => machine != MachineName::FILES,
+                Sample::OpensSession | Sample::Other => false,
+            },
+            Payload::NoOp | Payload::Configuration(_) => false,
+        };
+        entries.iter().any(|entry| gives_cause(&entry.payload))
+            && matches!(Self::of(storage, Some((after, entries))), Self::Of(it) if it != machine)
+    }
+}
+
+/// Returns the name of an empty machine. One that gives none may be a file store in a wrapper;
+/// `None` if that cannot be told.
+pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>, StartError> {
+    if let Some(name) = machine.name() {
+        let invalid = |why| StartError::MachineName { name: name.to_owned(), why };
+        return name.parse().map(Some).map_err(invalid);
+    }
+    let Some(mut snapshot) = restorable_snapshot(machine, None) else {
+        // That is the hash of no bytes, and so says nothing if it is equal.
+        let differs = machine.digest() != FileStore::default().digest().0;
+        return Ok(differs.then_some(MachineName::UNNAMED));
+    };
+    while snapshot.prepare() {}
+    Ok(Some(match snapshot.next_chunk() {
+        Some((_, Some(chunk))) if begins_snapshot(&chunk) => MachineName::FILES,
+        _ => MachineName::UNNAMED,
+    }))
+}
+
+/// Makes sure that a disk is that of the machine that `runs`, and gives it its name if it has none.
+///
+/// # Errors
+/// If it is another machine's, or if a named machine cannot know that it is not.
+#[doc(hidden)]
+pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), MachineMismatch> {
+    let Some(label) = storage.label() else { return Ok(()) };
+    let path = label.path();
+    if let Some(found) = label.machine() {
+        return MachineMismatch::compare(path, found, runs);
+    }
+    match Evidence::of(storage, None) {
+        Evidence::Empty => {}
+        Evidence::Of(MachineName::FILES) if runs == MachineName::FILES => {}
+        Evidence::Of(found) if found == runs => log::warn!(
+            "{} names no state machine, and is taken to belong to {}: it is not the file store's",
+            path.display(),
+            runs.described()
+        ),
+        Evidence::Unclear if runs.is_reserved() => {
+            log::warn!(
+                "{path} names no state machine, and its data does not show which it is: it is \
+                 taken to belong to {}. If that is right, `jangada adopt {path} --machine {runs}` \
+                 records it",
+                runs.described(),
+                path = path.display()
+            );
+            label.assume(runs);
+            return Ok(());
+        }
+        Evidence::Of(found) => return Err(MachineMismatch::of_contents(path, Some(found), runs)),
+        Evidence::Unclear => return Err(MachineMismatch::of_contents(path, None, runs)),
+    }
+    match label.record(runs) {
+        // A server with a full disk must start, so that files can be deleted.
+        Err(why) if runs.is_reserved() => {
+            log::warn!("{}", MachineMismatch::Unrecorded(why));
+            label.assume(runs);
+            Ok(())
+        }
+        recorded => recorded.map_err(MachineMismatch::Unrecorded),
+    }
+}
+
+/// Does the same for a machine that may or may not be the file store. It leaves no name.
+pub(crate) fn borrow_disk(storage: &dyn Storage) -> Result<(), MachineMismatch> {
+    let Some(label) = storage.label() else { return Ok(()) };
+    if let Some(found) = label.machine().filter(|found| !found.is_reserved()) {
+        return MachineMismatch::compare(label.path(), found, MachineName::UNNAMED);
+    }
+    log::warn!(
+        "nothing shows that {} belongs to this state machine, nor keeps others away from it: give \
+         the machine a `name`",
+        label.path().display()
+    );
+    Ok(())
+}

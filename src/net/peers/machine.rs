@@ -1,0 +1,191 @@
+//! Keeps the servers and clients of different state machines apart.
+//!
+//! Both ends of a connection say in the handshake which machine they are for ([`Claim`]).
+//!
+//! | this end | the same name | another name | no name |
+//! |---|---|---|---|
+//! | a named machine | accepted | refused | refused |
+//! | `files`, `unnamed` | accepted | refused | accepted, with a warning for a server |
+//!
+//! Release 0.1.0 gives no name, and may run either of the latter two. The server judges such a peer
+//! by its commands, and says here if they are those of another machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use jangada_raft::{MachineName, ServerId};
+use tokio::sync::watch;
+
+use super::MAX_PEERS;
+use crate::handshake::{Claim, ConnectionRefused, Role};
+use crate::lock;
+
+/// The machine of a process, and what it knows of those of the servers.
+#[doc(hidden)]
+pub struct Machines {
+    own: watch::Sender<Option<MachineName>>,
+    is_client: bool,
+    servers: Mutex<Servers>,
+}
+
+#[derive(Default)]
+struct Servers {
+    /// The names that they gave in their latest handshakes, accepted or not.
+    names: BTreeMap<ServerId, Option<MachineName>>,
+    /// Those without a name whose commands are not for this machine.
+    suspects: BTreeSet<ServerId>,
+}
+
+/// The other end is not for the machine of this one.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "it {}, but this {} {}: {}",
+    other.map_or("names no state machine".to_owned(), |it| format!("is for {}", it.described())),
+    if *is_client { "client is for" } else { "server runs" },
+    own.described(),
+    "check the addresses, and start the same program on all servers of a cluster"
+)]
+pub(super) struct OtherMachine {
+    own: MachineName,
+    other: Option<MachineName>,
+    is_client: bool,
+}
+
+impl OtherMachine {
+    /// The refusal on the wire. It is followed by the name, for an end that knows of names. Any
+    /// other can show only the refusals of release 0.1.0, and this is the one with a text.
+    pub(super) fn refusal(&self) -> ConnectionRefused {
+        ConnectionRefused::Certificate(format!(
+            "{}, which the other end runs: this program is not for it, and no certificate helps",
+            self.own.described().replace('`', "\"")
+        ))
+    }
+}
+
+impl Machines {
+    pub(super) fn new(own: Option<MachineName>, role: &Role) -> Self {
+        let is_client = matches!(role, Role::Client(_));
+        Self { own: watch::Sender::new(own), is_client, servers: Mutex::default() }
+    }
+
+    /// The machine of this process, if it has named one.
+    pub fn own(&self) -> Option<MachineName> {
+        *self.own.borrow()
+    }
+
+    /// Names it. Connections that were made without a name are made again.
+    pub fn set_own(&self, machine: MachineName) {
+        self.own.send_replace(Some(machine));
+    }
+
+    /// The name that a server gave in its latest handshake; `None` if there was none yet.
+    pub fn of(&self, id: ServerId) -> Option<Option<MachineName>> {
+        lock(&self.servers).names.get(&id).copied()
+    }
+
+    /// The servers that were accepted although they gave no name.
+    pub fn nameless(&self) -> Vec<ServerId> {
+        let names = &lock(&self.servers).names;
+        let nameless = names.iter().filter(|(_, name)| name.is_none()).map(|(id, _)| *id);
+        nameless.filter(|_| self.own().is_some_and(|own| own.is_reserved())).collect()
+    }
+
+    /// Sets whether the commands of a server that gave no name are for another machine.
+    pub fn suspect(&self, id: ServerId, is_other: bool) {
+        let suspects = &mut lock(&self.servers).suspects;
+        if !is_other {
+            suspects.remove(&id);
+        } else if suspects.insert(id) {
+            log::error!(peer:% = id; "{id} is refused: {}", self.suspicion());
+        }
+    }
+
+    /// Why a server counts as one of another machine, if it does.
+    pub fn mismatch(&self, id: ServerId) -> Option<String> {
+        if lock(&self.servers).suspects.contains(&id) {
+            return Some(self.suspicion());
+        }
+        self.compare(self.own(), self.of(id)?).err().map(|why| why.to_string())
+    }
+
+    /// The same for all servers.
+    pub fn mismatches(&self) -> Vec<(ServerId, String)> {
+        let all: Vec<_> = lock(&self.servers).names.keys().copied().collect();
+        all.into_iter().filter_map(|id| Some((id, self.mismatch(id)?))).collect()
+    }
+
+    fn suspicion(&self) -> String {
+        format!(
+            "it names no state machine, and the commands of its cluster are not for {}, which this \
+             server runs: start the same program on all servers of a cluster",
+            self.own().unwrap_or(MachineName::UNNAMED).described()
+        )
+    }
+
+    /// What this end says in a greeting.
+    pub(super) fn claim(&self) -> Claim {
+        let unnamed = if self.is_client { Claim::Any } else { Claim::Nothing };
+        self.own().map_or(unnamed, Claim::Machine)
+    }
+
+    /// Decides whether an end that has said `own` may talk to one that gave this name. If that is a
+    /// server, the name is remembered.
+    pub(super) fn admit(
+        &self,
+        own: Claim,
+        server: Option<ServerId>,
+        other: Option<MachineName>,
+    ) -> Result<(), OtherMachine> {
+        let admitted = self.compare(own.name(), other);
+        if let Some(id) = server
+            && self.remember(id, other)
+            && let (Ok(()), Some(own), None) = (admitted, own.name(), other)
+        {
+            log::warn!(
+                peer:% = id;
+                "{id} names no state machine, as in release 0.1.0, and is taken to run {}",
+                own.described()
+            );
+        }
+        admitted
+    }
+
+    fn compare(
+        &self,
+        own: Option<MachineName>,
+        other: Option<MachineName>,
+    ) -> Result<(), OtherMachine> {
+        match own {
+            Some(own) if !own.admits(other) => {
+                Err(OtherMachine { own, other, is_client: self.is_client })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether this is news.
+    fn remember(&self, id: ServerId, name: Option<MachineName>) -> bool {
+        let Servers { names, suspects } = &mut *lock(&self.servers);
+        if name.is_some() {
+            suspects.remove(&id);
+        }
+        // Servers that are refused never become peers, and so need a limit of their own.
+        let has_room = names.len() < 2 * MAX_PEERS || names.contains_key(&id);
+        has_room && names.insert(id, name) != Some(name)
+    }
+
+    pub(super) fn forget(&self, id: ServerId) {
+        let Servers { names, suspects } = &mut *lock(&self.servers);
+        names.remove(&id);
+        suspects.remove(&id);
+    }
+
+    /// Returns when a server that has claimed nothing has a name.
+    pub(super) async fn named_since(&self, claimed: Claim) {
+        if claimed != Claim::Nothing {
+            return std::future::pending().await;
+        }
+        // It cannot fail: `self` has the sender.
+        let _ = self.own.subscribe().wait_for(Option::is_some).await;
+    }
+}

@@ -1,0 +1,128 @@
+//! The name of a state machine. The core has no use for it; disks and connections, which both build
+//! on this crate, keep different machines apart by it.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The name of a state machine: 1 to 32 ASCII letters, digits, `-`, `_` and `.`.
+///
+/// A data directory records it, and servers and clients tell it each other when they connect, so
+/// that no machine gets the commands or the snapshots of another.
+///
+/// ```
+/// use jangada_raft::MachineName;
+///
+/// assert_eq!("bank".parse::<MachineName>()?.as_str(), "bank");
+/// assert!(MachineName::new("my bank").is_err());
+/// # Ok::<(), jangada_raft::InvalidMachineName>(())
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MachineName {
+    bytes: [u8; Self::MAX_LENGTH],
+    length: u8,
+}
+
+/// A text is no [`MachineName`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the name of a state machine has 1 to {} ASCII letters, digits, `-`, `_` and `.`",
+    MachineName::MAX_LENGTH
+)]
+#[non_exhaustive]
+pub struct InvalidMachineName;
+
+impl MachineName {
+    /// The most characters of a name.
+    pub const MAX_LENGTH: usize = 32;
+    /// `files`: the file store.
+    pub const FILES: Self = Self::of_valid(b"files");
+    /// `unnamed`: any machine that gives no name, and is not the file store.
+    pub const UNNAMED: Self = Self::of_valid(b"unnamed");
+
+    /// Checks a name.
+    ///
+    /// # Errors
+    /// If it is empty or too long, or has another character.
+    pub const fn new(name: &str) -> Result<Self, InvalidMachineName> {
+        let mut rest = name.as_bytes();
+        while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.', behind @ ..] = rest
+        {
+            rest = behind;
+        }
+        match rest.is_empty() && !name.is_empty() && name.len() <= Self::MAX_LENGTH {
+            true => Ok(Self::of_valid(name.as_bytes())),
+            false => Err(InvalidMachineName),
+        }
+    }
+
+    const fn of_valid(name: &[u8]) -> Self {
+        let mut bytes = [0; Self::MAX_LENGTH];
+        bytes.split_at_mut(name.len()).0.copy_from_slice(name);
+        Self { bytes, length: name.len() as u8 }
+    }
+
+    /// Returns the name as text.
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.bytes[..self.length.into()]).expect("invariant: a name is ASCII")
+    }
+
+    /// Whether it is [`FILES`](Self::FILES) or [`UNNAMED`](Self::UNNAMED). Only these machines
+    /// existed in release 0.1.0, whose directories and peers give no name.
+    pub const fn is_reserved(&self) -> bool {
+        matches!(self.bytes.split_at(self.length as usize).0, b"files" | b"unnamed")
+    }
+
+    /// Whether a peer that gives this name, or none, may be one of this machine.
+    #[doc(hidden)]
+    pub fn admits(&self, other: Option<Self>) -> bool {
+        other.map_or(self.is_reserved(), |other| other == *self)
+    }
+
+    /// Returns the machine as part of a sentence.
+    #[doc(hidden)]
+    pub fn described(&self) -> String {
+        match *self {
+            Self::FILES => "the file store (`files`)".to_owned(),
+            Self::UNNAMED => "a program's own state machine (`unnamed`)".to_owned(),
+            name => format!("the state machine `{name}`"),
+        }
+    }
+}
+
+impl FromStr for MachineName {
+    type Err = InvalidMachineName;
+
+    fn from_str(name: &str) -> Result<Self, InvalidMachineName> {
+        Self::new(name)
+    }
+}
+
+impl fmt::Display for MachineName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl fmt::Debug for MachineName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_one_short_word() {
+        for name in ["b", "Bank-2_of.3", &"x".repeat(32)] {
+            let name = MachineName::new(name).map(|it| (it.as_str() == name, it.is_reserved()));
+            assert_eq!(name, Ok((true, false)));
+        }
+        for name in ["", "my bank", "bank\nformat 1", "bänk", "bank\0", &"x".repeat(33)] {
+            assert_eq!(MachineName::new(name), Err(InvalidMachineName), "{name:?}");
+        }
+        assert_eq!("files".parse(), Ok(MachineName::FILES));
+        assert!(MachineName::FILES.is_reserved() && MachineName::UNNAMED.is_reserved());
+    }
+}

@@ -1,0 +1,110 @@
+//! The label of a disk, which says what state machine its commands and snapshots are for.
+
+use std::path::{Path, PathBuf};
+
+use jangada_raft::MachineName;
+
+/// Why a state machine must not start from a data directory. Its data was not changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MachineMismatch {
+    /// The directory has the name of another machine.
+    #[error(
+        "{path} belongs to {}, but this program runs {}: start the program that it belongs to, or \
+         give this one another directory. If the name is wrong, or the machine was renamed, run \
+         `jangada adopt {path} --machine {runs} --replace {found}`",
+        found.described(),
+        runs.described()
+    )]
+    #[non_exhaustive]
+    Named {
+        /// The directory.
+        path: PathBuf,
+        /// The name in it.
+        found: MachineName,
+        /// The machine that was to start.
+        runs: MachineName,
+    },
+    /// The directory has no name, and its data is that of another machine.
+    #[error(
+        "{path} names no state machine, and its data is that of {}, but this program runs {}: \
+         start the program that it belongs to, or give this one another directory. If that is \
+         mistaken, run `jangada adopt {path} --machine {runs}`",
+        found.described(),
+        runs.described()
+    )]
+    #[non_exhaustive]
+    Contents {
+        /// The directory.
+        path: PathBuf,
+        /// What its data is: [`MachineName::FILES`] or [`MachineName::UNNAMED`].
+        found: MachineName,
+        /// The machine that was to start.
+        runs: MachineName,
+    },
+    /// The directory has data, and nothing says that it is of the named machine.
+    #[error(
+        "{path} has data of a state machine without a name, but this program runs {}: give it \
+         another directory. If this is the same machine, with commands and snapshots in the same \
+         format, run `jangada adopt {path} --machine {runs}`",
+        runs.described()
+    )]
+    #[non_exhaustive]
+    Unnamed {
+        /// The directory.
+        path: PathBuf,
+        /// The machine that was to start.
+        runs: MachineName,
+    },
+    /// The name could not be written, so that nothing would keep other machines out.
+    #[error("the name of the state machine cannot be recorded: {0}")]
+    Unrecorded(String),
+}
+
+/// Where a disk keeps the name of its state machine.
+#[doc(hidden)]
+pub trait Label {
+    /// The place of the disk, for messages.
+    fn path(&self) -> &Path;
+
+    /// The name, if there is one.
+    fn machine(&self) -> Option<MachineName>;
+
+    /// Sets the name until the disk is closed.
+    fn assume(&self, machine: MachineName);
+
+    /// Sets the name durably.
+    ///
+    /// # Errors
+    /// Why it cannot be written.
+    fn record(&self, machine: MachineName) -> Result<(), String>;
+}
+
+impl MachineMismatch {
+    /// Compares the name in a directory with that of the machine that is to start from it.
+    ///
+    /// # Errors
+    /// If they differ.
+    #[doc(hidden)]
+    pub fn compare(path: &Path, found: MachineName, runs: MachineName) -> Result<(), Self> {
+        let path = path.to_owned();
+        match found {
+            _ if found == runs => Ok(()),
+            MachineName::UNNAMED if !runs.is_reserved() => Err(Self::Unnamed { path, runs }),
+            _ => Err(Self::Named { path, found, runs }),
+        }
+    }
+
+    /// Returns the error for a directory without a name, whose data is that of `found`, if that is
+    /// known.
+    #[doc(hidden)]
+    pub fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
+        let path = path.to_owned();
+        match found {
+            Some(found) if found == MachineName::FILES || runs == MachineName::FILES => {
+                Self::Contents { path, found, runs }
+            }
+            _ => Self::Unnamed { path, runs },
+        }
+    }
+}
