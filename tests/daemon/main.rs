@@ -20,6 +20,7 @@ mod durability;
 mod execution_modes;
 mod faults;
 mod guards;
+mod identity;
 mod levels;
 mod lifecycle;
 mod load;

@@ -23,6 +23,8 @@ use uuid::Uuid;
 pub(crate) const GOLDEN: &str = include_str!("../golden/wire/v1.txt");
 /// The same for what servers tell each other about feature levels.
 const LEVELS: &str = include_str!("../golden/wire/v1-levels.txt");
+/// And about state machines.
+const MACHINES: &str = include_str!("../golden/wire/v1-machines.txt");
 
 fn position(term: u64, index: u64) -> Position {
     Position::new(Term(term), Index(index))
@@ -279,7 +281,7 @@ fn encoded() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Returns the frame or greeting of this name.
 pub(crate) fn golden(name: &str) -> Bytes {
-    let mut lines = GOLDEN.lines().chain(LEVELS.lines());
+    let mut lines = GOLDEN.lines().chain(LEVELS.lines()).chain(MACHINES.lines());
     let line = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let hex = line.unwrap_or_else(|| panic!("{name} is not in tests/golden/wire"));
     let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");

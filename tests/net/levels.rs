@@ -32,13 +32,13 @@ async fn start(id: ServerId, log: &EventLog, has_room: bool) -> Peers {
     Peers::start_with_levels(config, levels, inbound).await.expect("it can listen")
 }
 
-fn framed(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(bytes: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     write_frame(&mut frame, |out| out.extend(bytes));
     frame
 }
 
-async fn read_frame(stream: &mut Box<dyn ByteStream>) -> Vec<u8> {
+pub(crate) async fn read_frame(stream: &mut Box<dyn ByteStream>) -> Vec<u8> {
     let mut frame = vec![0; stream.read_u32().await.expect("a frame") as usize];
     stream.read_exact(&mut frame).await.expect("all of it");
     frame

@@ -3,6 +3,7 @@
 mod connections;
 mod golden;
 mod levels;
+mod machines;
 mod network_faults;
 mod properties;
 mod support;

@@ -287,3 +287,26 @@ fn golden_identity_of_format_2_is_written_read_and_salvaged() {
         assert_eq!(DataDir::open(&path, ExpectedIdentity::default()).unwrap().level(), 2);
     }
 }
+
+/// Programs that know no names must refuse it, at whatever feature level.
+#[test]
+fn golden_identity_of_a_named_machine_is_written_read_and_salvaged() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    let (bank, file) = ("bank".parse().unwrap(), path.join(identity_file::IDENTITY_FILE));
+    DataDir::create_founder(&path, &identity(), &founding(), 2, false).unwrap();
+    DataDir::adopt(&path, bank, None).unwrap();
+    DataDir::open(&path, ExpectedIdentity::default()).unwrap().level_writer()(2).unwrap();
+    let written = fs::read_to_string(&file).unwrap();
+    assert_eq!(written, fs::read_to_string(golden("v1002.identity")).unwrap());
+    DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
+    for path in [&path, &new] {
+        assert_eq!(DataDir::open(path, ExpectedIdentity::default()).unwrap().level(), 2);
+        assert_eq!(DataDir::machine_of(path), Ok(Some(bank)));
+    }
+    for damaged in ["", "machine my bank\n"] {
+        fs::write(&file, written.replace("machine bank\n", damaged)).unwrap();
+        let unreadable = DataDirError::Unreadable { path: file.clone(), what: "machine" };
+        assert_eq!(DataDir::open(&path, ExpectedIdentity::default()).err(), Some(unreadable));
+    }
+}

@@ -1,0 +1,6 @@
+//! No state machine gets the directory, the peers or the clients of another. Tests that need the
+//! released program are ignored unless `scripts/check upgrade` runs them.
+
+mod directories;
+mod peers;
+mod program;
