@@ -225,7 +225,7 @@ pub mod invariants {
 pub mod machine {
     pub use jangada_machine::{
         AnyMachine, BlockingClient, Client, Consistency, DiskMachine, DiskResult, Error,
-        MAX_VALUE_BYTES, Machine, OnDisk, StateHash, state_machine,
+        MAX_VALUE_BYTES, Machine, OnDisk, StateHash, block_on, state_machine,
     };
 }
 

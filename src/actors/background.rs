@@ -65,15 +65,25 @@ impl Background {
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let blocks_runtime = is_in_runtime();
         let _entered = self.runtime.enter();
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        // The budget of the caller's task would never be refilled.
-        let mut future = pin!(unconstrained(future));
-        loop {
-            match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(output) => return output,
-                Poll::Pending if blocks_runtime => thread::park_timeout(POLL_INTERVAL),
-                Poll::Pending => thread::park(),
-            }
+        wait_for(future, blocks_runtime)
+    }
+}
+
+/// Blocks the calling thread until a future is done that needs no particular executor, as those of
+/// typed clients and of nodes.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    wait_for(future, is_in_runtime())
+}
+
+fn wait_for<T>(future: impl Future<Output = T>, blocks_runtime: bool) -> T {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    // The budget of the caller's task would never be refilled.
+    let mut future = pin!(unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending if blocks_runtime => thread::park_timeout(POLL_INTERVAL),
+            Poll::Pending => thread::park(),
         }
     }
 }

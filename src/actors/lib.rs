@@ -78,7 +78,7 @@ pub use traffic::Traffic;
 pub use jangada_net::{CallError, Consistency, Response};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
-pub use background::Background;
+pub use background::{Background, block_on};
 pub use caller::{check_outside_runtime, has_local_set, is_in_runtime};
 pub use chronicle::Chronicle;
 pub use client::{LockRequest, Renewal, Tenure};

@@ -68,7 +68,7 @@ pub use machine::{AnyMachine, Machine};
 pub use replicated::state_machine;
 pub use value::MAX_VALUE_BYTES;
 
-pub use jangada_actors::Consistency;
+pub use jangada_actors::{Consistency, block_on};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use blueprint::Blueprint;

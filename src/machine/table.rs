@@ -31,8 +31,6 @@ pub(crate) struct SessionTable {
     limits: Limits,
     /// The outcome of the last entry.
     outcome: Vec<u8>,
-    /// The sessions that the last entry opened, used or expired.
-    changed: Vec<u64>,
     last_executed: Option<(u64, u64)>,
 }
 
@@ -57,7 +55,6 @@ impl Default for SessionTable {
                 ..Limits::default()
             },
             outcome: Vec::new(),
-            changed: Vec::new(),
             last_executed: None,
         }
     }
@@ -92,7 +89,7 @@ impl SessionTable {
             }
         }
         self.sessions.record(session, serial, self.outcome[..].into());
-        self.changed.extend(self.sessions.expire_largest(session, &self.limits));
+        self.sessions.expire_largest(session, &self.limits);
         self.last_executed = Some((session, serial));
         Ok(&self.outcome)
     }
@@ -105,18 +102,15 @@ impl SessionTable {
         entry: &'a [u8],
     ) -> Result<Option<(u64, u64, wire::Items<'a>)>, String> {
         self.last_executed = None;
-        self.changed.clear();
         self.outcome.clear();
         self.outcome.shrink_to(2 * FULL_OUTCOME_BYTES);
         let outcome = match Message::parse(entry) {
             Some(Message::Open { machine }) if machine == name.as_bytes() => {
-                self.changed.extend(self.sessions.open(index.0, &self.limits));
-                self.changed.push(index.0);
+                self.sessions.open(index.0, &self.limits);
                 Outcome::done(index)
             }
             Some(Message::Open { .. }) => Outcome::WrongMachine,
             Some(Message::Request { session, serial, commands }) => {
-                self.changed.push(session);
                 let id = RequestId { session, serial, acknowledged: serial };
                 match self.sessions.admit(index.0, id, &self.limits) {
                     Ok(None) => {
@@ -146,20 +140,13 @@ impl SessionTable {
         self.last_executed
     }
 
-    /// Returns the sessions that the last entry may have changed or removed, for whoever stores
-    /// them one by one.
-    #[allow(dead_code, reason = "for machines on disk")]
-    pub(crate) fn changed(&self) -> &[u64] {
-        &self.changed
-    }
-
     /// Returns a checksum of the table, which covers the last replies of each session.
     pub(crate) fn checksum(&self) -> u64 {
         self.sessions.checksum()
     }
 
     /// Returns a session; `None` if it does not exist.
-    pub(crate) fn save(&self, id: u64) -> Option<SavedSession> {
+    fn save(&self, id: u64) -> Option<SavedSession> {
         let session = self.sessions.get(id)?;
         let kept = session.replies().iter();
         let outcomes = kept.map(|it| (it.serial, Bytes::copy_from_slice(&it.reply))).collect();

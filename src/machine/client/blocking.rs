@@ -1,14 +1,9 @@
 //! The client for threads without an executor.
 
 use std::fmt;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
 use std::time::Duration;
 
-use jangada_actors::Consistency;
-use tokio::task::coop::unconstrained;
+use jangada_actors::{Consistency, block_on};
 
 use super::Client;
 use crate::error::Error;
@@ -57,23 +52,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         if self.0.driver.is_on_this_thread() {
             return Err(Error::WouldDeadlock);
         }
-        // Inside a task, tokio would otherwise hold a wake-up back until the task has yielded.
-        let mut call = pin!(unconstrained(call));
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        loop {
-            match call.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(result) => return result,
-                Poll::Pending => thread::park(),
-            }
-        }
-    }
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        block_on(call)
     }
 }
 
