@@ -1,17 +1,14 @@
 //! The response to one attempt at a request.
 
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use awc::ClientResponse;
-use awc::http::StatusCode;
 use bytes::{Bytes, BytesMut};
-use futures_core::Stream;
+use http::{Response, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use super::call::Media;
+use super::connection::ResponseBody;
 use super::endpoint::Endpoint;
 use super::error::{Error, Refusal};
 
@@ -28,7 +25,7 @@ pub(super) struct Answer {
     broken: Option<String>,
     /// Its body, unless the caller reads it.
     body: BytesMut,
-    response: ClientResponse,
+    response: Response<ResponseBody>,
 }
 
 /// The largest response body that is not a content, in bytes.
@@ -40,7 +37,7 @@ const MIN_RATE: u64 = 1024;
 impl Answer {
     pub(super) fn new(
         endpoint: Endpoint,
-        response: ClientResponse,
+        response: Response<ResponseBody>,
         sent: blake3::Hash,
         silence: Duration,
     ) -> Self {
@@ -98,19 +95,13 @@ impl Answer {
     /// If the connection breaks, or nothing arrives for `silence`.
     pub(super) async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>, String> {
         let since = *self.waiting_since.get_or_insert_with(Instant::now);
-        let next = poll_fn(|context| Pin::new(&mut self.response).poll_next(context));
-        let next = timeout_at(since + silence, next).await;
+        let next = timeout_at(since + silence, self.response.body_mut().next()).await;
         self.waiting_since = None;
-        match next {
-            Ok(None) => Ok(None),
-            Ok(Some(Ok(bytes))) => Ok(Some(bytes)),
-            Ok(Some(Err(error))) => Err(error.to_string()),
-            Err(_) => Err(format!("it sent nothing for {} s", silence.as_secs_f64())),
-        }
+        next.unwrap_or_else(|_| Err(format!("it sent nothing for {} s", silence.as_secs_f64())))
     }
 
     /// The same as [`chunk`](Self::chunk), but adds what else has arrived, until there are `enough`
-    /// bytes, which the body must have. awc reads 8 KiB at a time: too little to hash or write fast.
+    /// bytes, which the body must have. A read may bring too little to hash or write fast.
     pub(super) async fn chunks(
         &mut self,
         silence: Duration,
@@ -122,13 +113,13 @@ impl Answer {
         // The next call to `chunk` leaves a waker.
         let context = &mut Context::from_waker(Waker::noop());
         while length < enough && self.broken.is_none() {
-            match Pin::new(&mut self.response).poll_next(context) {
-                Poll::Ready(Some(Ok(bytes))) => {
+            match self.response.body_mut().poll_next(context) {
+                Poll::Ready(Ok(Some(bytes))) => {
                     length += bytes.len();
                     all.push(bytes);
                 }
-                Poll::Ready(Some(Err(error))) => self.broken = Some(error.to_string()),
-                Poll::Ready(None) => self.broken = Some("it ended early".to_owned()),
+                Poll::Ready(Err(reason)) => self.broken = Some(reason),
+                Poll::Ready(Ok(None)) => self.broken = Some("it ended early".to_owned()),
                 Poll::Pending => break,
             }
         }
@@ -148,11 +139,7 @@ impl Answer {
                 return Err(format!("it sends less than {MIN_RATE} bytes per second"));
             }
         }
-        // For awc, a connection that is closed too early is no error.
-        match self.number("content-length") {
-            Some(length) if length > self.body.len() as u64 => Err("it ended early".to_owned()),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
@@ -196,18 +183,26 @@ impl Answer {
 
 #[cfg(test)]
 mod tests {
-    use actix_http::h1::Payload;
-    use awc::test::TestResponse;
-    use tokio::time::timeout;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::{pause, timeout};
 
     use super::*;
+    use crate::connection::Connection;
 
     const SILENCE: Duration = Duration::from_secs(8);
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn silence_is_noticed_by_a_caller_that_waits_again_and_again() {
-        let (_sender, body) = Payload::create(false);
-        let response = TestResponse::default().finish().map_body(|_, _| body.into());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+        // It has arrived before the request is sent, as the refusal of a busy server may.
+        server.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n").await.unwrap();
+        socket.readable().await.unwrap();
+        let request = http::Request::new(Bytes::new());
+        let response = Connection::plain(socket).send(request).await.unwrap();
+        pause();
         let mut answer = Answer::new("a:1".parse().unwrap(), response, blake3::hash(b""), SILENCE);
         let mut waits = 0;
         while timeout(Duration::from_secs(1), answer.chunk(SILENCE)).await.is_err() {

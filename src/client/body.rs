@@ -1,109 +1,196 @@
-//! The body of an upload, streamed and hashed piece by piece.
+//! The body of a request. That of an upload is streamed and hashed piece by piece.
 
-use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
 
-use awc::body::{BodySize, MessageBody};
 use bytes::Bytes;
+use http::StatusCode;
+use http_body::{Body, Frame, SizeHint};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::concurrent::locked;
 use super::content::Content;
 use super::endpoint::Endpoint;
 
 /// A server counts as silent until the last piece has been sent, and eight uploads may share a slow
 /// link.
-const PIECE: usize = 32 * 1024;
+pub(super) const PIECE: usize = 32 * 1024;
 
 /// The progress of one attempt at a request.
 pub(super) struct AttemptState {
     /// The server it is sent to.
     pub(super) endpoint: Endpoint,
     /// When a piece of the body was last sent; at first, when the attempt began.
-    last_activity: Cell<Instant>,
-    /// The number of bytes sent of the body.
-    sent: Cell<u64>,
-    hasher: RefCell<blake3::Hasher>,
+    last_activity: Mutex<Instant>,
+    /// Of what has been sent of the body.
+    hasher: Mutex<blake3::Hasher>,
     /// The error, if the content cannot be read.
-    failure: RefCell<Option<io::Error>>,
+    failure: Mutex<Option<io::Error>>,
 }
 
-/// Called with the number of bytes sent so far.
-pub(super) type ProgressFn = Rc<dyn Fn(u64)>;
+/// Counts the bytes that a call has sent. It stands in for the caller's closure, with which no
+/// request would be `Send`.
+#[derive(Clone, Default)]
+pub(super) struct Meter {
+    total: Arc<AtomicU64>,
+    /// The bytes before those that this one counts.
+    offset: u64,
+}
 
-pub(super) struct UploadBody {
+/// The body of a request.
+pub enum RequestBody {
+    /// What has not been sent of a small one.
+    Small(Bytes),
+    /// A content.
+    Upload(UploadBody),
+}
+
+/// A content, as one attempt sends it.
+pub struct UploadBody {
     content: Content,
-    state: Rc<AttemptState>,
-    progress: ProgressFn,
+    state: Arc<AttemptState>,
+    meter: Meter,
+    /// Where `100 Continue` is reported, as long as the content waits for it.
+    go_ahead: Option<mpsc::Receiver<()>>,
 }
 
 impl AttemptState {
-    pub(super) fn new(endpoint: Endpoint) -> Rc<Self> {
-        Rc::new(Self {
+    pub(super) fn new(endpoint: Endpoint) -> Arc<Self> {
+        Arc::new(Self {
             endpoint,
-            last_activity: Cell::new(Instant::now()),
-            sent: Cell::new(0),
-            hasher: RefCell::default(),
-            failure: RefCell::default(),
+            last_activity: Mutex::new(Instant::now()),
+            hasher: Mutex::default(),
+            failure: Mutex::default(),
         })
     }
 
     pub(super) fn last_activity(&self) -> Instant {
-        self.last_activity.get()
+        *locked(&self.last_activity)
     }
 
     /// The number of bytes sent of the body.
     pub(super) fn sent(&self) -> u64 {
-        self.sent.get()
+        locked(&self.hasher).count()
     }
 
     pub(super) fn hash(&self) -> blake3::Hash {
-        self.hasher.borrow().finalize()
+        locked(&self.hasher).finalize()
     }
 
     pub(super) fn failure(&self) -> Option<io::Error> {
-        self.failure.borrow_mut().take()
+        locked(&self.failure).take()
+    }
+}
+
+impl Meter {
+    /// The same meter for a part that begins at `offset`.
+    pub(super) fn after(&self, offset: u64) -> Self {
+        Self { total: Arc::clone(&self.total), offset }
+    }
+
+    pub(super) fn set(&self, sent: u64) {
+        self.total.store(self.offset + sent, Ordering::Relaxed);
+    }
+
+    /// Awaits a call, and tells `progress` of each new count. A call sends only while it is polled.
+    pub(super) async fn report<F: Future>(&self, progress: impl Fn(u64), call: F) -> F::Output {
+        let (mut call, mut reported) = (pin!(call), 0);
+        poll_fn(move |context| {
+            let (outcome, total) =
+                (call.as_mut().poll(context), self.total.load(Ordering::Relaxed));
+            if std::mem::replace(&mut reported, total) != total {
+                progress(total);
+            }
+            outcome
+        })
+        .await
     }
 }
 
 impl UploadBody {
-    pub(super) fn new(content: Content, state: Rc<AttemptState>, progress: ProgressFn) -> Self {
-        Self { content, state, progress }
+    pub(super) fn new(content: Content, state: Arc<AttemptState>, meter: Meter) -> Self {
+        Self { content, state, meter, go_ahead: None }
+    }
+
+    /// Holds the content back until this request is answered with `100 Continue`.
+    pub(super) fn wait_for_continue<B>(&mut self, request: &mut http::Request<B>) {
+        let (say, go_ahead) = mpsc::channel(1);
+        self.go_ahead = Some(go_ahead);
+        hyper::ext::on_informational(request, move |response| {
+            if response.status() == StatusCode::CONTINUE {
+                // Fails if it has been said before.
+                let _ = say.try_send(());
+            }
+        });
+    }
+
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+        if let Some(go_ahead) = &mut self.go_ahead
+            && ready!(go_ahead.poll_recv(context)).is_none()
+        {
+            // The final response has come instead. An error would keep its body from being read.
+            return Poll::Pending;
+        }
+        self.go_ahead = None;
+        let Self { content, state, meter, .. } = self;
+        *locked(&state.last_activity) = Instant::now();
+        Poll::Ready(match content.read(state.sent(), PIECE) {
+            Ok(piece) => {
+                meter.set(locked(&state.hasher).update(&piece).count());
+                Ok(piece)
+            }
+            Err(error) => {
+                let kind = error.kind();
+                *locked(&state.failure) = Some(error);
+                Err(kind.into())
+            }
+        })
     }
 }
 
-impl MessageBody for UploadBody {
+impl RequestBody {
+    /// The number of bytes that have not been sent.
+    pub(super) fn left(&self) -> u64 {
+        match self {
+            Self::Small(bytes) => bytes.len() as u64,
+            Self::Upload(upload) => upload.content.size() - upload.state.sent(),
+        }
+    }
+}
+
+impl From<Bytes> for RequestBody {
+    fn from(bytes: Bytes) -> Self {
+        Self::Small(bytes)
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
     type Error = io::Error;
 
-    fn size(&self) -> BodySize {
-        BodySize::Sized(self.content.size())
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let piece = match self.get_mut() {
+            body if body.is_end_stream() => return Poll::Ready(None),
+            Self::Small(bytes) => Ok(std::mem::take(bytes)),
+            Self::Upload(upload) => ready!(upload.poll_piece(context)),
+        };
+        Poll::Ready(Some(piece.map(Frame::data)))
     }
 
-    fn poll_next(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, io::Error>>> {
-        let Self { content, state, progress } = &*self;
-        let at = state.sent.get();
-        state.last_activity.set(Instant::now());
-        if at == content.size() {
-            return Poll::Ready(None);
-        }
-        match content.read(at, PIECE) {
-            Ok(piece) => {
-                state.hasher.borrow_mut().update(&piece);
-                state.sent.set(at + piece.len() as u64);
-                progress(state.sent.get());
-                Poll::Ready(Some(Ok(piece)))
-            }
-            Err(error) => {
-                let copy = io::Error::new(error.kind(), error.to_string());
-                state.failure.replace(Some(error));
-                Poll::Ready(Some(Err(copy)))
-            }
-        }
+    fn is_end_stream(&self) -> bool {
+        self.left() == 0
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left())
     }
 }
 
@@ -118,9 +205,8 @@ mod tests {
     fn a_slow_link_sends_a_piece_before_the_server_counts_as_silent() {
         let state = AttemptState::new("http://a:1".parse().unwrap());
         let content = Content::from_bytes(vec![7; 1 << 20]);
-        let mut body = UploadBody::new(content, Rc::clone(&state), Rc::new(|_| {}));
-        let piece = Pin::new(&mut body).poll_next(&mut Context::from_waker(Waker::noop()));
-        assert!(piece.is_ready());
+        let mut body = UploadBody::new(content, Arc::clone(&state), Meter::default());
+        assert!(body.poll_piece(&mut Context::from_waker(Waker::noop())).is_ready());
         assert!((1..80 << 10).contains(&state.sent()), "{}", state.sent());
     }
 }

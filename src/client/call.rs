@@ -1,30 +1,32 @@
 //! Sends requests, and retries them at other servers.
 
-use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::future::pending;
-use std::io;
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actix_http::error::ParseError;
-use awc::error::{ConnectError, SendRequestError};
-use awc::http::header::{EXPECT, HeaderName};
-use awc::{ClientResponse, SendClientRequest};
+use bytes::Bytes;
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
+use http::{HeaderName, HeaderValue, Method, Response};
 use jangada_files::LockToken;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_rustls::rustls::{self, CertificateError, InvalidMessage};
 use uuid::Uuid;
 
 use super::answer::Answer;
-use super::body::{AttemptState, UploadBody};
-use super::connector;
+use super::body::{AttemptState, RequestBody, UploadBody};
+use super::concurrent::locked;
+use super::connection::ResponseBody;
+use super::connector::{self, Connector};
 use super::endpoint::Endpoint;
 use super::error::{Error, FailureKind};
+use super::pool::Pool;
 use super::probe;
 use super::request::Body;
 pub(super) use super::request::{Idempotency, Media, Request};
@@ -62,52 +64,55 @@ impl fmt::Debug for Options {
     }
 }
 
-/// A client of one cluster. It stays on its thread, where an `Rc` can share it.
+/// A client of one cluster. Clones are cheap, share its connections, and may be used on any thread.
+#[derive(Clone)]
 pub struct Client {
-    http: awc::Client,
-    endpoints: Vec<Endpoint>,
+    pool: Arc<Pool>,
+    endpoints: Arc<[Endpoint]>,
     /// The index of the server for the next request: the one that answered last.
-    next_server: Rc<Cell<usize>>,
+    next_server: Arc<AtomicUsize>,
     pub(super) timeout: Duration,
     /// The lock that its changes depend on.
     pub(super) fence: Option<LockToken>,
-    shared: Rc<Shared>,
-    activity: Rc<Activity>,
+    shared: Arc<Shared>,
+    activity: Arc<Activity>,
 }
 
 /// What a client shares with those that are made from it.
 struct Shared {
-    lock_http: awc::Client,
+    authorization: Option<HeaderValue>,
+    /// A renewal must not queue behind uploads.
+    lock_pool: Arc<Pool>,
     watched_locks: Semaphore,
     /// The uuids for idempotency keys that no change in flight uses, and the last number of each.
     /// Concurrent changes use different ones: the cluster keeps only the last 128 numbers of each,
     /// so many short changes could evict the number of a long one.
-    keys: RefCell<Vec<(Uuid, u64)>>,
-    rng: RefCell<ChaCha8Rng>,
+    keys: Mutex<Vec<(Uuid, u64)>>,
+    rng: Mutex<ChaCha8Rng>,
 }
 
 /// What a client can tell of its requests.
 #[derive(Default)]
 struct Activity {
-    pending_requests: RefCell<Vec<Rc<PendingRequest>>>,
+    pending_requests: Mutex<Vec<Arc<PendingRequest>>>,
     /// The future of a change was dropped after a server may have received it.
-    left_in_doubt: Cell<bool>,
+    left_in_doubt: AtomicBool,
 }
 
 struct PendingRequest {
     request: Request,
     began: Instant,
-    state: RefCell<Option<Rc<AttemptState>>>,
+    state: Mutex<Option<Arc<AttemptState>>>,
     /// Why there was another attempt before it.
-    retry_reason: RefCell<Option<String>>,
+    retry_reason: Mutex<Option<String>>,
     /// It is a change, and a server may have received an earlier attempt.
-    maybe_applied: Cell<bool>,
+    maybe_applied: AtomicBool,
 }
 
 /// Removes a request from those in flight when it is dropped.
 struct PendingGuard<'a> {
     client: &'a Client,
-    pending: Rc<PendingRequest>,
+    pending: Arc<PendingRequest>,
     /// The caller has the outcome.
     answered: bool,
 }
@@ -127,6 +132,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(800);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The most locks of a client that are watched, each over a connection of its own.
 const WATCHED_LOCKS: usize = 256;
+/// The most connections in use at a time: for files, and for locks.
+const CONNECTIONS: usize = 100;
+const LOCK_CONNECTIONS: usize = 1 << 16;
 
 impl Client {
     /// Creates a client. It connects with the first request.
@@ -139,44 +147,39 @@ impl Client {
             let reason = "no servers are given: use --endpoints or JANGADA_ENDPOINTS";
             return Err(Error::InvalidRequest(reason.to_owned()));
         }
-        let (authority, token) = (authority.as_deref(), token.as_deref());
-        let [http, lock_http] = connector::http_clients(authority, token, &endpoints, timeout)?;
-        let shared = Rc::new(Shared {
-            lock_http,
+        let endpoints = Arc::<[Endpoint]>::from(endpoints);
+        let connector = Connector::new(authority.as_deref(), Arc::clone(&endpoints), timeout)?;
+        let pool = Pool::new(connector.clone(), CONNECTIONS);
+        let shared = Arc::new(Shared {
+            authorization: token.as_deref().map(connector::bearer).transpose()?,
+            lock_pool: Pool::new(connector, LOCK_CONNECTIONS),
             watched_locks: Semaphore::new(WATCHED_LOCKS),
-            keys: RefCell::default(),
-            rng: RefCell::new(ChaCha8Rng::seed_from_u64(Uuid::new_v4().as_u64_pair().1)),
+            keys: Mutex::default(),
+            rng: Mutex::new(ChaCha8Rng::seed_from_u64(Uuid::new_v4().as_u64_pair().1)),
         });
-        let (next_server, activity) = (Rc::default(), Rc::default());
-        Ok(Self { http, endpoints, next_server, timeout, fence: None, shared, activity })
+        let (next_server, activity) = (Arc::default(), Arc::default());
+        Ok(Self { pool, endpoints, next_server, timeout, fence: None, shared, activity })
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
     /// Otherwise a change is refused with `lock_lost`. The check and the change are one step.
     pub fn if_lock(&self, token: LockToken) -> Self {
-        Self { fence: Some(token), ..self.duplicate() }
+        Self { fence: Some(token), ..self.clone() }
     }
 
     /// The same client for requests about locks, which nobody is told about if they take long.
     pub(super) fn for_locks(&self) -> Self {
-        Self { http: self.shared.lock_http.clone(), activity: Rc::default(), ..self.duplicate() }
+        Self { pool: Arc::clone(&self.shared.lock_pool), activity: Arc::default(), ..self.clone() }
     }
 
     /// A client that uses only one server: the first that answers.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
-        Ok(Self { endpoints: vec![first.endpoint], next_server: Rc::default(), ..self.duplicate() })
-    }
-
-    fn duplicate(&self) -> Self {
-        Self {
-            http: self.http.clone(),
-            endpoints: self.endpoints.clone(),
-            next_server: Rc::clone(&self.next_server),
-            shared: Rc::clone(&self.shared),
-            activity: Rc::clone(&self.activity),
-            ..*self
-        }
+        Ok(Self {
+            endpoints: Arc::new([first.endpoint]),
+            next_server: Arc::default(),
+            ..self.clone()
+        })
     }
 
     /// A permit for each lock that may be watched.
@@ -193,14 +196,14 @@ impl Client {
     /// future was dropped or is still pending.
     pub fn is_in_doubt(&self) -> bool {
         let in_doubt =
-            || self.activity.pending_requests.borrow().iter().any(|pending| pending.is_in_doubt());
-        self.activity.left_in_doubt.get() || in_doubt()
+            || locked(&self.activity.pending_requests).iter().any(|pending| pending.is_in_doubt());
+        self.activity.left_in_doubt.load(Relaxed) || in_doubt()
     }
 
     /// Describes what the latest request waits for, if it has waited for `long`. Time in which its
     /// body is being sent does not count.
     pub fn waiting_for(&self, long: Duration) -> Option<String> {
-        let pending_requests = self.activity.pending_requests.borrow();
+        let pending_requests = locked(&self.activity.pending_requests);
         pending_requests.last()?.waiting_for(long)
     }
 
@@ -212,7 +215,7 @@ impl Client {
     /// Sends a request, and retries it until it succeeds, fails permanently, or times out.
     pub(super) async fn call(&self, mut request: Request) -> Result<Answer, Error> {
         let key = (request.idempotency == Idempotency::Keyed).then(|| {
-            let free = self.shared.keys.borrow_mut().pop();
+            let free = locked(&self.shared.keys).pop();
             free.map_or_else(|| (Uuid::new_v4(), 1), |(uuid, last)| (uuid, last + 1))
         });
         if let Some((uuid, number)) = key {
@@ -222,14 +225,15 @@ impl Client {
         let mut guard = self.track(request);
         let outcome = self.call_with_retries(&guard.pending).await;
         guard.answered = true;
-        self.shared.keys.borrow_mut().extend(key);
+        locked(&self.shared.keys).extend(key);
         outcome
     }
 
     /// Tries one server after the other, until one succeeds or another attempt is useless.
     async fn call_with_retries(&self, pending: &PendingRequest) -> Result<Answer, Error> {
         // Local, because concurrent requests advance `self.next_server`, too.
-        let mut next_server = self.choose_server(&pending.request, self.next_server.get()).await;
+        let mut next_server =
+            self.choose_server(&pending.request, self.next_server.load(Relaxed)).await;
         let mut tries = RetryState::new(&pending.request, self.endpoints.len(), self.timeout);
         loop {
             let endpoint = &self.endpoints[next_server];
@@ -244,14 +248,14 @@ impl Client {
             if tries.is_permanent(failure.kind) {
                 return Err(tries.give_up(endpoint, failure.error));
             }
-            pending.maybe_applied.set(tries.in_doubt);
-            pending.state.replace(None);
+            pending.maybe_applied.store(tries.in_doubt, Relaxed);
+            *locked(&pending.state) = None;
             next_server = self.server_after(next_server);
             next_server = self.choose_server(&pending.request, next_server).await;
             let pause =
                 tries.completed_rounds().map_or(Duration::ZERO, |round| self.backoff(round));
             tries.check_retry(endpoint, failure, pause)?;
-            pending.retry_reason.replace(tries.reason());
+            *locked(&pending.retry_reason) = tries.reason();
             if !pause.is_zero() {
                 sleep(pause).await;
             }
@@ -260,36 +264,36 @@ impl Client {
 
     /// Registers a request as in flight until the guard is dropped.
     fn track(&self, request: Request) -> PendingGuard<'_> {
-        let pending = Rc::new(PendingRequest {
+        let pending = Arc::new(PendingRequest {
             request,
             began: Instant::now(),
-            state: RefCell::default(),
-            retry_reason: RefCell::default(),
-            maybe_applied: Cell::new(false),
+            state: Mutex::default(),
+            retry_reason: Mutex::default(),
+            maybe_applied: AtomicBool::new(false),
         });
-        self.activity.pending_requests.borrow_mut().push(Rc::clone(&pending));
+        locked(&self.activity.pending_requests).push(Arc::clone(&pending));
         PendingGuard { client: self, pending, answered: false }
     }
 
     /// The pause before the next round over all servers: exponential backoff with jitter.
     fn backoff(&self, round: u32) -> Duration {
         let most = (MAX_BACKOFF / 16).saturating_mul(1 << round.min(5)).min(MAX_BACKOFF);
-        let share = self.shared.rng.borrow_mut().next_u64() % 512 + 512;
+        let share = locked(&self.shared.rng).next_u64() % 512 + 512;
         most * share as u32 / 1024
     }
 
     pub(super) fn skip_server(&self) {
-        self.next_server.set(self.server_after(self.next_server.get()));
+        self.next_server.store(self.server_after(self.next_server.load(Relaxed)), Relaxed);
     }
 
     /// The indices of all servers, beginning with that for the next request.
     pub(super) fn servers(&self) -> impl Iterator<Item = usize> {
-        let first = self.next_server.get();
+        let first = self.next_server.load(Relaxed);
         (first..self.endpoints.len()).chain(0..first)
     }
 
     pub(super) fn prefer_server(&self, server: usize) {
-        self.next_server.set(server);
+        self.next_server.store(server, Relaxed);
     }
 
     /// Chooses the server for an attempt: this one, except for a request without a key. That is
@@ -297,14 +301,14 @@ impl Client {
     /// could not go on to another.
     async fn choose_server(&self, request: &Request, mut server: usize) -> usize {
         if request.idempotency == Idempotency::Unkeyed && self.endpoints.len() > 1 {
-            for _ in &self.endpoints {
+            for _ in self.endpoints() {
                 if probe::answers(&self.endpoints[server], probe::PROMPT).await {
                     break;
                 }
                 server = self.server_after(server);
             }
         }
-        self.next_server.set(server);
+        self.next_server.store(server, Relaxed);
         server
     }
 
@@ -316,11 +320,11 @@ impl Client {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-        state: &Rc<AttemptState>,
+        state: &Arc<AttemptState>,
         deadline: Instant,
     ) -> Result<Answer, AttemptError> {
         let response = self.response(endpoint, request, state, deadline).await;
-        if let (Some(error), Body::Content(content)) = (state.failure(), &request.body) {
+        if let (Some(error), Body::Content(content, _)) = (state.failure(), &request.body) {
             let what = content.what().to_owned();
             return Err(AttemptError::new(FailureKind::Permanent, Error::Local { what, error }));
         }
@@ -348,39 +352,46 @@ impl Client {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-        state: &Rc<AttemptState>,
+        state: &Arc<AttemptState>,
         deadline: Instant,
-    ) -> Result<ClientResponse, AttemptError> {
+    ) -> Result<Response<ResponseBody>, AttemptError> {
         let began = Instant::now();
         // Large contents are offered to every server, even late, so there must be time to connect.
         let deadline = match request.is_large() {
             true => deadline.max(began + self.silence()),
             false => deadline,
         };
+        let message = self.message(endpoint, request, state, deadline).map_err(|error| {
+            let error = Error::InvalidRequest(format!("the request cannot be sent: {error}"));
+            AttemptError::new(FailureKind::Permanent, error)
+        })?;
+        // The futures of all calls would otherwise contain this one, which is large and deep.
+        let sending: Pin<Box<dyn Future<Output = _> + Send + '_>> =
+            Box::pin(Arc::clone(&self.pool).send(endpoint, message));
         let (kind, reason) = tokio::select! {
-                   biased;
-                   response = self.send(endpoint, request, state, deadline) => match response {
-                       Ok(response) => return Ok(response),
-                       Err(error) => classify_send_error(&error),
-                   },
-                   () = self.until_hanging(endpoint, request, state) => {
-                       let reason = "it accepts connections, but does not answer".to_owned();
-                       (FailureKind::MaybeApplied, reason)
-                   }
-                   () = self.until_silent(endpoint, request, state, deadline) => {
-                       if !request.is_cut_short(state) {
-                           let (endpoint, within) = (endpoint.clone(), began.elapsed());
-                           let silence = Error::Timeout { endpoint, within };
-                           return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
-                       }
-                       // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
-                       let is_unasked = request.asks_first.get() && state.sent() == 0;
-        if is_unasked && probe::answers(endpoint, probe::PROMPT).await {
-                           request.asks_first.set(false);
-                       }
-                       (FailureKind::MaybeApplied, "it stopped reading".to_owned())
-                   }
-               };
+            biased;
+            response = sending => match response {
+                Ok(response) => return Ok(response),
+                Err(failure) => failure,
+            },
+            () = self.until_hanging(endpoint, request, state) => {
+                let reason = "it accepts connections, but does not answer".to_owned();
+                (FailureKind::MaybeApplied, reason)
+            }
+            () = self.until_silent(endpoint, request, state, deadline) => {
+                if !request.is_cut_short(state) {
+                    let (endpoint, within) = (endpoint.clone(), began.elapsed());
+                    let silence = Error::Timeout { endpoint, within };
+                    return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
+                }
+                // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
+                let is_unasked = request.asks_first() && state.sent() == 0;
+                if is_unasked && probe::answers(endpoint, probe::PROMPT).await {
+                    request.stop_asking();
+                }
+                (FailureKind::MaybeApplied, "it stopped reading".to_owned())
+            }
+        };
         // A server does not apply a change with an incomplete content.
         if kind == FailureKind::MaybeApplied && request.is_cut_short(state) {
             let (sent, size) = (state.sent(), request.size());
@@ -436,37 +447,54 @@ impl Client {
         }
     }
 
-    fn send(
+    /// What is sent in an attempt that begins now.
+    fn message(
         &self,
         endpoint: &Endpoint,
         request: &Request,
-        state: &Rc<AttemptState>,
+        state: &Arc<AttemptState>,
         deadline: Instant,
-    ) -> SendClientRequest {
-        let url = format!("{endpoint}{}", request.current_target());
-        let mut http = self.http.request(request.method.clone(), url);
+    ) -> http::Result<http::Request<RequestBody>> {
+        let mut head = http::Request::builder()
+            .method(&request.method)
+            .uri(format!("{}{}", endpoint.path(), request.current_target()))
+            .header(HOST, endpoint.host_header())
+            .header(ACCEPT_ENCODING, "identity")
+            .header(USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION")));
+        if let Some(token) = &self.shared.authorization {
+            head = head.header(AUTHORIZATION, token);
+        }
         for (name, value) in &request.headers {
-            http = http.insert_header((name.clone(), value.as_str()));
+            head = head.header(name, value);
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if request.wants_hash {
-            http = http.insert_header(("prefer", "hash"));
+            head = head.header("prefer", "hash");
         }
-        if request.asks_first.get() {
-            http = http.insert_header((EXPECT, "100-continue"));
+        if request.asks_first() {
+            head = head.header(EXPECT, "100-continue");
         } else if left < SILENCE && !request.is_large() {
             // The server has to give up first: without its refusal, the outcome would be unknown.
             let wait = left.saturating_sub(REFUSAL_TIME).as_secs();
-            http = http.append_header(("prefer", format!("wait={wait}")));
+            head = head.header("prefer", format!("wait={wait}"));
         }
-        match &request.body {
-            Body::Nothing => http.send(),
-            Body::Text(body) => http.send_body(body.clone()),
-            Body::Content(content) => {
-                let progress = Rc::clone(&request.progress);
-                http.send_body(UploadBody::new(content.clone(), Rc::clone(state), progress))
+        let mut message = head.body(())?;
+        let body = match &request.body {
+            Body::Nothing => RequestBody::Small(Bytes::new()),
+            Body::Text(text) => RequestBody::Small(text.clone().into()),
+            Body::Content(content, meter) => {
+                let mut upload = UploadBody::new(content.clone(), Arc::clone(state), meter.clone());
+                if request.asks_first() {
+                    upload.wait_for_continue(&mut message);
+                }
+                RequestBody::Upload(upload)
             }
+        };
+        // hyper leaves out a length of 0, without which some proxies refuse a change.
+        if request.method != Method::GET {
+            message.headers_mut().insert(CONTENT_LENGTH, body.left().into());
         }
+        Ok(message.map(|()| body))
     }
 
     /// Sends a request to one server, without retries.
@@ -489,83 +517,39 @@ impl Client {
 }
 
 impl PendingRequest {
-    fn begin_attempt(&self, endpoint: &Endpoint) -> Rc<AttemptState> {
+    fn begin_attempt(&self, endpoint: &Endpoint) -> Arc<AttemptState> {
         let state = AttemptState::new(endpoint.clone());
-        self.state.replace(Some(Rc::clone(&state)));
+        *locked(&self.state) = Some(Arc::clone(&state));
         state
     }
 
     fn waiting_for(&self, long: Duration) -> Option<String> {
-        let state = self.state.borrow();
+        let state = locked(&self.state);
         let moving = state.as_ref().filter(|state| state.sent() > 0);
         if moving.map_or(self.began, |state| state.last_activity()).elapsed() < long {
             return None;
         }
-        let reason = self.retry_reason.borrow().clone();
+        let reason = locked(&self.retry_reason).clone();
         reason.or_else(|| Some(format!("no answer from {} yet", state.as_ref()?.endpoint)))
     }
 
     /// Whether a server may have applied it. None applies a change with an incomplete content.
     fn is_in_doubt(&self) -> bool {
-        let is_sent = |state: &Rc<AttemptState>| !self.request.is_cut_short(state);
+        let is_sent = |state: &Arc<AttemptState>| !self.request.is_cut_short(state);
         let changes = self.request.idempotency != Idempotency::ReadOnly;
-        changes && (self.maybe_applied.get() || self.state.borrow().as_ref().is_some_and(is_sent))
+        changes
+            && (self.maybe_applied.load(Relaxed)
+                || locked(&self.state).as_ref().is_some_and(is_sent))
     }
 }
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         if !self.answered && self.pending.is_in_doubt() {
-            self.client.activity.left_in_doubt.set(true);
+            self.client.activity.left_in_doubt.store(true, Relaxed);
         }
-        self.client
-            .activity
-            .pending_requests
-            .borrow_mut()
-            .retain(|pending| !Rc::ptr_eq(pending, &self.pending));
-    }
-}
-
-/// Classifies a request that got no response, and says why in words.
-fn classify_send_error(error: &SendRequestError) -> (FailureKind, String) {
-    let closed = || (FailureKind::MaybeApplied, "it closed the connection".to_owned());
-    match error {
-        SendRequestError::Connect(ConnectError::Disconnected) => closed(),
-        // Over TLS, a closed connection is an error, whose text refers to the rustls manual.
-        SendRequestError::Response(ParseError::Io(error))
-            if error.kind() == io::ErrorKind::UnexpectedEof =>
-        {
-            closed()
-        }
-        SendRequestError::Connect(ConnectError::Timeout) => {
-            (FailureKind::Unreachable, "no connection in time".to_owned())
-        }
-        SendRequestError::Connect(error) => {
-            let tls_error: Option<&rustls::Error> = match error {
-                ConnectError::Io(error) => error.get_ref().and_then(|it| it.downcast_ref()),
-                _ => None,
-            };
-            let reason = match tls_error {
-                // A plain HTTP server answers a TLS handshake like this.
-                Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-                    "it does not speak TLS; should its address begin with `http://`?".to_owned()
-                }
-                Some(rustls::Error::InvalidCertificate(
-                    CertificateError::UnknownIssuer | CertificateError::BadSignature,
-                )) => "an unknown authority has signed its certificate; give the certificate of \
-                       that authority, such as the cluster's ca.pem, with --cacert"
-                    .to_owned(),
-                _ => error.to_string(),
-            };
-            (FailureKind::Unreachable, reason)
-        }
-        SendRequestError::Url(error) => (FailureKind::Unreachable, error.to_string()),
-        // An HTTPS server answers plain HTTP like this. It has not understood the request.
-        SendRequestError::Response(ParseError::Version) => (
-            FailureKind::Unreachable,
-            "it does not speak HTTP; should its address begin with `https://`?".to_owned(),
-        ),
-        error => (FailureKind::MaybeApplied, error.to_string()),
+        let mut pending_requests = locked(&self.client.activity.pending_requests);
+        pending_requests.retain(|pending| !Arc::ptr_eq(pending, &self.pending));
     }
 }
 
@@ -578,30 +562,5 @@ mod tests {
     fn debug_leaves_the_token_out() {
         let options = Options { token: Some("secret".to_owned()), ..Options::default() };
         assert!(!format!("{options:?}").contains("secret"));
-    }
-
-    #[test]
-    fn closed_connection_has_the_same_message_over_tls() {
-        let error = io::Error::new(io::ErrorKind::UnexpectedEof, "see https://docs.rs");
-        let failure = classify_send_error(&SendRequestError::Response(ParseError::Io(error)));
-        assert_eq!(failure, (FailureKind::MaybeApplied, "it closed the connection".to_owned()));
-    }
-
-    /// In the opposite case, `https://` is suggested.
-    #[test]
-    fn tls_to_a_plain_http_port_suggests_http() {
-        let error = rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType);
-        let error = io::Error::new(io::ErrorKind::InvalidData, error);
-        let (kind, text) = classify_send_error(&SendRequestError::Connect(ConnectError::Io(error)));
-        assert_eq!((kind, text.contains("`http://`")), (FailureKind::Unreachable, true), "{text}");
-    }
-
-    /// Whoever has several clusters mixes them up.
-    #[test]
-    fn certificate_of_another_authority_suggests_cacert() {
-        let error = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let error = io::Error::new(io::ErrorKind::InvalidData, error);
-        let (kind, text) = classify_send_error(&SendRequestError::Connect(ConnectError::Io(error)));
-        assert_eq!((kind, text.contains("--cacert")), (FailureKind::Unreachable, true), "{text}");
     }
 }

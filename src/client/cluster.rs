@@ -1,13 +1,13 @@
 //! Administration of the cluster.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Mutex;
 
 use serde_json::json;
 
 use super::call::{Client, Media, Request};
-use super::concurrent::for_each;
+use super::concurrent::{for_each_index, locked};
 use super::endpoint::Endpoint;
 use super::error::Error;
 use super::files::with_query;
@@ -16,8 +16,8 @@ use super::{ChangeMembers, Status};
 impl Client {
     /// The status of each configured server, or why it is not known.
     pub async fn statuses(&self) -> Vec<(Endpoint, Result<Status, Error>)> {
-        self.ask_all(async |endpoint: &Endpoint| {
-            self.call_once(endpoint, Request::get(CLUSTER)).await?.json()
+        self.ask_all(|endpoint| async move {
+            self.call_once(&endpoint, Request::get(CLUSTER)).await?.json()
         })
         .await
     }
@@ -81,28 +81,27 @@ impl Client {
 
     /// Makes each configured server take a snapshot.
     pub async fn snapshots(&self) -> Vec<(Endpoint, Result<(), Error>)> {
-        self.ask_all(async |endpoint: &Endpoint| {
+        self.ask_all(|endpoint| async move {
             let request = Request::idempotent("/v1/cluster/snapshot");
-            self.call_once(endpoint, request).await?.without_content()
+            self.call_once(&endpoint, request).await?.without_content()
         })
         .await
     }
 
     /// Asks each configured server, several of them at the same time, because some may hang.
-    pub(super) async fn ask_all<T>(
+    pub(super) async fn ask_all<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        ask: impl AsyncFn(&Endpoint) -> Result<T, Error>,
+        ask: impl Fn(Endpoint) -> F,
     ) -> Vec<(Endpoint, Result<T, Error>)> {
-        let numbers: Vec<usize> = (0..self.endpoints().len()).collect();
-        let answers = RefCell::new(BTreeMap::new());
-        let asking = for_each(&numbers, async |number: &usize| {
-            let endpoint = &self.endpoints()[*number];
-            let answer = ask(endpoint).await;
-            answers.borrow_mut().insert(*number, (endpoint.clone(), answer));
+        let answers = Mutex::new(BTreeMap::new());
+        let asking = for_each_index(self.endpoints().len(), async |index| {
+            let endpoint = &self.endpoints()[index];
+            let answer = ask(endpoint.clone()).await;
+            locked(&answers).insert(index, (endpoint.clone(), answer));
             Ok::<(), Infallible>(())
         });
         let Ok(()) = asking.await;
-        answers.into_inner().into_values().collect()
+        std::mem::take(&mut *locked(&answers)).into_values().collect()
     }
 }
 

@@ -1,23 +1,45 @@
-//! Work on many files at the same time.
+//! Work on many files at the same time, and what it shares.
 
-use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Calls `work` for each item, for eight of them at a time. After an error, it begins no other
 /// item, finishes those that it has begun, and returns the first error.
 ///
+/// For `tokio::spawn`, let `work` own a clone of the client (`async move`): the compiler cannot
+/// prove that the future is `Send` if it has a reference.
+///
 /// # Errors
 /// Those of `work`.
 pub async fn for_each<T, E>(items: &[T], work: impl AsyncFn(&T) -> Result<(), E>) -> Result<(), E> {
-    let (next, failed) = (Cell::new(0_usize), Cell::new(None));
-    let worker = async || {
-        while let Some(item) = items.get(next.replace(next.get() + 1)) {
-            if let Err(error) = work(item).await {
-                next.set(items.len());
-                failed.set(failed.take().or(Some(error)));
+    for_each_index(items.len(), |index| work(&items[index])).await
+}
+
+/// The same for the numbers below `count`. Of a closure that takes a reference, the compiler cannot
+/// always prove that its future is `Send`.
+pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
+    count: usize,
+    work: impl Fn(usize) -> F,
+) -> Result<(), E> {
+    let (next, failed) = (AtomicUsize::new(0), Mutex::new(None));
+    let worker = || async {
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if index >= count {
+                return;
+            }
+            if let Err(error) = work(index).await {
+                next.store(count, Ordering::Relaxed);
+                locked(&failed).get_or_insert(error);
             }
         }
     };
     // Each has its own connection.
     tokio::join!(worker(), worker(), worker(), worker(), worker(), worker(), worker(), worker());
-    failed.into_inner().map_or(Ok(()), Err)
+    locked(&failed).take().map_or(Ok(()), Err)
+}
+
+/// Locks a mutex, also after a panic: none of them guards a change of several steps.
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

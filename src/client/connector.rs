@@ -1,29 +1,24 @@
 //! Connections to servers, with TLS and the token.
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io};
 
-use actix_service::Service;
-use actix_tls::connect::tcp::TcpConnectorService;
-use actix_tls::connect::{ConnectError, ConnectInfo, Connection, ResolverService};
-use awc::http::Uri;
-use awc::http::header::{ACCEPT_ENCODING, AUTHORIZATION, HeaderValue, USER_AGENT};
-use tokio::net::TcpStream;
+use http::HeaderValue;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, InvalidMessage, RootCertStore};
 
+use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::error::Error;
-use super::{ipv6, probe};
+use super::probe;
 
 /// How long connecting may take, and then again the TLS handshake. Connecting is given up earlier
 /// if the machine is off and another server answers.
@@ -35,50 +30,95 @@ const REACH: Duration = Duration::from_secs(7);
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
-/// The most connections in use at a time: for files, and for locks.
-const CONNECTIONS: [usize; 2] = [100, 1 << 16];
-
 const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one line";
 
-/// Connects within a timeout that does not include resolving the name: if the first of several name
-/// servers is down, the system waits 5 s for it.
+/// Opens connections.
 #[derive(Clone)]
-struct TimedConnector {
-    names: ResolverService,
+pub(super) struct Connector {
+    /// There is one if a server has `https`.
+    tls: Option<Arc<ClientConfig>>,
+    /// [`CONNECT`] and [`REACH`], or less for a client with a short timeout.
     connect_timeout: Duration,
+    reach_timeout: Duration,
     /// The servers that the client can use instead.
-    endpoints: Rc<[Endpoint]>,
+    endpoints: Arc<[Endpoint]>,
 }
 
-impl Service<ConnectInfo<Uri>> for TimedConnector {
-    type Response = Connection<Uri, TcpStream>;
-    type Error = ConnectError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>>>>;
-
-    actix_service::always_ready!();
-
-    fn call(&self, to: ConnectInfo<Uri>) -> Self::Future {
-        let (host, endpoints) = (to.to_string(), Rc::clone(&self.endpoints));
-        let (resolved, connect_timeout) = (self.names.call(to), self.connect_timeout);
-        Box::pin(async move {
-            let connection = TcpConnectorService::default().call(resolved.await?);
-            let until_off = async {
-                sleep(probe::PROMPT).await;
-                if !probe::is_off(&host, &endpoints).await {
-                    pending::<()>().await;
-                }
-            };
-            tokio::select! {
-                biased;
-                connection = connection => {
-                    connection.inspect(|it| keep_little_unsent(it.io_ref())).map(ipv6::with_stand_in)
-                }
-                _ = timeout(connect_timeout, until_off) => {
-                    let late = io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
-                    Err(ConnectError::Io(late))
-                }
-            }
+impl Connector {
+    /// A connector for requests to these servers with the timeout `within`.
+    pub(super) fn new(
+        authority: Option<&Path>,
+        endpoints: Arc<[Endpoint]>,
+        within: Duration,
+    ) -> Result<Self, Error> {
+        let is_secure = endpoints.iter().any(Endpoint::is_secure);
+        Ok(Self {
+            tls: is_secure.then(|| tls_config(authority)).transpose()?,
+            // An unreachable machine must leave time to try others.
+            connect_timeout: CONNECT.min(within / 4),
+            reach_timeout: REACH.min(within - within / 8),
+            endpoints,
         })
+    }
+
+    pub(super) async fn connect(&self, to: &Endpoint) -> io::Result<Connection> {
+        let socket = timeout(self.reach_timeout, self.reach(to, resolve(to))).await;
+        let socket = socket.map_err(|_| too_late())??;
+        socket.set_nodelay(true)?;
+        keep_little_unsent(&socket);
+        if !to.is_secure() {
+            return Ok(Connection::plain(socket));
+        }
+        let tls = self.tls.clone().expect("invariant: `https` is used only if it was configured");
+        // No certificate has the zone of an IPv6 address.
+        let name = to.host().split('%').next().unwrap_or_default();
+        let secured = timeout(self.connect_timeout, Connection::secure(socket, name, tls)).await;
+        secured.map_err(|_| too_late())?
+    }
+
+    /// Connects within a timeout that does not include resolving the name: if the first of several
+    /// name servers is down, the system waits 5 s for it.
+    async fn reach(
+        &self,
+        to: &Endpoint,
+        addresses: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+    ) -> io::Result<TcpStream> {
+        let addresses = addresses.await?;
+        let until_off = async {
+            sleep(probe::PROMPT).await;
+            if !probe::is_off(&to.authority(), &self.endpoints).await {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            socket = TcpStream::connect(&addresses[..]) => socket,
+            _ = timeout(self.connect_timeout, until_off) => Err(too_late()),
+        }
+    }
+}
+
+async fn resolve(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
+    Ok(lookup_host((endpoint.host(), endpoint.port())).await?.collect())
+}
+
+fn too_late() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no connection in time")
+}
+
+/// Says in words why there is no connection.
+pub(super) fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|it| it.downcast_ref()) {
+        // A plain HTTP server answers a TLS handshake like this.
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            "it does not speak TLS; should its address begin with `http://`?".to_owned()
+        }
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => "an unknown authority has signed its certificate; give the certificate of that \
+               authority, such as the cluster's ca.pem, with --cacert"
+            .to_owned(),
+        _ => error.to_string(),
     }
 }
 
@@ -119,56 +159,16 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Creates two HTTP clients, which pool their connections, for requests to these servers with the
-/// timeout `within`. The second is for locks: a renewal must not queue behind waiters or uploads.
-pub(super) fn http_clients(
-    authority: Option<&Path>,
-    token: Option<&str>,
-    endpoints: &[Endpoint],
-    within: Duration,
-) -> Result<[awc::Client; 2], Error> {
-    let mut tls = None;
-    if endpoints.iter().any(Endpoint::is_secure) {
-        let roots = authority.map_or_else(system_authorities, authorities_in)?;
-        let provider = Arc::new(ring::default_provider());
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
-        let verifier = ipv6::Verifier(verifier.build().expect("invariant: there is an authority"));
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
-        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        tls = Some(Arc::new(config.with_no_client_auth()));
-    }
-    let authorization = token.map(bearer).transpose()?;
-    // An unreachable machine must leave time to try others.
-    let connect_timeout = CONNECT.min(within / 4);
-    Ok(CONNECTIONS.map(|connections| {
-        let mut connector = awc::Connector::new()
-            .connector(TimedConnector {
-                names: ResolverService::default(),
-                connect_timeout,
-                endpoints: endpoints.into(),
-            })
-            .limit(connections)
-            .timeout(REACH.min(within - within / 8))
-            .handshake_timeout(connect_timeout);
-        if let Some(tls) = &tls {
-            connector = connector.rustls_0_23(Arc::clone(tls));
-        }
-        let mut client = awc::Client::builder()
-            .connector(connector)
-            .disable_timeout()
-            .disable_redirects()
-            .add_default_header((ACCEPT_ENCODING, "identity"))
-            .add_default_header((USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION"))));
-        if let Some(value) = &authorization {
-            client = client.add_default_header((AUTHORIZATION, value.clone()));
-        }
-        client.finish()
-    }))
+fn tls_config(authority: Option<&Path>) -> Result<Arc<ClientConfig>, Error> {
+    let roots = authority.map_or_else(system_authorities, authorities_in)?;
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("invariant: ring has the suites of TLS 1.2 and 1.3");
+    Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()))
 }
 
-fn bearer(token: &str) -> Result<HeaderValue, Error> {
+/// The value of the header `Authorization`.
+pub(super) fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
         .ok()
         .filter(|_| is_token(token))
@@ -210,30 +210,11 @@ fn authorities_in(path: &Path) -> Result<RootCertStore, Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::error::Error;
     use std::fs;
-    use std::net::SocketAddr;
 
-    use actix_tls::connect::Resolve;
-    use tokio::time::sleep;
+    use tokio::net::TcpListener;
 
     use super::*;
-
-    /// Takes 5 s to resolve a name, to an address to which connecting fails at once.
-    struct Slow;
-
-    impl Resolve for Slow {
-        fn lookup<'a>(
-            &'a self,
-            _: &'a str,
-            port: u16,
-        ) -> Pin<Box<dyn Future<Output = Result<Vec<SocketAddr>, Box<dyn Error>>> + 'a>> {
-            Box::pin(async move {
-                sleep(Duration::from_secs(5)).await;
-                Ok(vec![([224, 0, 0, 1], port).into()])
-            })
-        }
-    }
 
     /// Whoever has several files with secrets mixes them up.
     #[test]
@@ -251,14 +232,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn name_lookup_may_exceed_the_connect_timeout() {
-        let dial = TimedConnector {
-            names: ResolverService::custom(Slow),
-            connect_timeout: CONNECT,
-            endpoints: Rc::default(),
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let slow = async {
+            sleep(Duration::from_secs(5)).await;
+            Ok(vec![listener.local_addr()?])
         };
-        match dial.call(ConnectInfo::new("http://a:1".parse::<Uri>().unwrap())).await {
-            Err(ConnectError::Io(error)) => assert_ne!(error.kind(), io::ErrorKind::TimedOut),
-            other => panic!("{other:?}"),
-        }
+        let to = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let connector = Connector::new(None, Arc::new([]), Duration::from_secs(30)).unwrap();
+        connector.reach(&to, slow).await.unwrap();
+    }
+
+    /// In the opposite case, `https://` is suggested.
+    #[test]
+    fn tls_to_a_plain_http_port_suggests_http() {
+        let error = rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType);
+        let text = explain(&io::Error::new(io::ErrorKind::InvalidData, error));
+        assert!(text.contains("`http://`"), "{text}");
+    }
+
+    /// Whoever has several clusters mixes them up.
+    #[test]
+    fn certificate_of_another_authority_suggests_cacert() {
+        let error = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let text = explain(&io::Error::new(io::ErrorKind::InvalidData, error));
+        assert!(text.contains("--cacert"), "{text}");
     }
 }

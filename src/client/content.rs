@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use jangada_files::{ByteSize, Capacity};
@@ -28,7 +28,7 @@ pub struct Content {
 enum Source {
     Memory(Bytes),
     /// A file, and where the content begins in it.
-    File(Rc<File>, u64),
+    File(Arc<File>, u64),
 }
 
 /// Streams up to this size are kept in memory, in bytes.
@@ -64,11 +64,11 @@ impl Content {
             return Self::from_reader(file, what);
         }
         let changed = Some((metadata.ctime(), metadata.ctime_nsec()));
-        Ok(Self { changed, ..Self::from_part(Rc::new(file), 0, metadata.len(), what) })
+        Ok(Self { changed, ..Self::from_part(Arc::new(file), 0, metadata.len(), what) })
     }
 
     /// The `size` bytes of a file that begin at `start`.
-    pub(super) fn from_part(file: Rc<File>, start: u64, size: u64, what: String) -> Self {
+    pub(super) fn from_part(file: Arc<File>, start: u64, size: u64, what: String) -> Self {
         Self { source: Source::File(file, start), size, what, changed: None }
     }
 
@@ -109,7 +109,7 @@ impl Content {
             Ok((file, size))
         };
         match spool() {
-            Ok((file, size)) => Ok(Self::from_part(Rc::new(file), 0, size, what)),
+            Ok((file, size)) => Ok(Self::from_part(Arc::new(file), 0, size, what)),
             Err(error) => {
                 let what = format!("{what}, kept in {}", env::temp_dir().display());
                 Err(Error::Local { what, error })
@@ -146,7 +146,7 @@ impl Content {
             let (at, size) = (number * most, most.min(self.size - number * most));
             let source = match &self.source {
                 Source::Memory(all) => Source::Memory(all.slice(at as usize..(at + size) as usize)),
-                Source::File(file, start) => Source::File(Rc::clone(file), start + at),
+                Source::File(file, start) => Source::File(Arc::clone(file), start + at),
             };
             Self { source, size, ..self.clone() }
         };

@@ -1,10 +1,11 @@
 //! Downloads.
 
+use std::marker::PhantomData;
 use std::ops::Range;
 
-use awc::http::StatusCode;
-use awc::http::header::{IF_MATCH, RANGE};
 use bytes::Bytes;
+use http::StatusCode;
+use http::header::{IF_MATCH, RANGE};
 use jangada_actors::Consistency;
 use jangada_files::Timestamp;
 use uuid::Uuid;
@@ -32,8 +33,11 @@ pub struct ReadOptions {
 
 /// A content that is being read. If the connection breaks, the download continues, at another
 /// server if necessary.
+///
+/// It has a clone of the client, so its lifetime can be any, also `'static`.
 pub struct Download<'a> {
-    client: &'a Client,
+    client: Client,
+    lifetime: PhantomData<&'a Client>,
     name: String,
     options: ReadOptions,
     answer: Answer,
@@ -59,7 +63,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 
 impl Client {
     /// Begins to read a file.
-    pub async fn read(&self, name: &str, options: ReadOptions) -> Result<Download<'_>, Error> {
+    pub async fn read<'a>(&self, name: &str, options: ReadOptions) -> Result<Download<'a>, Error> {
         if options.range.as_ref().is_some_and(Range::is_empty) {
             let detail = "an empty range: there is nothing to read";
             return Err(Refusal::foreseen(416, "range_not_satisfiable", detail));
@@ -86,7 +90,8 @@ impl Client {
             );
         }
         Ok(Download {
-            client: self,
+            client: self.clone(),
+            lifetime: PhantomData,
             name: name.to_owned(),
             tag,
             index,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
-use awc::http::uri::PathAndQuery;
+use http::uri::PathAndQuery;
 
 /// The default addresses: those of the servers that `jangada cluster up` starts on this machine.
 pub const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:3001,http://127.0.0.1:3002,\
@@ -37,7 +37,25 @@ impl Endpoint {
 
     /// `HOST:PORT`, to connect to.
     pub(super) fn authority(&self) -> String {
-        format!("{}:{}", self.host, self.port.unwrap_or(if self.secure { 443 } else { 80 }))
+        format!("{}:{}", self.host, self.port())
+    }
+
+    /// The name or the address, without the brackets of IPv6.
+    pub(super) fn host(&self) -> &str {
+        self.host.trim_matches(['[', ']'])
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.port.unwrap_or(self.default_port())
+    }
+
+    fn default_port(&self) -> u16 {
+        if self.secure { 443 } else { 80 }
+    }
+
+    /// The value of the header `Host`.
+    pub(super) fn host_header(&self) -> String {
+        if self.port() == self.default_port() { self.host.clone() } else { self.authority() }
     }
 
     pub(super) fn path(&self) -> &str {

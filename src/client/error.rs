@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use awc::http::header::HeaderMap;
+use http::header::HeaderMap;
 use serde::Deserialize;
 
 use super::endpoint::Endpoint;

@@ -1,10 +1,9 @@
 //! Operations on files: append, copy, rename, delete, stat.
 
 use std::fmt::Write;
-use std::rc::Rc;
 
-use awc::http::Method;
-use awc::http::header::IF_NONE_MATCH;
+use http::Method;
+use http::header::IF_NONE_MATCH;
 use jangada_actors::Consistency;
 use jangada_files::{Attributes, FileName};
 use serde_json::{Value, json};
@@ -12,7 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::answer::Answer;
-use super::body::ProgressFn;
+use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
 use super::error::{Error, Refusal};
@@ -46,8 +45,8 @@ impl Client {
     ) -> Result<Appended, Error> {
         let request = self.acting_on(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
-        let progress: ProgressFn = Rc::new(progress);
-        let answer = self.call(request.content(content, progress)).await?;
+        let meter = Meter::default();
+        let answer = meter.report(progress, self.call(request.content(content, &meter))).await?;
         let appended: Appended = answer.json()?;
         check_name(&answer, &appended.name, name)?;
         if appended.added != content.size() {

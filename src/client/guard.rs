@@ -2,29 +2,30 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use awc::http::Method;
+use http::Method;
 use jangada_actors::{Loss, Renewal, Tenure};
 use jangada_files::LockToken;
 use tokio::sync::{oneshot, watch};
-use tokio::task::{JoinSet, spawn_local};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::call::{Client, Request};
 use super::error::Error;
 use super::probe;
 use crate::api::{RELEASE, RENEW};
 
-/// A lock that this program has taken: see [`Client::lock`]. A task on this thread renews it, so
-/// the thread must not be blocked for long. If it is dropped, that task releases it.
+/// A lock that this program has taken: see [`Client::lock`]. It can go to any thread. A task on
+/// the runtime that took it renews it, so that runtime must go on, and not be blocked for long. If
+/// the lock is dropped, that task releases it; without the runtime, it expires.
 ///
 /// A program can be paused at any moment, also right after [`is_held`](Self::is_held). Only changes
 /// through [`Client::if_lock`] are certain not to be made after the lock has passed to another.
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    keeper: Rc<Keeper>,
+    keeper: Arc<Keeper>,
     /// Tells the task to end without a release.
     abandon: oneshot::Sender<()>,
 }
@@ -52,9 +53,9 @@ const RENEWAL_PAUSE: Duration = Duration::from_millis(20);
 impl Lock {
     pub(super) fn new(client: Client, name: &str, token: LockToken, tenure: Tenure) -> Self {
         let state = watch::Sender::new(State { deadline: tenure.deadline(), loss: None });
-        let keeper = Rc::new(Keeper { client, name: name.to_owned(), token, state });
+        let keeper = Arc::new(Keeper { client, name: name.to_owned(), token, state });
         let (abandon, abandoned) = oneshot::channel();
-        spawn_local(Rc::clone(&keeper).run(tenure, abandoned));
+        tokio::spawn(Arc::clone(&keeper).run(tenure, abandoned));
         Self { keeper, abandon }
     }
 
@@ -76,26 +77,19 @@ impl Lock {
 
     /// Whether the lock is still held, as far as this program knows.
     pub fn is_held(&self) -> bool {
-        self.keeper.state.borrow().loss.is_none() && Instant::now() < self.deadline()
+        self.keeper.state.borrow().loss().is_none()
     }
 
     /// Waits until the lock is lost: at its [`deadline`](Self::deadline), or as soon as it is known
     /// to be gone. A loss is final.
     pub async fn lost(&self) -> Loss {
-        loop {
-            if let Err(loss) = self.renewed_beyond(self.deadline()).await {
-                return loss;
-            }
-        }
+        self.keeper.lost().await
     }
 
     /// Waits for a deadline that is later than `known`, or for the loss.
     #[doc(hidden)]
     pub async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
-        let mut states = self.keeper.state.subscribe();
-        let state = states.wait_for(|it| it.loss.is_some() || it.deadline > known).await;
-        let State { deadline, loss } = *state.expect("invariant: the keeper has the sender");
-        loss.map_or(Ok(deadline), Err)
+        self.keeper.renewed_beyond(known).await
     }
 
     /// Releases the lock, so that the next one need not wait for it to expire.
@@ -103,7 +97,7 @@ impl Lock {
     /// # Errors
     /// See [`Error`]: `lock_lost` if it is gone already. In any case it is no longer renewed.
     pub async fn release(self) -> Result<(), Error> {
-        let keeper = Rc::clone(&self.keeper);
+        let keeper = Arc::clone(&self.keeper);
         self.abandon();
         keeper.release().await
     }
@@ -115,16 +109,55 @@ impl Lock {
     }
 }
 
+impl State {
+    /// The loss by now. The task may be too late to record it, or have ended with its runtime.
+    fn loss(&self) -> Option<Loss> {
+        self.loss.or((Instant::now() >= self.deadline).then_some(Loss::Unconfirmed))
+    }
+
+    /// Moves the deadline, unless another thread may have seen it pass: a loss is final.
+    fn extend(&mut self, deadline: Instant) {
+        if self.loss().is_none() {
+            self.deadline = deadline;
+        }
+    }
+}
+
 impl Keeper {
-    async fn run(self: Rc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
+    async fn lost(&self) -> Loss {
+        loop {
+            let known = self.state.borrow().deadline;
+            if let Err(loss) = self.renewed_beyond(known).await {
+                return loss;
+            }
+        }
+    }
+
+    async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
+        let mut states = self.state.subscribe();
+        loop {
+            let deadline = {
+                let state = states.borrow_and_update();
+                state.loss().map_or(Ok(state.deadline), Err)?
+            };
+            if deadline > known {
+                return Ok(deadline);
+            }
+            // Either way, the state says what has happened.
+            let _ = timeout_at(deadline, states.changed()).await;
+        }
+    }
+
+    async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
         // Several servers can be tried before the deadline.
         let patience = probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
-        let confirmed = |new: Tenure| self.state.send_modify(|it| it.deadline = new.deadline());
+        let confirmed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
         let keep = async {
             let loss = tokio::select! {
                 biased;
                 loss = tenure.keep(|| self.renew(patience), confirmed) => loss,
                 () = self.until_gone() => Loss::Gone,
+                loss = self.lost() => loss,
             };
             self.state.send_modify(|it| it.loss = Some(loss));
             // It may still exist, but must not pass on before the program has stopped its work.
@@ -144,12 +177,12 @@ impl Keeper {
 
     /// Renews the lock. A server that is silent for `patience` may hang, or the cluster may be
     /// slow: so the next one is asked, too, and the first answer counts.
-    async fn renew(self: &Rc<Self>, patience: Duration) -> Renewal {
+    async fn renew(self: &Arc<Self>, patience: Duration) -> Renewal {
         let (mut idle, mut attempts) = (VecDeque::from_iter(self.client.servers()), JoinSet::new());
         loop {
             if let Some(server) = idle.pop_front() {
-                let this = Rc::clone(self);
-                attempts.spawn_local(async move { (server, this.renew_at(server).await) });
+                let this = Arc::clone(self);
+                attempts.spawn(async move { (server, this.renew_at(server).await) });
             }
             let Ok(Some(Ok((server, outcome)))) = timeout(patience, attempts.join_next()).await
             else {

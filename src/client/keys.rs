@@ -1,6 +1,6 @@
 //! The access keys of S3. All of this needs the role `admin`.
 
-use awc::http::Method;
+use http::Method;
 
 use super::api::{AccessKey, AccessKeys, KEYS, KeyRequest, encode};
 use super::call::{Client, Request};

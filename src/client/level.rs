@@ -14,10 +14,10 @@ const TOO_OLD: &str = "no_such_route";
 impl Client {
     /// The feature level as each configured server knows it, or why it does not say.
     pub async fn levels(&self) -> Vec<(Endpoint, Result<ClusterLevel, Error>)> {
-        self.ask_all(async |endpoint: &Endpoint| {
-            match self.call_once(endpoint, Request::get(LEVEL)).await {
+        self.ask_all(|endpoint| async move {
+            match self.call_once(&endpoint, Request::get(LEVEL)).await {
                 Err(error) if error.code() == TOO_OLD => {
-                    let status = self.call_once(endpoint, Request::get(CLUSTER)).await?;
+                    let status = self.call_once(&endpoint, Request::get(CLUSTER)).await?;
                     Ok(of_old_server(&status.json()?))
                 }
                 answer => answer?.json(),

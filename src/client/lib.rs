@@ -15,6 +15,10 @@
 //! - **Memory is bounded.** Contents of any size are streamed, and hashed on the way. An
 //!   interrupted download continues where it stopped, at another server if necessary.
 //!
+//! It works on any tokio runtime that has timers and I/O, such as that of `#[tokio::main]`, and on
+//! several of them; [`run`] makes one. A client is `Clone`, `Send` and `Sync`, and each of its futures
+//! is `Send` if the arguments are: they can go to `tokio::spawn`, and into the handlers of axum.
+//!
 //! ```no_run
 //! use jangada_client::{Client, Content, Error, Options, Precondition, ReadOptions, run};
 //!
@@ -52,6 +56,7 @@ mod body;
 mod call;
 mod cluster;
 mod concurrent;
+mod connection;
 mod connector;
 mod content;
 mod download;
@@ -59,12 +64,12 @@ mod endpoint;
 mod error;
 mod files;
 mod guard;
-mod ipv6;
 mod keys;
 mod level;
 mod limits;
 mod list;
 mod locks;
+mod pool;
 mod probe;
 mod proxy;
 mod put;
@@ -76,6 +81,8 @@ mod watch;
 pub use backup::{Archive, Backup, BackupEntry, RestoreSummary};
 pub use call::{Client, Options};
 pub use concurrent::for_each;
+#[doc(hidden)]
+pub use connection::Connection as HttpConnection;
 pub use connector::read_token;
 pub use content::Content;
 pub use download::{Download, ReadOptions};

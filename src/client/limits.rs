@@ -1,6 +1,6 @@
 //! The limits of the store.
 
-use awc::http::Method;
+use http::Method;
 
 use super::api::{LIMITS, NewLimits, StoreLimits};
 use super::call::{Client, Request};

@@ -1,5 +1,7 @@
 //! Lists of files: all below a prefix, or one level of them.
 
+use std::marker::PhantomData;
+
 use jangada_actors::Consistency;
 use jangada_files::FileName;
 
@@ -10,8 +12,11 @@ use super::files::{consistency_parameter, with_query};
 use super::{FileDetails, FileInfo};
 
 /// A list of files, read page by page. See [`Client::list`].
+///
+/// It has a clone of the client, so its lifetime can be any, also `'static`.
 pub struct FileList<'a> {
-    client: &'a Client,
+    client: Client,
+    lifetime: PhantomData<&'a Client>,
     prefix: String,
     is_one_level: bool,
     consistency: Consistency,
@@ -35,9 +40,10 @@ const PAGE: usize = 500;
 
 impl Client {
     /// Lists the files whose names begin with `prefix`, by name.
-    pub fn list(&self, prefix: &str, consistency: Consistency) -> FileList<'_> {
+    pub fn list<'a>(&self, prefix: &str, consistency: Consistency) -> FileList<'a> {
         FileList {
-            client: self,
+            client: self.clone(),
+            lifetime: PhantomData,
             prefix: prefix.to_owned(),
             is_one_level: false,
             consistency,
@@ -50,7 +56,7 @@ impl Client {
 
     /// Lists the files whose names begin with `prefix` and have no `/` behind it. The others are
     /// summed up as [folders](ListPage::folders). Servers from before feature level 3 refuse it.
-    pub fn list_level(&self, prefix: &str, consistency: Consistency) -> FileList<'_> {
+    pub fn list_level<'a>(&self, prefix: &str, consistency: Consistency) -> FileList<'a> {
         FileList { is_one_level: true, after: None, ..self.list(prefix, consistency) }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use awc::http::Method;
+use http::Method;
 use jangada_actors::{Consistency, Tenure};
 use jangada_files::{LockToken, MAX_TTL, MIN_TTL};
 use tokio::time::Instant;

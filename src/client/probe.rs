@@ -25,30 +25,32 @@ pub(super) async fn answers(endpoint: &Endpoint, within: Duration) -> bool {
 pub(super) async fn hangs(endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
     // Without a connection, the request itself fails soon, and certainly has no effect.
     let Ok(mut connection) = ask(endpoint).await else { return false };
+    let others = endpoints.iter().filter(|other| *other != endpoint).cloned().collect();
     tokio::select! {
         biased;
         _ = connection.read_u8() => false,
-        answers = another_answers(endpoints.iter().filter(|other| *other != endpoint)) => answers,
+        answers = another_answers(others) => answers,
     }
 }
 
 /// Whether the machine of the server at `host` neither accepts nor refuses a connection, while
 /// another server answers a probe.
 pub(super) async fn is_off(host: &str, endpoints: &[Endpoint]) -> bool {
+    let others = endpoints.iter().filter(|other| other.authority() != host).cloned().collect();
     tokio::select! {
         biased;
         _ = TcpStream::connect(host) => false,
-        answers = another_answers(endpoints.iter().filter(|other| other.authority() != host)) => answers,
+        answers = another_answers(others) => answers,
     }
 }
 
 /// Gives a server time to answer, then returns whether one of the others does. If all are
 /// slow, it is the network, the load or this machine.
-async fn another_answers(others: impl Iterator<Item = &Endpoint>) -> bool {
+async fn another_answers(others: Vec<Endpoint>) -> bool {
     sleep(PROMPT).await;
     // Ask them at the same time, because several may hang.
     let mut probes: JoinSet<bool> =
-        others.cloned().map(|other| async move { answers(&other, PROMPT).await }).collect();
+        others.into_iter().map(|other| async move { answers(&other, PROMPT).await }).collect();
     while let Some(answered) = probes.join_next().await {
         if matches!(answered, Ok(true)) {
             return true;

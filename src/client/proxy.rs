@@ -1,7 +1,7 @@
 //! Explains error responses that do not come from a server, but from a proxy or a website.
 
-use awc::http::StatusCode;
-use awc::http::header::{HeaderMap, LOCATION, SERVER};
+use http::StatusCode;
+use http::header::{HeaderMap, LOCATION, SERVER};
 
 /// The most characters that are quoted of anything that a stranger has sent.
 const MAX_QUOTE: usize = 200;
@@ -54,7 +54,7 @@ fn quote(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use awc::http::header::HeaderValue;
+    use http::header::HeaderValue;
 
     use super::*;
 

@@ -4,15 +4,13 @@
 //! and the hash of its first part, and each of its parts is kept only if it has the hash that the
 //! content has there now.
 
-use std::rc::Rc;
-
-use awc::http::Method;
-use awc::http::header::CONTENT_TYPE;
+use http::Method;
+use http::header::CONTENT_TYPE;
 use jangada_files::{Attributes, MAX_PARTS};
 
 use super::FileInfo;
 use super::api::{Part, Upload};
-use super::body::ProgressFn;
+use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
 use super::error::Error;
@@ -58,7 +56,7 @@ impl PutOptions {
 
 impl Client {
     /// Stores a content under a name, and replaces the file that has that name. `progress` is
-    /// called with the number of bytes sent.
+    /// called with the number of bytes sent, by the task that awaits this.
     ///
     /// # Errors
     /// See [`Error`]: `name_exists` or `precondition_failed` if the precondition does not hold, and
@@ -86,11 +84,21 @@ impl Client {
         options: &PutOptions,
         progress: impl Fn(u64) + 'static,
     ) -> Result<FileInfo, Error> {
+        let meter = Meter::default();
+        meter.report(progress, self.store(name, content, options, &meter)).await
+    }
+
+    async fn store(
+        &self,
+        name: &str,
+        content: &Content,
+        options: &PutOptions,
+        meter: &Meter,
+    ) -> Result<FileInfo, Error> {
         let whole = with_attributes(&target(name, "")?, &options.attributes)?;
         let mut whole = self.creating(Method::PUT, &whole, options.precondition)?;
-        let progress: ProgressFn = Rc::new(progress);
         if content.size() > options.part_bytes_for(content.size()) {
-            match self.put_in_parts(name, content, options, &progress).await {
+            match self.put_in_parts(name, content, options, meter).await {
                 // One request does it, or its refusal names the limit.
                 Err(error) if error.code() == "needs_upgrade" => {}
                 stored => return stored,
@@ -99,7 +107,7 @@ impl Client {
         if let Some(kind) = &options.guessed_type {
             whole = whole.header(CONTENT_TYPE, kind);
         }
-        let whole = whole.content(content, progress);
+        let whole = whole.content(content, meter);
         let answer = match options.attributes == Attributes::default() {
             true => self.call(whole).await?,
             false => self.call_new(whole).await?,
@@ -117,13 +125,13 @@ impl Client {
         name: &str,
         content: &Content,
         options: &PutOptions,
-        progress: &ProgressFn,
+        meter: &Meter,
     ) -> Result<FileInfo, Error> {
         let mut attributes = options.attributes.clone();
         attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
         let pieces = content.split(options.part_bytes_for(content.size()));
         let complete = async |upload: &Upload, sent: &[Part]| {
-            let parts = self.send_parts(upload, &pieces, sent, progress).await?;
+            let parts = self.send_parts(upload, &pieces, sent, meter).await?;
             if content.may_have_changed() {
                 check_unchanged(&pieces, &parts).await?;
             }
@@ -180,20 +188,16 @@ impl Client {
         upload: &Upload,
         pieces: &[Content],
         sent: &[Part],
-        progress: &ProgressFn,
+        meter: &Meter,
     ) -> Result<Vec<Part>, Error> {
         let (mut parts, mut at) = (Vec::new(), 0);
         for (number, piece) in (1..).zip(pieces) {
             parts.push(match sent.iter().find(|part| part.number == number) {
                 Some(part) if is_same(part, piece).await? => part.clone(),
-                _ => {
-                    let progress = Rc::clone(progress);
-                    self.put_part(upload, number, at, piece, move |sent| progress(at + sent))
-                        .await?
-                }
+                _ => self.send_part(upload, number, at, piece, &meter.after(at)).await?,
             });
             at += piece.size();
-            progress(at);
+            meter.set(at);
         }
         Ok(parts)
     }

@@ -1,16 +1,17 @@
 //! A request, and what it needs from the attempts at it.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use awc::http::Method;
-use awc::http::header::{CONTENT_TYPE, HeaderName, IF_MATCH};
+use http::Method;
+use http::header::{CONTENT_TYPE, HeaderName, IF_MATCH};
 use jangada_files::LockToken;
 use tokio::time::Instant;
 
 use super::api::{IF_LOCK, Version, etag, without_verbatim};
-use super::body::{AttemptState, ProgressFn};
+use super::body::{AttemptState, Meter};
+use super::concurrent::locked;
 use super::content::Content;
 use super::error::Error;
 use super::files::with_query;
@@ -19,7 +20,7 @@ use super::files::with_query;
 pub(super) struct Request {
     pub(super) method: Method,
     /// The path and the query.
-    target: RefCell<String>,
+    target: Mutex<String>,
     pub(super) headers: Vec<(HeaderName, String)>,
     pub(super) body: Body,
     pub(super) idempotency: Idempotency,
@@ -32,8 +33,7 @@ pub(super) struct Request {
     /// The server may have to read all of the content before it answers.
     pub(super) wants_hash: bool,
     /// Its content waits for `100 Continue`.
-    pub(super) asks_first: Cell<bool>,
-    pub(super) progress: ProgressFn,
+    asks_first: AtomicBool,
 }
 
 /// What a response is to be.
@@ -50,7 +50,7 @@ pub(super) enum Media {
 pub(super) enum Body {
     Nothing,
     Text(String),
-    Content(Content),
+    Content(Content, Meter),
 }
 
 /// Whether a request can safely be repeated.
@@ -73,7 +73,7 @@ impl Request {
     fn new(method: Method, target: String, idempotency: Idempotency) -> Self {
         Self {
             method,
-            target: RefCell::new(target),
+            target: Mutex::new(target),
             headers: Vec::new(),
             body: Body::Nothing,
             idempotency,
@@ -81,8 +81,7 @@ impl Request {
             waits_until: None,
             wanted: Media::Json,
             wants_hash: false,
-            asks_first: Cell::new(false),
-            progress: Rc::new(|_| {}),
+            asks_first: AtomicBool::new(false),
         }
     }
 
@@ -137,7 +136,7 @@ impl Request {
     pub(super) fn current_target(&self) -> String {
         let left = self.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
         let wait = left.map(|left| format!("{}ms", left.as_millis()));
-        with_query(&self.target.borrow(), &[("wait", wait)])
+        with_query(&locked(&self.target), &[("wait", wait)])
     }
 
     pub(super) fn header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
@@ -154,14 +153,24 @@ impl Request {
         Self { body: Body::Text(text.to_owned()), ..self }.header(CONTENT_TYPE, "text/plain")
     }
 
-    pub(super) fn content(self, content: &Content, progress: ProgressFn) -> Self {
-        self.asks_first.set(content.size() > LARGE_BODY);
-        Self { body: Body::Content(content.clone()), progress, ..self }
+    pub(super) fn content(self, content: &Content, meter: &Meter) -> Self {
+        let asks_first = AtomicBool::new(content.size() > LARGE_BODY);
+        Self { body: Body::Content(content.clone(), meter.clone()), asks_first, ..self }
+    }
+
+    /// Whether its content waits for `100 Continue`.
+    pub(super) fn asks_first(&self) -> bool {
+        self.asks_first.load(Ordering::Relaxed)
+    }
+
+    /// From now on, its content is sent at once. Returns whether that is new.
+    pub(super) fn stop_asking(&self) -> bool {
+        self.asks_first.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn size(&self) -> u64 {
         match &self.body {
-            Body::Content(content) => content.size(),
+            Body::Content(content, _) => content.size(),
             _ => 0,
         }
     }
@@ -173,7 +182,7 @@ impl Request {
 
     /// Whether a server has begun to take its large content: it has answered `100 Continue`.
     pub(super) fn is_taken(&self, state: &AttemptState) -> bool {
-        self.asks_first.get() && state.sent() > 0
+        self.asks_first() && state.sent() > 0
     }
 
     /// Changes the request after an error that is about its form. Returns whether it has.
@@ -181,16 +190,16 @@ impl Request {
         match error.code() {
             // From a server that is older than `verbatim`.
             "bad_parameter" | "method_not_allowed" => {
-                let older = without_verbatim(&self.target.borrow());
-                older.map(|older| self.target.replace(older)).is_some()
+                let older = without_verbatim(&locked(&self.target));
+                older.map(|older| *locked(&self.target) = older).is_some()
             }
-            "http_417" => self.asks_first.replace(false),
+            "http_417" => self.stop_asking(),
             _ => false,
         }
     }
 
     /// Whether a part of its content has not been sent.
     pub(super) fn is_cut_short(&self, state: &AttemptState) -> bool {
-        matches!(&self.body, Body::Content(content) if state.sent() < content.size())
+        matches!(&self.body, Body::Content(content, _) if state.sent() < content.size())
     }
 }

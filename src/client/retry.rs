@@ -202,7 +202,7 @@ impl AttemptError {
 mod tests {
     use std::io;
 
-    use awc::http::Method;
+    use http::Method;
 
     use super::*;
 

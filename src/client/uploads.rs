@@ -1,12 +1,11 @@
 //! Uploads in parts, step by step. [`Client::put`] takes all steps for a large content.
 
-use std::rc::Rc;
-
-use awc::http::Method;
+use http::Method;
 use jangada_files::Attributes;
 
 use super::FileInfo;
 use super::api::{BEGIN, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage, encode_path};
+use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
 use super::error::Error;
@@ -43,9 +42,21 @@ impl Client {
         content: &Content,
         progress: impl Fn(u64) + 'static,
     ) -> Result<Part, Error> {
+        let meter = Meter::default();
+        meter.report(progress, self.send_part(upload, number, at, content, &meter)).await
+    }
+
+    pub(super) async fn send_part(
+        &self,
+        upload: &Upload,
+        number: u32,
+        at: u64,
+        content: &Content,
+        meter: &Meter,
+    ) -> Result<Part, Error> {
         let place = [("part", Some(number.to_string())), ("at", Some(at.to_string()))];
         let request = self.changing(Method::PUT, with_query(&target(upload)?, &place));
-        let answer = self.call_new(request.content(content, Rc::new(progress))).await?;
+        let answer = self.call_new(request.content(content, meter)).await?;
         let part: Part = answer.json()?;
         if part.number != number || part.hash != answer.sent.to_string() {
             return Err(content.differs_from(&upload.name));

@@ -1,5 +1,6 @@
 //! Watches changes of files.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -15,8 +16,11 @@ use crate::api::Page;
 
 /// A stream of changes, each exactly once and in order, even if the server changes. See
 /// [`Client::watch`].
+///
+/// It has a clone of the client, so its lifetime can be any, also `'static`.
 pub struct Watch<'a> {
-    client: &'a Client,
+    client: Client,
+    lifetime: PhantomData<&'a Client>,
     prefix: String,
     answer: Option<Answer>,
     /// There was a response before.
@@ -65,7 +69,7 @@ const MAX_EVENT: usize = 1 << 20;
 impl Client {
     /// Watches changes of files whose names begin with `prefix`: those after the log index `from`,
     /// or from now on.
-    pub async fn watch(&self, from: Option<u64>, prefix: &str) -> Result<Watch<'_>, Error> {
+    pub async fn watch<'a>(&self, from: Option<u64>, prefix: &str) -> Result<Watch<'a>, Error> {
         let last_index = match from {
             Some(from) => from,
             None => {
@@ -75,7 +79,8 @@ impl Client {
             }
         };
         Ok(Watch {
-            client: self,
+            client: self.clone(),
+            lifetime: PhantomData,
             prefix: prefix.to_owned(),
             answer: None,
             begun: false,
@@ -164,6 +169,7 @@ impl Watch<'_> {
                     // If it hangs, a caller that waits for short times would never get past it.
                     self.answer = None;
                     self.client.skip_server();
+                    sleep(PAUSE).await;
                 }
             }
         }

@@ -83,7 +83,7 @@ fn a_download_that_cannot_go_on_says_what_to_do() {
 #[test]
 fn an_endless_download_is_refused() {
     let header = "X-Jangada-Index: 1".to_owned();
-    let (endpoint, _) = answering(header, [("200 OK", usize::MAX, "x")]);
+    let (endpoint, _) = answering(header, [("200 OK", 1 << 63, "x")]);
     let ran = run_anywhere(&endpoint, &["get", "a"], b"");
     assert_eq!((ran.code, ran.error.contains("longer than a file")), (1, true), "{}", ran.error);
 }

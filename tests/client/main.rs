@@ -23,6 +23,7 @@ mod locks;
 mod manual;
 mod nginx;
 mod program;
+mod runtimes;
 mod shell;
 mod signals;
 mod support;

@@ -6,12 +6,11 @@
 //! there may be contents of earlier passes that the manifest does not list. The manifest has a
 //! format of its own.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::{env, thread};
 
 use jangada_actors::Consistency;
@@ -22,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, PASSES, Target};
 use crate::call::Client;
+use crate::concurrent::locked;
 use crate::content::Content;
 use crate::download::Download;
 use crate::error::Error;
@@ -30,7 +30,7 @@ use crate::error::Error;
 #[derive(Debug)]
 pub struct Archive {
     pub(super) manifest: Manifest,
-    file: Rc<File>,
+    file: Arc<File>,
     what: String,
     contents: Contents,
 }
@@ -42,7 +42,7 @@ type Contents = BTreeMap<[u8; blake3::OUT_LEN], (u64, u64)>;
 /// the downloads that are under way would run into their timeouts.
 struct Writer {
     entries: mpsc::Sender<Entry>,
-    written: RefCell<BTreeSet<String>>,
+    written: Mutex<BTreeSet<String>>,
 }
 
 /// The path of an entry, and its bytes, which have been written but not rewound.
@@ -80,8 +80,8 @@ impl Client {
         };
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
         let gather = async {
-            let writer = Writer { entries, written: RefCell::default() };
-            let gathered = self.gather(&writer, consistency, &progress).await?;
+            let writer = Writer { entries, written: Mutex::default() };
+            let gathered = self.gather(&writer, consistency, progress).await?;
             let mut manifest = SpooledTempFile::new(IN_MEMORY);
             gathered.write(&mut manifest).map_err(temporary)?;
             writer.send((MANIFEST.to_owned(), manifest)).await;
@@ -103,7 +103,7 @@ impl Writer {
 
 impl Target for Writer {
     fn has(&self, hash: &str) -> bool {
-        self.written.borrow().contains(hash)
+        locked(&self.written).contains(hash)
     }
 
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error> {
@@ -112,7 +112,7 @@ impl Target for Writer {
             content.write_all(&bytes).map_err(temporary)?;
         }
         let hash = download.hash().to_string();
-        if self.written.borrow_mut().insert(hash.clone()) {
+        if locked(&self.written).insert(hash.clone()) {
             self.send((format!("{CONTENTS}/{hash}"), content)).await;
         }
         Ok(())
@@ -181,7 +181,7 @@ impl Archive {
         let (manifest, mut contents) = found.map_err(failed)?;
         contents.values_mut().for_each(|(at, _)| *at += start);
         let manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
-        let archive = Self { manifest, file: Rc::new(file), what: what.to_owned(), contents };
+        let archive = Self { manifest, file: Arc::new(file), what: what.to_owned(), contents };
         for entry in &archive.backup().files {
             if archive.content(&entry.hash).is_none_or(|content| content.size() != entry.size) {
                 return Err(entry.damaged(what));
@@ -197,7 +197,7 @@ impl Archive {
 
     pub(super) fn content(&self, hash: &str) -> Option<Content> {
         let (at, size) = *self.contents.get(blake3::Hash::from_hex(hash).ok()?.as_bytes())?;
-        Some(Content::from_part(Rc::clone(&self.file), at, size, self.what.clone()))
+        Some(Content::from_part(Arc::clone(&self.file), at, size, self.what.clone()))
     }
 }
 

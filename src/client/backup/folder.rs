@@ -52,7 +52,7 @@ impl Client {
         let _ = fs::set_permissions(&contents, Permissions::from_mode(0o700));
         let _ = manifest.set_permissions(Permissions::from_mode(0o600));
         remove_damaged(&contents).await.map_err(local)?;
-        let gathered = self.gather(&Contents(&contents), consistency, &progress).await?;
+        let gathered = self.gather(&Contents(&contents), consistency, progress).await?;
         remove_others(&contents, &gathered.backup).map_err(local)?;
         sync_contents(&contents).await.map_err(local)?;
         let write = || {

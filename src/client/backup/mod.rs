@@ -17,9 +17,9 @@ mod folder;
 mod manifest;
 mod restore;
 
-use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use jangada_actors::Consistency;
 use jangada_files::Attributes;
@@ -31,7 +31,7 @@ pub use manifest::{Backup, BackupEntry};
 pub use restore::RestoreSummary;
 
 use super::call::{Client, Request};
-use super::concurrent::for_each;
+use super::concurrent::{for_each_index, locked};
 use super::download::{Download, ReadOptions};
 use super::error::Error;
 use super::watch::WatchEvent;
@@ -48,11 +48,11 @@ struct Version {
 }
 
 /// Where a backup puts the contents.
-trait Target {
+trait Target: Sync {
     fn has(&self, hash: &str) -> bool;
 
     /// Reads a download to its end, and keeps it under its hash.
-    async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error>;
+    fn keep(&self, download: &mut Download<'_>) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
 const MANIFEST: &str = "manifest.json";
@@ -68,7 +68,7 @@ impl Client {
         &self,
         target: &impl Target,
         consistency: Consistency,
-        progress: &impl Fn(usize, usize),
+        progress: impl Fn(usize, usize),
     ) -> Result<Manifest, Error> {
         // Stale reads of different servers need not be of the same state.
         let one = match consistency {
@@ -80,9 +80,10 @@ impl Client {
             Some(one) => one.unready_reason().await?,
             None => None,
         };
-        let mut passes = 1;
+        // With the mutex, a closure that is `Send` need not be `Sync`.
+        let (progress, mut passes) = (Mutex::new(progress), 1);
         loop {
-            match client.download_all(target, consistency, progress).await {
+            match client.download_all(target, consistency, &progress).await {
                 Err(error) if error.is_history_gone() && passes < PASSES => passes += 1,
                 Err(error) if error.is_history_gone() => {
                     return Err(Error::Unavailable(format!(
@@ -106,26 +107,27 @@ impl Client {
         &self,
         target: &impl Target,
         consistency: Consistency,
-        progress: &impl Fn(usize, usize),
+        progress: &Mutex<impl Fn(usize, usize)>,
     ) -> Result<Manifest, Error> {
         let (index, wanted) = self.files_at_one_index(consistency).await?;
         let mut wanted: Vec<_> = wanted.into_iter().collect();
         // What has changed lately is likely to change again.
         wanted.sort_by_key(|(_, version)| Reverse(version.index));
-        let (files, gone) = (RefCell::new(Vec::new()), Cell::new(None));
-        for_each(&wanted, async |(name, version): &(String, Version)| {
-            progress(files.borrow().len(), wanted.len());
+        let (files, gone) = (Mutex::new(Vec::new()), Mutex::new(None));
+        for_each_index(wanted.len(), async |number| {
+            let (name, version) = &wanted[number];
+            locked(progress)(locked(&files).len(), wanted.len());
             let then = ReadOptions { at: Some(index), consistency, ..ReadOptions::default() };
             match self.save(target, name, version, then).await {
-                Ok(saved) => files.borrow_mut().extend(saved),
-                Err(error) if error.is_history_gone() => gone.set(Some(error)),
+                Ok(saved) => locked(&files).extend(saved),
+                Err(error) if error.is_history_gone() => *locked(&gone) = Some(error),
                 Err(error) => return Err(error),
             }
             Ok(())
         })
         .await?;
-        gone.into_inner().map_or(Ok(()), Err)?;
-        Ok(Manifest::new(index, files.into_inner()))
+        locked(&gone).take().map_or(Ok(()), Err)?;
+        Ok(Manifest::new(index, std::mem::take(&mut *locked(&files))))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still

@@ -1,16 +1,17 @@
 //! Restores a backup.
 
-use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use jangada_actors::Consistency;
 use serde::Serialize;
 
 use super::{Archive, BackupEntry, CONTENTS, Manifest};
 use crate::call::Client;
-use crate::concurrent::for_each;
+use crate::concurrent::{for_each_index, locked};
 use crate::content::Content;
 use crate::error::{Error, Refusal};
 use crate::files::Precondition;
@@ -96,17 +97,19 @@ impl Client {
         missing.sort_by_key(|entry| Reverse(entry.size));
         let count = backup.files.len();
         let present = count - missing.len();
-        let done = Cell::new(present);
+        // With the mutex, a closure that is `Send` need not be `Sync`.
+        let (progress, done) = (Mutex::new(progress), AtomicUsize::new(present));
         let precondition = if replace { Precondition::Always } else { Precondition::Absent };
         // The largest alone: if it is too large for the servers, nothing has been stored yet.
         let (largest, smaller) = missing.split_at(missing.len().min(1));
         for entries in [largest, smaller] {
-            for_each(entries, async |entry: &&BackupEntry| {
-                progress(done.get(), count);
+            for_each_index(entries.len(), async |number| {
+                let entry = entries[number];
+                locked(&progress)(done.load(Ordering::Relaxed), count);
                 let attributes = manifest.attributes(&entry.name).cloned().unwrap_or_default();
                 let options = PutOptions { precondition, attributes, ..PutOptions::default() };
                 let restored = self.restore_file(entry, &open(entry)?, &options).await;
-                done.set(done.get() + 1);
+                done.fetch_add(1, Ordering::Relaxed);
                 restored
             })
             .await?;

@@ -1,17 +1,19 @@
 //! The API for operators: status, members, leadership, snapshots and health.
 
+use std::error::Error;
 use std::io;
 
 use actix_web::dev::Payload;
+use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use actix_web::{HttpRequest, HttpResponse};
-use awc::error::{ConnectError, SendRequestError};
-use awc::{ClientRequest, Connector};
 use bytes::Bytes;
+use jangada_client::HttpConnection;
 use jangada_client::api::NewLevel;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::admin::Leader;
 use super::body::Body;
@@ -189,65 +191,67 @@ impl Worker {
         leader: ServerId,
         address: &str,
     ) -> Result<HttpResponse, Problem> {
-        let unreachable = |error: &dyn std::fmt::Display| {
-            let detail = format!("the leader, {leader}, does not answer: {error}");
-            Problem::new(Code::Unavailable, detail)
-        };
-        let forwarded = self.request_to(leader, address, request).await;
-        let mut forwarded = forwarded
-            .map_err(|error| unreachable(&error))?
-            .insert_header((CONTENT_TYPE, "application/json"))
-            .insert_header((FORWARDED_BY, self.shared.config.server.0));
-        if let Some(token) = request.headers().get(AUTHORIZATION) {
-            forwarded = forwarded.insert_header((AUTHORIZATION, token.clone()));
-        }
-        let lost = |error: &dyn std::fmt::Display| {
+        let within = self.shared.config.limits.request_timeout;
+        let connected = timeout(within, self.connect_to(leader, address)).await;
+        let (connection, host) =
+            connected.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+                let detail = format!("the leader, {leader}, does not answer: {error}");
+                Problem::new(Code::Unavailable, detail)
+            })?;
+        let relayed = timeout(within, self.relay(request, body, connection, &host)).await;
+        relayed.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
             let detail = format!("the leader, {leader}, was lost before it answered: {error}");
             Problem::new(Code::OutcomeUnknown, detail)
-        };
-        let mut answer = match forwarded.send_body(body).await {
-            Ok(answer) => answer,
-            // With `Disconnected`, the leader may have received the request before it closed the
-            // connection.
-            Err(SendRequestError::Connect(error))
-                if !matches!(error, ConnectError::Disconnected) =>
-            {
-                return Err(unreachable(&error));
-            }
-            Err(error) => return Err(lost(&error)),
-        };
-        let body = answer.body().limit(MAX_SMALL_BODY).await.map_err(|error| lost(&error))?;
-        let mut response = HttpResponse::build(answer.status());
-        for name in [CONTENT_TYPE, RETRY_AFTER] {
-            if let Some(value) = answer.headers().get(&name) {
-                response.insert_header((name, value.clone()));
-            }
-        }
-        Ok(response.body(body))
+        })
     }
 
-    /// Makes a request to the same path of another server. Over HTTPS it uses the name in that
-    /// server's certificate, whatever its address is.
-    async fn request_to(
+    /// Connects to another server, and returns its name, too. Over HTTPS that is the name in its
+    /// certificate, whatever its address is.
+    async fn connect_to(
         &self,
         server: ServerId,
         address: &str,
-        request: &HttpRequest,
-    ) -> io::Result<ClientRequest> {
-        let config = &self.shared.config;
-        let timeout = config.limits.request_timeout;
-        let connector = Connector::new().timeout(timeout).handshake_timeout(timeout);
-        let client = awc::Client::builder().timeout(timeout).disable_redirects();
-        let Some(tls) = &config.tls else {
-            let location = self.location(request, address);
-            return Ok(client.connector(connector).finish().post(location));
+    ) -> io::Result<(HttpConnection, String)> {
+        let socket = TcpStream::connect(address).await?;
+        let Some(tls) = &self.shared.config.tls else {
+            return Ok((HttpConnection::plain(socket), address.to_owned()));
         };
-        // The host may have several addresses, and the server listen at only one of them.
-        let found = tokio::time::timeout(timeout, TcpStream::connect(address)).await??;
         let (name, config) = tls.client_of(server);
-        let client = client.connector(connector.rustls_0_23(config)).finish();
-        let location = self.location(request, &name);
-        Ok(client.post(location).address(found.peer_addr()?))
+        Ok((HttpConnection::secure(socket, &name, config).await?, name))
+    }
+
+    /// Sends the request to the same path of another server, and returns its response.
+    async fn relay(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        connection: HttpConnection,
+        host: &str,
+    ) -> Result<HttpResponse, Box<dyn Error>> {
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        let mut forwarded = http::Request::post(target)
+            .header(http::header::HOST, host)
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .header(http::header::CONTENT_LENGTH, body.len())
+            .header(FORWARDED_BY, self.shared.config.server.0);
+        if let Some(token) = request.headers().get(AUTHORIZATION) {
+            forwarded = forwarded.header(http::header::AUTHORIZATION, token.as_bytes());
+        }
+        let (head, mut answer) = connection.send(forwarded.body(body)?).await?.into_parts();
+        let mut body = Vec::new();
+        while let Some(bytes) = answer.next().await? {
+            body.extend_from_slice(&bytes);
+            if body.len() > MAX_SMALL_BODY {
+                return Err(format!("its answer has more than {MAX_SMALL_BODY} bytes").into());
+            }
+        }
+        let mut response = HttpResponse::build(StatusCode::from_u16(head.status.as_u16())?);
+        for name in [CONTENT_TYPE, RETRY_AFTER] {
+            if let Some(value) = head.headers.get(name.as_str()) {
+                response.insert_header((name, value.as_bytes()));
+            }
+        }
+        Ok(response.body(body))
     }
 }
 

@@ -1,0 +1,113 @@
+//! Keeps connections for further requests.
+//!
+//! The pool of hyper-util will not do: it has no limit, and leaves each connection to a task of the
+//! runtime that opened it, which goes on sending a request that has been given up.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http::{Request, Response};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::body::RequestBody;
+use super::concurrent::locked;
+use super::connection::{self, Connection, ResponseBody};
+use super::connector::{self, Connector};
+use super::endpoint::Endpoint;
+use super::error::FailureKind;
+
+/// Connections to any servers.
+pub(super) struct Pool {
+    connector: Connector,
+    /// One for each connection that may be in use.
+    permits: Arc<Semaphore>,
+    /// By the time of their last use.
+    idle: Mutex<VecDeque<Idle>>,
+}
+
+struct Idle {
+    endpoint: Endpoint,
+    connection: Connection,
+    since: Instant,
+}
+
+/// The right to use a connection.
+pub(super) struct Lease {
+    pool: Arc<Pool>,
+    endpoint: Endpoint,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// A connection that was idle for longer is not used: something in between may have forgotten it.
+const MAX_IDLE: Duration = Duration::from_secs(15);
+/// Nor is an older one: the name of its server may have another address by now.
+const MAX_AGE: Duration = Duration::from_secs(75);
+
+impl Pool {
+    /// A pool of which at most `limit` connections are in use at a time.
+    pub(super) fn new(connector: Connector, limit: usize) -> Arc<Self> {
+        let permits = Arc::new(Semaphore::new(limit));
+        Arc::new(Self { connector, permits, idle: Mutex::default() })
+    }
+
+    /// Sends a request, once, and waits for the head of the response.
+    ///
+    /// # Errors
+    /// Whether the server may have received it, and why there is no response.
+    pub(super) async fn send(
+        self: Arc<Self>,
+        endpoint: &Endpoint,
+        request: Request<RequestBody>,
+    ) -> Result<Response<ResponseBody>, (FailureKind, String)> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.expect("invariant: nobody closes the semaphore");
+        let connection = match self.reuse(endpoint) {
+            Some(connection) => connection,
+            None => (self.connector.connect(endpoint).await)
+                .map_err(|error| (FailureKind::Unreachable, connector::explain(&error)))?,
+        };
+        let mut response = connection.send(request).await.map_err(|error| classify(&error))?;
+        let lease = Lease { pool: self, endpoint: endpoint.clone(), _permit: permit };
+        response.body_mut().lease = Some(lease);
+        Ok(response)
+    }
+
+    /// The open connection to a server that was used last: it is the least likely to be closed just
+    /// now, which would leave the outcome of a request unknown.
+    fn reuse(&self, endpoint: &Endpoint) -> Option<Connection> {
+        loop {
+            let mut idle = locked(&self.idle);
+            let expired = idle.partition_point(|it| it.since.elapsed() > MAX_IDLE);
+            idle.drain(..expired);
+            let last = idle.iter().rposition(|it| it.endpoint == *endpoint)?;
+            let mut connection = idle.remove(last)?.connection;
+            drop(idle);
+            if connection.opened.elapsed() <= MAX_AGE && connection.resume().is_ok() {
+                return Some(connection);
+            }
+        }
+    }
+}
+
+impl Lease {
+    pub(super) fn give_back(self, connection: Connection) {
+        let mut idle = locked(&self.pool.idle);
+        idle.push_back(Idle { endpoint: self.endpoint, connection, since: Instant::now() });
+    }
+}
+
+/// Classifies a request that got no response, and says why in words.
+fn classify(error: &hyper::Error) -> (FailureKind, String) {
+    let cause = connection::cause(error);
+    if connection::is_closed(error) {
+        (FailureKind::MaybeApplied, "it closed the connection".to_owned())
+    } else if error.is_parse() && cause.contains("HTTP version") {
+        // An HTTPS server answers plain HTTP like this. It has not understood the request.
+        let reason = "it does not speak HTTP; should its address begin with `https://`?";
+        (FailureKind::Unreachable, reason.to_owned())
+    } else {
+        (FailureKind::MaybeApplied, cause)
+    }
+}
