@@ -21,8 +21,8 @@ use crate::value;
 const IMPORT_COMMIT_BYTES: usize = 16 << 20;
 /// How the name of a temporary directory begins. The rest is random, and stays out of traces.
 const TEMPORARY: &str = "jangada-machine-";
-/// What to do about a directory that is refused.
-const ADVICE: &str = "Remove that directory, and the server builds the state again from its log";
+/// What to do about a state that is damaged or refused.
+const ADVICE: &str = "If that directory is removed, the state is built again from the log";
 
 pub(super) struct Opener<D>(pub(super) Option<Observer<D>>);
 
@@ -92,11 +92,12 @@ impl<D: DiskMachine> Open<D> {
         cluster: Uuid,
         observer: Option<Observer<D>>,
     ) -> Result<Box<dyn OpenMachine>, String> {
-        let path = &directory.path().to_owned();
+        let (path, advised) = (&directory.path().to_owned(), |it| format!("{it}. {ADVICE}"));
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
-        let state = D::open(&directory.state()).map_err(failed::<D, _>("open its state", path))?;
+        let state = D::open(&directory.state()).map_err(failed::<D, _>("open its state", path));
+        let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
         let mut open = Box::new(Self {
             state,
             directory,
@@ -109,8 +110,8 @@ impl<D: DiskMachine> Open<D> {
         });
         if open.directory.is_complete() {
             let saved = open.state.checkpoint();
-            match saved.map_err(failed::<D, _>("read its checkpoint", path))? {
-                Some(saved) => open.resume(&saved)?,
+            match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
+                Some(saved) => open.resume(&saved).map_err(advised)?,
                 // Its files were lost, or some of them.
                 None => return open.clear(),
             }
@@ -120,13 +121,12 @@ impl<D: DiskMachine> Open<D> {
 
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
         let what = &format!("the state in {}", place(self.directory.path()));
-        let refused = |reason| format!("{reason}. {ADVICE}");
         let SavedCheckpoint { head, cluster, index, fingerprint } =
-            format::decode(what, checkpoint).map_err(refused)?;
-        self.adopt(what, head).map_err(refused)?;
+            format::decode(what, checkpoint)?;
+        self.adopt(what, head)?;
         if cluster != self.cluster {
             let own = self.cluster;
-            return Err(refused(format!("{what} belongs to the cluster {cluster}, not to {own}")));
+            return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
         }
         self.checkpoint = Checkpoint { index: Index(index), fingerprint };
         self.observe();

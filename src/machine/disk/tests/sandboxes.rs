@@ -160,6 +160,24 @@ fn machine_that_is_ahead_of_a_new_log_waits_for_it() {
 }
 
 #[test]
+fn machine_that_is_ahead_of_the_commit_index_answers_but_takes_no_snapshot() {
+    with_cluster(3, async |cluster| {
+        cluster.append(3, "line").await;
+        sleep(A_WHILE).await;
+        cluster.order(Order::Stop, Servers::All).await;
+        cluster.order(Order::Start, S1).await;
+        cluster.snapshot(S1).await;
+        let snapshot = async || cluster.sandbox.status().await.unwrap().servers[0].sizes.snapshot;
+        assert_eq!(snapshot().await.index, Index(0));
+        assert_eq!(work_of(&cluster.sandbox.proposer(S1).unwrap()).await, work(3, 0, 0));
+
+        cluster.order(Order::Start, Servers::All).await;
+        assert_eq!(cluster.work(S1).await, work(3, 0, 0));
+        assert!(snapshot().await.index >= Index(5));
+    });
+}
+
+#[test]
 fn salvaged_cluster_builds_its_machines_again() {
     with_cluster(3, async |cluster| {
         let (leader, follower) =
@@ -197,7 +215,7 @@ fn error_ends_the_server_and_is_no_reply() {
             }
             let reason = cluster.failure(S1).await;
             assert!(
-                reason.starts_with("`journal` cannot ") && reason.ends_with(" broke"),
+                reason.starts_with("`journal` cannot ") && reason.contains(" broke"),
                 "{reason}"
             );
             cluster.order(Order::Start, S1).await;

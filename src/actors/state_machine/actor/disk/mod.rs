@@ -190,7 +190,8 @@ impl StateMachineActor {
             if differs || is_new {
                 return self.fail_machine(format!(
                     "it has applied another log than that of this server, up to entry {}. Remove \
-                     its directory, and the server builds the state again from its log",
+                     the machine's own directory, `machine/` in that of a node, and the state is \
+                     built again from the log",
                     opened.index
                 ));
             }
