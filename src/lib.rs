@@ -297,8 +297,9 @@ pub mod script {
 /// [`jangada_lab::sim`] has the introduction.
 pub mod sim {
     pub use jangada_lab::sim::{
-        Batch, FailedWorld, Fault, Outcome, PassesWithoutBug, Profile, Report, Shrunk, Tally,
-        Violation, World, WorldOptions, run, run_scenario, shrink,
+        Batch, Counterexample, FailedWorld, Fault, Outcome, PassesWithoutBug, Profile, Random,
+        Report, Shrunk, Simulation, Tally, Violation, World, WorldOptions, run, run_scenario,
+        shrink,
     };
 }
 

@@ -11,8 +11,11 @@ pub mod diagram;
 pub mod explore;
 #[doc(hidden)]
 pub mod lesson;
+mod machine;
 mod model;
 pub mod replay;
 pub mod run;
 pub mod sim;
 pub mod why;
+
+pub use sim::{Random, Simulation};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jangada_actors::{SandboxOptions, StateMachine};
 
+use crate::hash::StateHash;
 use crate::machine::{AnyMachine, Observer};
-use crate::value::{from_json, to_json};
+use crate::value::{decode, from_json, to_json};
 
 /// Builds copies of one machine, and translates its values from and to JSON. Errors in JSON are
 /// those of `serde_json`, which end with the line and the column.
@@ -23,6 +24,7 @@ struct Parts {
     reply: Codec,
     query: Codec,
     answer: Codec,
+    answer_hash: fn(&[u8]) -> Option<StateHash>,
 }
 
 struct Codec {
@@ -56,6 +58,7 @@ impl Blueprint {
             reply: Codec::of::<M::Reply>(),
             query: Codec::of::<M::Query>(),
             answer: Codec::of::<M::Answer>(),
+            answer_hash: |answer| decode::<M::Answer>(answer).ok().map(|it| StateHash::of(&it)),
         }))
     }
 
@@ -105,6 +108,12 @@ impl Blueprint {
 
     pub fn answer_to_json(&self, answer: &[u8]) -> String {
         (self.0.answer.to_json)(answer)
+    }
+
+    /// Whether two encoded answers are equal, but for the order in their maps and sets.
+    pub fn same_answer(&self, one: &[u8], other: &[u8]) -> bool {
+        let hash = self.0.answer_hash;
+        one == other || hash(one).is_some_and(|it| Some(it) == hash(other))
     }
 }
 

@@ -65,7 +65,7 @@ impl<C: Cluster> Runner<C> {
             Expectation::RefusedOrder { because, order } => {
                 self.refused_order(because.as_deref().unwrap_or_default(), order).await
             }
-            Expectation::Linearizable => self.linearizable(),
+            Expectation::Linearizable => self.linearizable().await,
             Expectation::Progress { within } => {
                 Ok(self.progress(*within).await.map_err(|error| error.to_string()))
             }
@@ -196,9 +196,9 @@ impl<C: Cluster> Runner<C> {
         check_indexes(status, &meant, |it| it.applied_index, committed, "has applied")
     }
 
-    fn linearizable(&self) -> CheckResult {
+    async fn linearizable(&self) -> CheckResult {
         if let Some(machine) = &self.machine {
-            return Ok(machine.linearizable()?.map(|checked| self.screen.info(&checked)));
+            return Ok(machine.linearizable().await?.map(|checked| self.screen.info(&checked)));
         }
         let calls = self.calls.borrow();
         if let Some(false_read) = calls.false_read() {

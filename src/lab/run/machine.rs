@@ -14,6 +14,7 @@ use jangada_script::{FileCommand, Json, LineError, Part, Scenario, Schema, State
 
 use super::caller::Caller;
 use super::{Failure, Runner};
+use crate::machine::Witness;
 
 /// The most bytes of calls that are kept for `expect linearizable`.
 const MAX_HISTORY_BYTES: usize = 256 << 20;
@@ -66,15 +67,18 @@ pub(super) trait OwnMachine {
     fn progress(&self, within: Duration) -> Pending<'_, ()>;
 
     /// Checks the calls so far. Returns what was checked, or else what is wrong.
-    fn linearizable(&self) -> Result<Result<String, String>, Failure>;
+    fn linearizable(&self) -> Pending<'_, Result<String, String>>;
 
     fn history(&self) -> Vec<MachineCall>;
+
+    fn commands(&self) -> Vec<(Index, String)>;
 }
 
 /// The clients of a user's own state machine.
 struct MachineClients {
     blueprint: Blueprint,
     sandbox: Rc<Sandbox>,
+    witness: Rc<RefCell<Witness>>,
     /// The clients that make no call now, with their numbers: those that send no request twice, and
     /// those that do. Calls that overlap have different clients.
     idle: [RefCell<Vec<(u64, SessionClient)>>; 2],
@@ -93,6 +97,7 @@ impl Runner {
         self.machine = Some(Rc::new(MachineClients {
             blueprint,
             sandbox: self.cluster.clone(),
+            witness: Witness::of(self.cluster.events()),
             idle: Default::default(),
             created: Cell::new(0),
             ticks: Cell::new(0),
@@ -105,6 +110,11 @@ impl Runner {
     /// Returns the calls to a user's own state machine, in the order in which they began.
     pub(crate) fn machine_calls(&self) -> Vec<MachineCall> {
         self.machine.as_ref().map(|machine| machine.history()).unwrap_or_default()
+    }
+
+    /// Returns the committed commands of a user's own state machine, as JSON.
+    pub(crate) fn machine_commands(&self) -> Vec<(Index, String)> {
+        self.machine.as_ref().map(|machine| machine.commands()).unwrap_or_default()
     }
 }
 
@@ -228,22 +238,32 @@ impl OwnMachine for MachineClients {
         })
     }
 
-    fn linearizable(&self) -> Result<Result<String, String>, Failure> {
-        if !self.has_room(0) {
-            let limit = MAX_HISTORY_BYTES >> 20;
-            let message = format!("calls of more than {limit} MiB cannot be checked; make fewer");
-            return Err(Failure::Other(message));
-        }
-        check(&self.blueprint, &self.sandbox, &self.history.borrow())
+    fn linearizable(&self) -> Pending<'_, Result<String, String>> {
+        Box::pin(async move {
+            let states = self.sandbox.states().await?;
+            if !self.has_room(0) {
+                let limit = MAX_HISTORY_BYTES >> 20;
+                let message =
+                    format!("calls of more than {limit} MiB cannot be checked; make fewer");
+                return Err(Failure::Other(message));
+            }
+            let witness = self.witness.borrow();
+            match witness.flaw() {
+                Some(flaw) => Err(Failure::Other(format!("the calls cannot be checked: {flaw}"))),
+                None => Ok(witness.check(&self.blueprint, &self.history.borrow(), &states)),
+            }
+        })
     }
 
     fn history(&self) -> Vec<MachineCall> {
         self.history.borrow().clone()
     }
-}
 
-fn check(_: &Blueprint, _: &Sandbox, _: &[MachineCall]) -> Result<Result<String, String>, Failure> {
-    Err(Failure::Other("only the calls to the file store can be checked".to_owned()))
+    fn commands(&self) -> Vec<(Index, String)> {
+        let witness = self.witness.borrow();
+        let commands = witness.commands().into_iter();
+        commands.map(|(index, command)| (index, self.blueprint.command_to_json(command))).collect()
+    }
 }
 
 /// Returns an expected reply to this call as the machine itself would write it, so that neither the

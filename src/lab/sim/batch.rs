@@ -73,7 +73,13 @@ impl Report {
         }
     }
 
-    fn add(&mut self, seed: u64, options: WorldOptions, outcome: Outcome, calls: &CallCounts) {
+    fn add(
+        &mut self,
+        seed: u64,
+        outcome: Outcome,
+        calls: &CallCounts,
+        world: impl FnOnce() -> World,
+    ) {
         tally::add(&mut self.locks, &calls.locks);
         tally::add(&mut self.commands, &calls.commands);
         tally::add(&mut self.commands_done, &calls.commands_done);
@@ -87,7 +93,7 @@ impl Report {
         if let Some(violation) = outcome.violation {
             self.violations += 1;
             if self.failed.len() < Batch::MAX_FAILED {
-                self.failed.push(FailedWorld { world: World::expand(seed, options), violation });
+                self.failed.push(FailedWorld { world: world(), violation });
             }
         }
     }
@@ -126,13 +132,18 @@ impl Batch {
     /// # Errors
     /// If a runtime or a thread cannot be created.
     pub fn run(&self, progress: impl FnMut(&Report)) -> io::Result<Report> {
-        let duration = self.options.fault_duration.unwrap_or(World::FAULT_DURATION);
-        self.run_with(run_counting_calls, PATIENCE + 4 * duration, progress)
+        self.run_with(World::expand, run_counting_calls, self.patience(), progress)
+    }
+
+    /// Returns how long a world may take, in real time.
+    pub(super) fn patience(&self) -> Duration {
+        PATIENCE + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
     }
 
     pub(super) fn run_with(
         &self,
-        run: fn(&World) -> io::Result<(Outcome, CallCounts)>,
+        expand: impl Fn(u64, WorldOptions) -> World + Clone + Send + 'static,
+        run: impl Fn(&World) -> io::Result<(Outcome, CallCounts)> + Clone + Send + 'static,
         patience: Duration,
         mut progress: impl FnMut(&Report),
     ) -> io::Result<Report> {
@@ -143,13 +154,14 @@ impl Batch {
         let mut threads = Vec::new();
         for _ in 0..self.jobs {
             let (sender, next) = (sender.clone(), next.clone());
+            let (expand, run) = (expand.clone(), run.clone());
             let work = move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= end || sender.send((seed, None)).is_err() {
                         return;
                     }
-                    let outcome = run(&World::expand(seed, options));
+                    let outcome = run(&expand(seed, options));
                     if sender.send((seed, Some(outcome))).is_err() {
                         return;
                     }
@@ -165,7 +177,7 @@ impl Batch {
                 Ok((seed, Some(outcome))) => {
                     running.remove(&seed);
                     let (outcome, calls) = outcome?;
-                    report.add(seed, options, outcome, &calls);
+                    report.add(seed, outcome, &calls, || expand(seed, options));
                     if report.violations > 0 && !self.keep_going {
                         next.store(end, Ordering::Relaxed);
                     }
@@ -184,7 +196,7 @@ impl Batch {
         for seed in running {
             let tally = Tally { seeds: 1, ..Tally::default() };
             let outcome = Outcome { tally, violation: Some(Violation::endless(patience)) };
-            report.add(seed, options, outcome, &CallCounts::default());
+            report.add(seed, outcome, &CallCounts::default(), || expand(seed, options));
         }
         report.failed.sort_by_key(|failed| failed.world.seed);
         report.undecided.sort_unstable();

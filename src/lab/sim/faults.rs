@@ -9,7 +9,7 @@ use jangada_actors::{
 };
 use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
-use jangada_script::{Statement, Wait};
+use jangada_script::{Clients, Statement, Wait};
 use jangada_storage::DiskFault;
 
 use super::Fault;
@@ -20,6 +20,7 @@ use super::world::SimRng;
 pub(super) struct ScenarioBuilder {
     /// By time, and in the order in which they were added.
     timed: BTreeMap<(Duration, usize), (Statement, Option<Fault>)>,
+    added: usize,
 }
 
 /// Adds faults to a scenario.
@@ -42,15 +43,20 @@ pub(super) struct FaultInjector<'a> {
 
 impl ScenarioBuilder {
     pub(super) fn add(&mut self, at: Duration, statement: Statement) {
-        self.timed.insert((at, self.timed.len()), (statement, None));
+        self.insert(at, statement, None);
     }
 
     pub(super) fn add_fault(&mut self, at: Duration, fault: Fault, order: Order) {
-        self.timed.insert((at, self.timed.len()), (Statement::Try(order), Some(fault)));
+        self.insert(at, Statement::Try(order), Some(fault));
     }
 
     fn add_intervention(&mut self, at: Duration, fault: Fault, order: Intervention) {
-        self.timed.insert((at, self.timed.len()), (Statement::TryIntervene(order), Some(fault)));
+        self.insert(at, Statement::TryIntervene(order), Some(fault));
+    }
+
+    fn insert(&mut self, at: Duration, statement: Statement, fault: Option<Fault>) {
+        self.timed.insert((at, self.added), (statement, fault));
+        self.added += 1;
     }
 
     pub(super) fn order(&mut self, at: Duration, order: Order) {
@@ -71,6 +77,17 @@ impl ScenarioBuilder {
             let (at, line) = (rng.duration_around(time / 3), Box::new(Statement::Level(to)));
             self.add(at, Statement::TryFor { time: rng.millis(1, 50), line });
         }
+    }
+
+    /// Removes the lines that start clients, and returns them with their times.
+    pub(super) fn take_clients(&mut self) -> Vec<(Duration, Clients)> {
+        let mut taken = Vec::new();
+        self.timed.retain(|(at, _), (statement, _)| {
+            let Statement::Clients(clients) = statement else { return true };
+            taken.push((*at, *clients));
+            false
+        });
+        taken
     }
 
     /// Returns the time of the last statement so far.

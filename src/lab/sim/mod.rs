@@ -20,6 +20,7 @@
 //! | `shrink.rs` | searches for a short scenario that fails in the same way |
 //! | `batch.rs` | runs many seeds on several threads |
 //! | `tally.rs` | counts what happened |
+//! | `own_machine/` | all this for a state machine of your own: [`Simulation`] |
 
 mod all_commands;
 mod batch;
@@ -28,6 +29,7 @@ mod faults;
 mod liveness;
 mod locks;
 mod operator;
+mod own_machine;
 mod profile;
 mod run;
 mod shrink;
@@ -37,6 +39,7 @@ mod tests;
 mod world;
 
 pub use batch::{Batch, FailedWorld, Report};
+pub use own_machine::{Counterexample, Random, Simulation};
 pub use profile::{Fault, Profile};
 pub use run::{Outcome, Violation, run, run_scenario};
 pub use shrink::{PassesWithoutBug, Shrunk, shrink};

@@ -9,8 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_actors::{ClockKind, Event, EventKind, Sandbox, SandboxOptions};
+use jangada_machine::Blueprint;
 use jangada_raft::RoleKind;
-use jangada_script::{Scenario, Step};
+use jangada_script::{Expectation, Scenario, Statement, Step, Variables};
 use serde::Serialize;
 
 use super::tally::CallCounts;
@@ -63,14 +64,42 @@ fn run_counting(
     scenario: &Scenario,
     faults_by_step: BTreeMap<usize, Fault>,
 ) -> io::Result<(Outcome, CallCounts)> {
+    let setup = Setup { faults_by_step, machine: None, before_check: None };
+    run_and_inspect(scenario, setup, |runner, _| {
+        let (commands, commands_done) = runner.tally_commands();
+        CallCounts { locks: runner.tally_calls().locks, commands, commands_done }
+    })
+}
+
+/// How a scenario is run.
+pub(super) struct Setup {
+    pub(super) faults_by_step: BTreeMap<usize, Fault>,
+    /// A program's own state machine, in place of the file store.
+    pub(super) machine: Option<Blueprint>,
+    /// Is called before each `expect linearizable`.
+    pub(super) before_check: Option<Box<dyn Fn()>>,
+}
+
+/// Runs a scenario, and shows the runner and its failure to `inspect` at the end.
+pub(super) fn run_and_inspect<T>(
+    scenario: &Scenario,
+    Setup { faults_by_step, machine, before_check }: Setup,
+    inspect: impl FnOnce(&Runner, Option<&Failure>) -> T,
+) -> io::Result<(Outcome, T)> {
     jangada_actors::run(ClockKind::Virtual, async {
-        let options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
+        let mut options = SandboxOptions { record_commands: false, ..scenario.sandbox() };
+        if let Some(machine) = &machine {
+            options = machine.install(options);
+        }
         let sandbox = Sandbox::start(options).map_err(io::Error::other)?;
-        let watch = Rc::new(RunObserver { faults_by_step, ..RunObserver::default() });
+        let watch = Rc::new(RunObserver { faults_by_step, before_check, ..RunObserver::default() });
         let watching = watch.clone();
         sandbox.events().watch(move |event| watching.see(event));
         let clock = sandbox.clock();
         let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
+        if let Some(machine) = machine {
+            runner = runner.with_machine(machine);
+        }
         runner.keep_whole_history();
         let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
         let at = Duration::from_nanos(clock.now().as_nanos());
@@ -82,11 +111,11 @@ fn run_counting(
         tally.unchecked = u64::from(calls.unchecked);
         tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
         let seen = watch.violation.take();
-        let violation = seen.or(done.err().and_then(|failure| Violation::of(&failure, at)));
-        let (commands, commands_done) = runner.tally_commands();
+        let failure = done.as_ref().err();
+        let violation = seen.or(failure.and_then(|failure| Violation::of(failure, at)));
+        let inspected = inspect(&runner, failure);
         runner.end().await;
-        let counts = CallCounts { locks: calls.locks, commands, commands_done };
-        Ok((Outcome { tally, violation }, counts))
+        Ok((Outcome { tally, violation }, inspected))
     })?
 }
 
@@ -94,6 +123,7 @@ fn run_counting(
 #[derive(Default)]
 struct RunObserver {
     faults_by_step: BTreeMap<usize, Fault>,
+    before_check: Option<Box<dyn Fn()>>,
     tally: RefCell<Tally>,
     /// The fault that the current step begins.
     fault: Cell<Option<Fault>>,
@@ -130,6 +160,12 @@ impl RunObserver {
 
 impl Screen for RunObserver {
     fn step(&self, step: &Step) {
+        if let Some(before_check) = &self.before_check
+            && step.text.contains("linearizable")
+            && step.statement(&Variables::new()) == Ok(Statement::Expect(Expectation::Linearizable))
+        {
+            before_check();
+        }
         let fault = self.faults_by_step.get(&step.number).copied();
         match fault {
             // These are interventions, which are no events.
@@ -157,6 +193,11 @@ impl Violation {
     /// Whether the world never ended, so that running it again is of no use.
     pub(super) fn is_endless(&self) -> bool {
         self.property == TERMINATION
+    }
+
+    /// Whether something did not happen in time, which any cluster can be made to fail.
+    pub(super) fn is_about_time(&self) -> bool {
+        matches!(self.property.as_str(), "liveness" | "equal_files")
     }
 
     /// Returns the violation of a scenario that failed. An undecided check is not a violation.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, OneServer, Scenario, Setting, Statement, Variables, Wait};
+use jangada_script::{Clients, FileCall, OneServer, Scenario, Setting, Statement, Variables, Wait};
 
 use super::{Violation, World, WorldOptions, run_scenario};
 
@@ -31,6 +31,8 @@ pub struct Shrunk {
 struct Candidate {
     servers: u64,
     seed: u64,
+    /// The line that names its state machine, which comes first and stays.
+    machine: Option<Statement>,
     /// The other settings. A number of servers or a seed among them has no effect.
     settings: Vec<Setting>,
     statements: Vec<Statement>,
@@ -41,15 +43,20 @@ struct Candidate {
 /// Returns whether a scenario passes if the bug is absent.
 pub type PassesWithoutBug<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<bool>;
 
-struct Shrinker<'a> {
-    passes_without_bug: Option<PassesWithoutBug<'a>>,
+/// Runs a scenario, and returns its violation if that is the one in question.
+pub(super) type FailsAlike<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<Option<Violation>>;
+
+pub(super) struct Shrinker<'a> {
+    fails_alike: FailsAlike<'a>,
+    /// How many seeds a candidate is tried with, besides its own.
+    tries: u64,
     best: Candidate,
     violation: Violation,
     runs: u64,
     limit: u64,
 }
 
-/// How many seeds a candidate is tried with, besides its own.
+/// How many other seeds a candidate with faults is tried with.
 const TRIES: u64 = 4;
 /// How many smaller worlds of each duration are tried before lines are left out.
 const WORLDS: u64 = 24;
@@ -66,53 +73,43 @@ pub fn shrink(
     world: &World,
     violation: &Violation,
     limit: u64,
-    passes_without_bug: Option<PassesWithoutBug<'_>>,
+    mut passes_without_bug: Option<PassesWithoutBug<'_>>,
 ) -> io::Result<Shrunk> {
-    let in_time = matches!(violation.property.as_str(), "liveness" | "equal_files")
-        && passes_without_bug.is_none();
-    let mut shrinker = Shrinker {
-        passes_without_bug,
-        best: Candidate::of(world, in_time),
-        violation: violation.clone(),
-        runs: 0,
-        limit: if violation.is_endless() { 0 } else { limit },
+    let in_time = violation.is_about_time() && passes_without_bug.is_none();
+    let mut fails_alike = |scenario: &Scenario| {
+        let alike =
+            run_scenario(scenario)?.violation.filter(|it| it.property == violation.property);
+        let passes_without_bug = match (&alike, &mut passes_without_bug) {
+            (Some(_), Some(passes_without_bug)) => passes_without_bug(scenario)?,
+            _ => true,
+        };
+        Ok(alike.filter(|_| passes_without_bug))
     };
-    shrinker.try_smaller_worlds(world)?;
-    shrinker.end_with_the_violation()?;
-    loop {
-        let before = shrinker.size();
-        shrinker.leave_statements_out()?;
-        shrinker.take_fewer_servers()?;
-        shrinker.leave_settings_out()?;
-        shrinker.simplify()?;
-        if shrinker.size() >= before || shrinker.spent() {
-            break;
-        }
-    }
-    shrinker.replace_tries_with_orders()?;
-    let Shrinker { best, violation, runs, .. } = shrinker;
-    let counts = |statement: &&Statement| !matches!(statement, Statement::Wait(Wait::Time(_)));
-    let orders = best.statements.iter().filter(counts).count();
-    Ok(Shrunk { scenario: best.scenario(), violation, orders, runs })
+    let mut shrinker = Shrinker::of_world(world, violation, in_time, limit, &mut fails_alike);
+    shrinker.try_smaller_worlds(world, World::expand)?;
+    shrinker.shrink()
 }
 
 impl Candidate {
     /// A world's scenario has no variables, and every line of it parses.
-    fn of(World { scenario, closing, .. }: &World, in_time: bool) -> Self {
+    fn of(scenario: &Scenario, fixed: usize) -> Self {
         let variables = Variables::new();
         let statements = scenario.steps.iter().filter_map(|step| step.statement(&variables).ok());
+        let mut statements = statements.peekable();
         Self {
+            machine: statements.next_if(|first| matches!(first, Statement::Machine(_))),
             servers: scenario.servers.unwrap_or(Scenario::SERVERS),
             seed: scenario.seed.unwrap_or(Scenario::SEED),
             settings: scenario.settings(),
             statements: statements.collect(),
-            fixed: if in_time { *closing } else { 0 },
+            fixed,
         }
     }
 
     fn scenario(&self) -> Scenario {
         let latest = [Setting::Servers(self.servers), Setting::Seed(self.seed)];
-        Scenario::new(&[&self.settings[..], &latest].concat(), &self.statements)
+        let statements = [self.machine.as_slice(), &self.statements].concat();
+        Scenario::new(&[&self.settings[..], &latest].concat(), &statements)
     }
 
     /// Returns how many statements may be left out or changed.
@@ -134,7 +131,50 @@ impl Candidate {
     }
 }
 
-impl Shrinker<'_> {
+impl<'a> Shrinker<'a> {
+    /// Begins with a world. If `in_time`, its end stays as it is.
+    pub(super) fn of_world(
+        world: &World,
+        violation: &Violation,
+        in_time: bool,
+        limit: u64,
+        fails_alike: FailsAlike<'a>,
+    ) -> Self {
+        let best = Candidate::of(&world.scenario, if in_time { world.closing } else { 0 });
+        let limit = if violation.is_endless() { 0 } else { limit };
+        Self { fails_alike, tries: TRIES, best, violation: violation.clone(), runs: 0, limit }
+    }
+
+    /// Begins with a scenario in which one thing happens at a time, so that its seed does not
+    /// matter.
+    pub(super) fn of_sequence(
+        scenario: &Scenario,
+        violation: Violation,
+        limit: u64,
+        fails_alike: FailsAlike<'a>,
+    ) -> Self {
+        Self { fails_alike, tries: 0, best: Candidate::of(scenario, 0), violation, runs: 0, limit }
+    }
+
+    /// Makes the scenario as short as the remaining runs allow.
+    pub(super) fn shrink(mut self) -> io::Result<Shrunk> {
+        self.end_with_the_violation()?;
+        loop {
+            let before = self.size();
+            self.leave_statements_out()?;
+            self.take_fewer_servers()?;
+            self.leave_settings_out()?;
+            self.simplify()?;
+            if self.size() >= before || self.spent() {
+                break;
+            }
+        }
+        self.replace_tries_with_orders()?;
+        let Self { best, violation, runs, .. } = self;
+        let scenario = best.scenario();
+        Ok(Shrunk { orders: count_orders(&scenario), scenario, violation, runs })
+    }
+
     fn spent(&self) -> bool {
         self.runs >= self.limit
     }
@@ -144,22 +184,14 @@ impl Shrinker<'_> {
         (self.best.statements.len(), self.best.servers)
     }
 
-    /// Runs a scenario. Returns its violation if the property is the same, and the bug is the
-    /// reason.
     fn fails_alike(&mut self, scenario: &Scenario) -> io::Result<Option<Violation>> {
         self.runs += 1;
-        let violation = run_scenario(scenario)?.violation;
-        let alike = violation.filter(|violation| violation.property == self.violation.property);
-        let passes_without_bug = match (&alike, &mut self.passes_without_bug) {
-            (Some(_), Some(passes_without_bug)) => passes_without_bug(scenario)?,
-            _ => true,
-        };
-        Ok(alike.filter(|_| passes_without_bug))
+        (self.fails_alike)(scenario)
     }
 
     /// Makes the candidate the best one if it fails in the same way, with its own seed or another.
     fn accept(&mut self, candidate: &Candidate) -> io::Result<bool> {
-        for attempt in 0..=TRIES {
+        for attempt in 0..=self.tries {
             if self.spent() {
                 return Ok(false);
             }
@@ -178,7 +210,11 @@ impl Shrinker<'_> {
 
     /// Searches for a world that fails in a shorter time, because there is much less to leave out
     /// of it.
-    fn try_smaller_worlds(&mut self, world: &World) -> io::Result<()> {
+    pub(super) fn try_smaller_worlds(
+        &mut self,
+        world: &World,
+        expand: impl Fn(u64, WorldOptions) -> World,
+    ) -> io::Result<()> {
         for milliseconds in [500, 1000, 2000, 4000] {
             let fault_duration = Duration::from_millis(milliseconds);
             let options = WorldOptions {
@@ -190,10 +226,11 @@ impl Shrinker<'_> {
                 if self.runs >= self.limit / 2 {
                     return Ok(());
                 }
-                let world = World::expand(seed, options);
+                let world = expand(seed, options);
                 if let Some(violation) = self.fails_alike(&world.scenario)? {
-                    let in_time = self.best.fixed > 0;
-                    (self.best, self.violation) = (Candidate::of(&world, in_time), violation);
+                    let fixed = if self.best.fixed > 0 { world.closing } else { 0 };
+                    (self.best, self.violation) =
+                        (Candidate::of(&world.scenario, fixed), violation);
                     return Ok(());
                 }
             }
@@ -257,9 +294,11 @@ impl Shrinker<'_> {
             let statements = self.best.statements.iter();
             // Statements about servers that no longer exist are left out.
             let possible = |it: &&Statement| match it {
-                Statement::Clients(Clients { at: Some(OneServer::Number(at)), .. }) => {
-                    at.0 <= servers
-                }
+                Statement::Clients(Clients { at: Some(OneServer::Number(at)), .. })
+                | Statement::TryCall {
+                    call: FileCall { at: Some(OneServer::Number(at)), .. },
+                    ..
+                } => at.0 <= servers,
                 it => order_of(it).is_none_or(|it| names_up_to(it, servers)),
             };
             let statements = statements.filter(possible).cloned().collect();
@@ -314,6 +353,14 @@ impl Shrinker<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns how many statements there are, besides waits for a time and the name of the machine.
+pub(super) fn count_orders(scenario: &Scenario) -> usize {
+    let counts = |statement: &Statement| {
+        !matches!(statement, Statement::Wait(Wait::Time(_)) | Statement::Machine(_))
+    };
+    scenario.statements().iter().filter(|(_, statement)| counts(statement)).count()
 }
 
 fn wait_of(statement: &Statement) -> Duration {

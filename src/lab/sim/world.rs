@@ -13,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::faults::{FaultInjector, ScenarioBuilder, leases_hold};
 use super::liveness::LivenessCheck;
+use super::own_machine::Generators;
 use super::{Fault, Profile, all_commands, locks};
 
 /// The options of a world that are not drawn from its seed.
@@ -52,6 +53,15 @@ impl World {
 
     /// Expands a seed. The same seed and options always give the same world.
     pub fn expand(seed: u64, options: WorldOptions) -> Self {
+        Self::expand_for(None, seed, options)
+    }
+
+    /// Expands a seed for a program's own state machine, or for the file store.
+    pub(super) fn expand_for(
+        machine: Option<&Generators>,
+        seed: u64,
+        options: WorldOptions,
+    ) -> Self {
         let rng = &mut SimRng::new(seed);
         let drawn = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
         let servers = options.servers.unwrap_or(drawn);
@@ -65,11 +75,16 @@ impl World {
         let focused = rng.below(2) == 0;
         let among = options.profile.faults();
         let faults = if focused { few(&among, rng) } else { many(among, rng) };
-        let snapshots = snapshots(rng);
+        let mut snapshots = snapshots(rng);
 
         let mut script = ScenarioBuilder::default();
-        let has_locks = locks::add_contenders(seed, &mut script, fault_duration);
-        let uses_all = all_commands::add_clients(seed, &mut script, fault_duration, &faults);
+        if let Some(machine) = machine {
+            script.add(Duration::ZERO, machine.heading());
+        }
+        let has_locks =
+            machine.is_none() && locks::add_contenders(seed, &mut script, fault_duration);
+        let uses_all = machine.is_none()
+            && all_commands::add_clients(seed, &mut script, fault_duration, &faults);
         let begin = rng.millis(0, 2000);
         let reading = readings(&faults, clients, rng);
         // Fast failover turns leases off, which would hide faults that break them.
@@ -121,7 +136,16 @@ impl World {
             rng,
             statements: Vec::new(),
         };
-        let checks = check.generate();
+        let mut checks = check.generate();
+        if let Some(machine) = machine {
+            let mut adapter = machine.adapter(seed, servers);
+            if options.profile != Profile::Calm {
+                adapter.add_restarts(&mut script, fault_duration);
+            }
+            adapter.replace_clients(&mut script);
+            checks = adapter.adapt_checks(checks);
+            snapshots = Some(adapter.snapshots());
+        }
         let closing = checks.len();
         if rng.below(2) == 0 {
             // Otherwise everything would end in the moment in which it begins, and no crash would
@@ -225,6 +249,11 @@ impl SimRng {
     /// Returns other numbers, so that a world has the same faults with more clients as without.
     pub(super) fn for_extra_clients(seed: u64) -> Self {
         Self::of_stream(seed, u64::MAX - 1)
+    }
+
+    /// Returns the numbers from which a program draws its commands.
+    pub(super) fn for_generators(seed: u64) -> ChaCha8Rng {
+        Self::of_stream(seed, u64::MAX - 2).0
     }
 
     /// The sandbox uses the lower streams.

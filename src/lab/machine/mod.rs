@@ -1,0 +1,146 @@
+//! Checks that the calls to a program's own state machine are linearizable, with the machine itself
+//! as the specification.
+//!
+//! No order has to be searched for, because the log proposes one. It is a valid order if
+//!
+//! - a new copy of the machine, which never sees a snapshot, gives every reply and answer that the
+//!   clients got, and reaches the states that the servers have (`replay.rs`);
+//! - it applies each answered command once, each of unknown outcome at most once, and no other, and
+//!   no call goes back behind what an earlier one has seen (`order.rs`).
+//!
+//! This takes linear time, and the machine need not be `Clone`.
+
+mod order;
+mod replay;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_actors::Recorder;
+use jangada_machine::Blueprint;
+use jangada_machine::wire::{Item, Items, Message};
+use jangada_raft::{Index, Payload, ServerId};
+use jangada_script::pluralize;
+
+use crate::run::MachineCall;
+
+/// The most bytes of the log that are kept.
+const MAX_LOG_BYTES: usize = 256 << 20;
+/// A short log is replayed on many copies, because few items of a `HashMap` often come in the same
+/// order by chance: on as many as apply this many entries together, but at most on `MAX_COPIES`.
+const REPLAYED_ENTRIES: usize = 512;
+const MAX_COPIES: usize = 32;
+
+/// A running server, the last entry that it has applied, and the digest of its state.
+pub(crate) type ServerState = (ServerId, Index, [u8; 32]);
+
+/// The committed log of a sandbox from its first entry on, although the servers compact theirs.
+#[derive(Default)]
+pub(crate) struct Witness {
+    /// `None` for an entry that is not for the state machine.
+    entries: Vec<Option<Bytes>>,
+    bytes: usize,
+    /// Why these are not all the entries.
+    flaw: Option<String>,
+}
+
+impl Witness {
+    /// Returns a witness of a sandbox that has not committed anything yet.
+    pub(crate) fn of(recorder: &Recorder) -> Rc<RefCell<Self>> {
+        let witness = Rc::<RefCell<Self>>::default();
+        let watching = witness.clone();
+        recorder.watch_committed(move |first, entries| {
+            for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
+                let command = match &entry.payload {
+                    Payload::Command(command) => Some(command),
+                    Payload::NoOp | Payload::Configuration(_) => None,
+                };
+                watching.borrow_mut().see(index, command);
+            }
+        });
+        witness
+    }
+
+    fn see(&mut self, index: Index, command: Option<&Bytes>) {
+        if self.flaw.is_some() {
+            return;
+        }
+        self.flaw = match self.entries.get(index.previous().0 as usize) {
+            Some(known) if known.as_ref() == command => None,
+            Some(_) => {
+                Some(format!("two different entries {index} were applied, as after `salvage`"))
+            }
+            None if index != self.last().next() => {
+                Some(format!("entry {index} was applied, but not those before it"))
+            }
+            None => {
+                self.bytes += size_of::<Bytes>() + command.map_or(0, Bytes::len);
+                self.entries.push(command.cloned());
+                let too_long = || format!("the log has more than {} MiB", MAX_LOG_BYTES >> 20);
+                (self.bytes > MAX_LOG_BYTES).then(too_long)
+            }
+        };
+    }
+
+    fn last(&self) -> Index {
+        Index(self.entries.len() as u64)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (Index, Option<&Bytes>)> {
+        (1..).map(Index).zip(self.entries.iter().map(Option::as_ref))
+    }
+
+    /// Returns why nothing can be checked, if that is so.
+    pub(crate) fn flaw(&self) -> Option<&str> {
+        self.flaw.as_deref()
+    }
+
+    /// Returns the commands of the log, without those that were retried. No machine is needed for
+    /// this, so it works if one of them panics, too.
+    pub(crate) fn commands(&self) -> Vec<(Index, &[u8])> {
+        let (mut requests, mut found) = (BTreeSet::new(), Vec::new());
+        for (index, entry) in self.entries() {
+            if let Some(Message::Request { session, serial, commands }) =
+                entry.and_then(|entry| Message::parse(entry))
+                && requests.insert((session, serial))
+            {
+                found.extend(values(commands).flatten().map(|command| (index, command)));
+            }
+        }
+        found
+    }
+
+    /// Checks these calls, which are in the order in which they began, and the states of the
+    /// servers. Returns what was checked.
+    ///
+    /// # Errors
+    /// What is wrong, in the terms of the machine.
+    pub(crate) fn check(
+        &self,
+        machine: &Blueprint,
+        calls: &[MachineCall],
+        states: &[ServerState],
+    ) -> Result<String, String> {
+        let replay = || replay::replay(self, machine, calls, states);
+        let executions = replay()?;
+        order::check(machine, calls, &executions)?;
+        let copies = (REPLAYED_ENTRIES / self.entries.len().max(1)).min(MAX_COPIES);
+        (1..copies).try_for_each(|_| replay().map(drop))?;
+        Ok(format!(
+            "linearizable: a new `{}` that applies the {} of the log agrees with {} and {}",
+            machine.name(),
+            pluralize(executions.len(), "command"),
+            pluralize(calls.len(), "call"),
+            pluralize(states.len(), "server")
+        ))
+    }
+}
+
+/// Returns the encoded values; `None` for one that could not be read or written.
+fn values(items: Items<'_>) -> impl Iterator<Item = Option<&[u8]>> {
+    items.map(|item| if let Item::Value(value) = item { Some(value) } else { None })
+}

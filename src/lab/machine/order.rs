@@ -1,0 +1,137 @@
+//! Checks that the commands which the log executes are those of the clients, in an order that
+//! agrees with when they called.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use jangada_actors::Consistency;
+use jangada_machine::Blueprint;
+use jangada_raft::Index;
+
+use super::replay::Execution;
+use crate::run::{MachineCall, MachineOutcome};
+
+/// How many commands an answered call has seen, including its own.
+#[derive(Clone, Copy)]
+struct Sighting<'a> {
+    commands: usize,
+    call: &'a MachineCall,
+}
+
+/// A call, and the one that had seen most of those that ended before it began.
+type Timed<'a> = (&'a MachineCall, Option<Sighting<'a>>);
+
+/// The calls are in the order in which they began. Each answered command is known to be executed at
+/// the index of its answer.
+pub(super) fn check(
+    machine: &Blueprint,
+    calls: &[MachineCall],
+    executions: &[Execution<'_>],
+) -> Result<(), String> {
+    let calls = with_predecessors(calls, executions);
+    check_queries(machine, &calls, executions)?;
+    check_commands(machine, &calls, executions)
+}
+
+fn sighting<'a>(call: &'a MachineCall, executions: &[Execution<'_>]) -> Option<Sighting<'a>> {
+    let MachineOutcome::Answered { index, .. } = call.outcome else { return None };
+    Some(Sighting { commands: executions.partition_point(|it| it.index <= index), call })
+}
+
+fn with_predecessors<'a>(calls: &'a [MachineCall], executions: &[Execution<'_>]) -> Vec<Timed<'a>> {
+    let ended = calls.iter().filter_map(|call| Some((call.ended?, sighting(call, executions)?)));
+    let mut ended: Vec<_> = ended.collect();
+    ended.sort_by_key(|(at, _)| *at);
+    let (mut ended, mut most) = (ended.into_iter().peekable(), None::<Sighting<'_>>);
+    let timed = calls.iter().map(|call| {
+        while let Some((_, seen)) = ended.next_if(|(at, _)| *at < call.began) {
+            most = most.filter(|most| most.commands >= seen.commands).or(Some(seen));
+        }
+        (call, most)
+    });
+    timed.collect()
+}
+
+/// No query that promises it may miss a command that another call had seen before it began.
+fn check_queries(
+    machine: &Blueprint,
+    calls: &[Timed<'_>],
+    executions: &[Execution<'_>],
+) -> Result<(), String> {
+    for (call, before) in calls {
+        if call.read.is_some_and(|consistency| consistency != Consistency::Stale)
+            && let Some((seen, before)) = sighting(call, executions).zip(*before)
+            && seen.commands < before.commands
+        {
+            return Err(format!(
+                "{} is a stale read: it misses {}, although {} had been answered before it began",
+                describe(call),
+                describe_execution(machine, &executions[seen.commands]),
+                describe(before.call)
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Each execution needs a call of its own, which did not begin after another one had seen it.
+fn check_commands(
+    machine: &Blueprint,
+    calls: &[Timed<'_>],
+    executions: &[Execution<'_>],
+) -> Result<(), String> {
+    // Equal commands are interchangeable, so the earliest call is the best for each execution.
+    let mut unused = BTreeMap::<(&[u8], Option<Index>), VecDeque<Timed<'_>>>::new();
+    for timed @ (call, _) in calls.iter().filter(|(call, _)| call.read.is_none()) {
+        let index = match call.outcome {
+            MachineOutcome::Answered { index, .. } => Some(index),
+            MachineOutcome::Unknown => None,
+            MachineOutcome::NotApplied => continue,
+        };
+        unused.entry((&call.request, index)).or_default().push_back(*timed);
+    }
+    let mut requests = BTreeMap::new();
+    for (place, execution) in executions.iter().enumerate() {
+        let Execution { index, command, request, .. } = *execution;
+        let described = || describe_execution(machine, execution);
+        let first = *requests.entry(request).or_insert(index);
+        if first != index {
+            return Err(format!("{} is a retry of entry {first}, and applied again", described()));
+        }
+        let mut take = |index| unused.get_mut(&(command, index))?.pop_front();
+        match take(Some(index)).or_else(|| take(None)) {
+            Some((call, Some(before))) if place < before.commands => {
+                return Err(format!(
+                    "{} is applied at entry {index}, which {} had seen before it began",
+                    describe(call),
+                    describe(before.call)
+                ));
+            }
+            Some(_) => {}
+            None => return Err(format!("{} is applied, {}", described(), unasked(calls, command))),
+        }
+    }
+    let twin = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
+    twin.map_or(Ok(()), |(index, (call, _))| {
+        Err(format!("{} has got the reply of entry {index}, which is another's", describe(call)))
+    })
+}
+
+/// Says why no call is left for an execution of this command.
+fn unasked(calls: &[Timed<'_>], command: &[u8]) -> String {
+    let is_refused = |call: &&MachineCall| {
+        let is_equal = call.read.is_none() && call.request == command;
+        is_equal && matches!(call.outcome, MachineOutcome::NotApplied)
+    };
+    match calls.iter().map(|(call, _)| *call).find(is_refused) {
+        Some(call) => format!("although {} was told that it is not", describe(call)),
+        None => "more often than it was proposed".to_owned(),
+    }
+}
+
+fn describe(call: &MachineCall) -> String {
+    format!("`{}` (client {}, at {} s)", call.text, call.client, call.at)
+}
+
+fn describe_execution(machine: &Blueprint, execution: &Execution<'_>) -> String {
+    format!("entry {} ({})", execution.index, machine.command_to_json(execution.command))
+}

@@ -1,0 +1,151 @@
+//! Applies the log to a new copy of the machine, and compares that with what was seen of the
+//! cluster.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use jangada_actors::StateMachine;
+use jangada_invariants::panic_message;
+use jangada_machine::Blueprint;
+use jangada_machine::wire::{self, Items, Message, Outcome};
+use jangada_raft::{Index, ServerId};
+
+use super::{ServerState, Witness, values};
+use crate::run::{MachineCall, MachineOutcome};
+
+/// A command that reached the machine.
+pub(super) struct Execution<'a> {
+    pub(super) index: Index,
+    /// The session and the serial number of its request.
+    pub(super) request: (u64, u64),
+    pub(super) command: &'a [u8],
+    reply: Option<Vec<u8>>,
+}
+
+/// Something that depends on the state after one entry.
+enum Seen<'a> {
+    Reply(&'a MachineCall, &'a [u8]),
+    Answer(&'a MachineCall, &'a [u8]),
+    State(ServerId, [u8; 32]),
+}
+
+struct Reference<'a> {
+    blueprint: &'a Blueprint,
+    machine: Box<dyn StateMachine>,
+    /// The entry that it applies, or has applied last.
+    index: Index,
+    executions: Vec<Execution<'a>>,
+}
+
+/// Returns the commands that the log executes, or else the first difference.
+pub(super) fn replay<'a>(
+    witness: &'a Witness,
+    blueprint: &'a Blueprint,
+    calls: &[MachineCall],
+    states: &[ServerState],
+) -> Result<Vec<Execution<'a>>, String> {
+    let mut seen = by_index(calls, states);
+    let (machine, executions) = (blueprint.fresh(), Vec::new());
+    let mut reference = Reference { blueprint, machine, index: Index(0), executions };
+    let mut compare = |reference: &Reference<'_>| {
+        seen.remove(&reference.index).iter().flatten().try_for_each(|it| reference.compare(it))
+    };
+    let replayed = catch_unwind(AssertUnwindSafe(|| {
+        compare(&reference)?;
+        witness.entries().try_for_each(|(index, entry)| {
+            reference.apply(index, entry);
+            compare(&reference)
+        })
+    }));
+    replayed.unwrap_or_else(|panic| {
+        let (name, message) = (blueprint.name(), panic_message(&*panic).unwrap_or_default());
+        Err(format!("a new `{name}` panics at entry {}: {message}", reference.index))
+    })?;
+    match seen.first_key_value() {
+        Some((index, _)) => Err(format!("entry {index} was seen, but it is not committed")),
+        None => Ok(reference.executions),
+    }
+}
+
+fn by_index<'a>(
+    calls: &'a [MachineCall],
+    states: &[ServerState],
+) -> BTreeMap<Index, Vec<Seen<'a>>> {
+    let mut seen = BTreeMap::<_, Vec<_>>::new();
+    for call in calls {
+        if let MachineOutcome::Answered { index, reply } = &call.outcome {
+            seen.entry(*index).or_default().push(match call.read {
+                None => Seen::Reply(call, reply),
+                Some(_) => Seen::Answer(call, reply),
+            });
+        }
+    }
+    for (server, index, digest) in states {
+        seen.entry(*index).or_default().push(Seen::State(*server, *digest));
+    }
+    seen
+}
+
+impl<'a> Reference<'a> {
+    fn apply(&mut self, index: Index, entry: Option<&'a Bytes>) {
+        self.index = index;
+        let Some(entry) = entry else { return self.machine.skip(index) };
+        let outcome = self.machine.apply(index, entry);
+        if let Some(request) = self.machine.last_executed()
+            && let Some(Message::Request { commands, .. }) = Message::parse(entry)
+        {
+            for (command, reply) in values(commands).zip(results(&outcome)) {
+                let reply = reply.map(<[u8]>::to_vec);
+                let execution = |command| Execution { index, request, command, reply };
+                self.executions.extend(command.map(execution));
+            }
+        }
+    }
+
+    fn compare(&self, seen: &Seen<'_>) -> Result<(), String> {
+        let (blueprint, index) = (self.blueprint, self.index);
+        let copy = || format!("a new `{}` that applies the same commands", blueprint.name());
+        let differs = |call: &MachineCall,
+                       got,
+                       own: Option<&[u8]>,
+                       json: fn(&Blueprint, &[u8]) -> String| {
+            let own = own.map_or_else(|| "nothing".to_owned(), |own| json(blueprint, own));
+            let got = json(blueprint, got);
+            Err(format!("`{}` returns {got} at entry {index}, but {own} in {}", call.text, copy()))
+        };
+        match *seen {
+            Seen::Reply(call, got) => {
+                let mut here = self.executions.iter().rev().take_while(|it| it.index == index);
+                match here.find(|it| it.command == call.request).map(|it| it.reply.as_deref()) {
+                    None => Err(format!(
+                        "`{}` is answered as applied at entry {index}, but it is not",
+                        call.text
+                    )),
+                    Some(own) if own == Some(got) => Ok(()),
+                    Some(own) => differs(call, got, own, Blueprint::reply_to_json),
+                }
+            }
+            Seen::Answer(call, got) => {
+                let outcome =
+                    self.machine.query(&wire::query(blueprint.name(), Some(&call.request)));
+                match results(&outcome).next().flatten() {
+                    Some(own) if blueprint.same_answer(own, got) => Ok(()),
+                    own => differs(call, got, own, Blueprint::answer_to_json),
+                }
+            }
+            Seen::State(_, digest) if digest == self.machine.digest() => Ok(()),
+            Seen::State(server, _) => {
+                Err(format!("after entry {index}, {server} has another state than {}", copy()))
+            }
+        }
+    }
+}
+
+/// Returns the replies or the answer in what a machine has returned.
+fn results(outcome: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    values(match Outcome::parse(outcome) {
+        Some(Outcome::Done { results, .. }) => results,
+        _ => Items::default(),
+    })
+}

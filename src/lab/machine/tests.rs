@@ -1,0 +1,162 @@
+//! Histories that a correct cluster cannot produce, and their closest neighbours that it can.
+
+use jangada_actors::Consistency;
+use jangada_machine::{Machine, wire};
+use jangada_raft::Time;
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::run::MachineOutcome;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(u8);
+
+impl Machine for Sum {
+    const NAME: &str = "sum";
+    type Command = u8;
+    type Reply = u8;
+    type Query = ();
+    type Answer = u8;
+
+    fn apply(&mut self, amount: u8) -> u8 {
+        self.0 = self.0.checked_add(amount).expect("the sum is too large");
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u8 {
+        self.0
+    }
+}
+
+/// Entry 1 opens a session, and the others are its requests: serial numbers and amounts.
+fn log(requests: &[(u64, u8)]) -> Witness {
+    let mut witness = Witness::default();
+    witness.see(Index(1), Some(&wire::open("sum")));
+    for (serial, amount) in requests {
+        let entry = wire::request(1, *serial, [Item::Value(&[*amount])].into_iter());
+        witness.see(witness.last().next(), Some(&entry));
+    }
+    witness
+}
+
+fn answered(index: u64, reply: u8) -> MachineOutcome {
+    MachineOutcome::Answered { index: Index(index), reply: vec![reply].into() }
+}
+
+fn propose(amount: u8, [began, ended]: [u64; 2], outcome: MachineOutcome) -> MachineCall {
+    let (text, request) = (format!("propose {amount}"), vec![amount].into());
+    let (ended, at) = (Some(ended), Time::default());
+    MachineCall { client: began, text, request, read: None, began, ended, at, outcome }
+}
+
+fn query(consistency: Consistency, time: [u64; 2], outcome: MachineOutcome) -> MachineCall {
+    let (text, request) = ("query".to_owned(), Bytes::new());
+    MachineCall { text, request, read: Some(consistency), ..propose(0, time, outcome) }
+}
+
+fn check(requests: &[(u64, u8)], calls: &[MachineCall]) -> Result<String, String> {
+    log(requests).check(&Blueprint::of::<Sum>(), calls, &[])
+}
+
+#[track_caller]
+fn assert_wrong(checked: Result<String, String>, part: &str) {
+    let found = checked.unwrap_err();
+    assert!(found.contains(part), "{found}");
+}
+
+#[test]
+fn replies_and_answers_are_those_of_the_machine() {
+    let calls = |reply, answer| {
+        [
+            propose(5, [0, 1], answered(2, reply)),
+            query(Consistency::Stale, [2, 3], answered(2, answer)),
+        ]
+    };
+    check(&[(1, 5)], &calls(5, 5)).unwrap();
+    assert_wrong(
+        check(&[(1, 5)], &calls(6, 5)),
+        "`propose 5` returns 6 at entry 2, but 5 in a new",
+    );
+    assert_wrong(check(&[(1, 5)], &calls(5, 0)), "`query` returns 0 at entry 2, but 5 in a new");
+}
+
+#[test]
+fn servers_have_the_state_of_the_machine() {
+    let blueprint = Blueprint::of::<Sum>();
+    let (witness, calls) = (log(&[(1, 5)]), [propose(5, [0, 1], answered(2, 5))]);
+    let empty_at = |index| [(ServerId(3), Index(index), blueprint.fresh().digest())];
+    witness.check(&blueprint, &calls, &empty_at(0)).unwrap();
+    assert_wrong(witness.check(&blueprint, &calls, &empty_at(2)), "S3 has another state");
+}
+
+#[test]
+fn answered_command_is_applied_exactly_once() {
+    let calls = [propose(5, [0, 1], answered(2, 5))];
+    check(&[(1, 5), (1, 5)], &calls).unwrap();
+    assert_wrong(check(&[(1, 5), (2, 5)], &calls), "entry 3 (5) is applied, more often than");
+    assert_wrong(check(&[(1, 4)], &calls), "is answered as applied at entry 2, but it is not");
+    assert_wrong(check(&[], &calls), "entry 2 was seen, but it is not committed");
+    let twins = [propose(5, [0, 2], answered(2, 5)), propose(5, [1, 3], answered(2, 5))];
+    assert_wrong(check(&[(1, 5)], &twins), "the reply of entry 2, which is another's");
+}
+
+#[test]
+fn unknown_command_is_applied_at_most_once_and_a_refused_one_never() {
+    let unknown = [propose(5, [0, 1], MachineOutcome::Unknown)];
+    check(&[], &unknown).unwrap();
+    check(&[(1, 5)], &unknown).unwrap();
+    assert_wrong(check(&[(1, 5), (2, 5)], &unknown), "more often than it was proposed");
+    let refused = [propose(5, [0, 1], MachineOutcome::NotApplied)];
+    check(&[], &refused).unwrap();
+    assert_wrong(check(&[(1, 5)], &refused), "was told that it is not");
+}
+
+#[test]
+fn only_a_stale_query_may_miss_what_was_seen_before_it_began() {
+    let read = |consistency, began| {
+        let calls =
+            [propose(5, [0, 2], answered(2, 5)), query(consistency, [began, 4], answered(1, 0))];
+        check(&[(1, 5)], &calls)
+    };
+    read(Consistency::Linearizable, 1).unwrap();
+    read(Consistency::Stale, 3).unwrap();
+    assert_wrong(read(Consistency::Linearizable, 3), "is a stale read: it misses entry 2 (5)");
+    assert_wrong(read(Consistency::Lease, 3), "is a stale read");
+    let goes_back = [
+        propose(5, [0, 1], MachineOutcome::Unknown),
+        query(Consistency::Linearizable, [2, 3], answered(2, 5)),
+        query(Consistency::Linearizable, [4, 5], answered(1, 0)),
+    ];
+    assert_wrong(check(&[(1, 5)], &goes_back), "is a stale read");
+}
+
+#[test]
+fn command_is_not_applied_before_it_began() {
+    for outcome in [answered(2, 7), MachineOutcome::Unknown] {
+        let overtakes = |began| {
+            let calls =
+                [propose(5, [0, 2], answered(3, 12)), propose(7, [began, 4], outcome.clone())];
+            check(&[(1, 7), (2, 5)], &calls)
+        };
+        overtakes(1).unwrap();
+        assert_wrong(overtakes(3), "had seen before it began");
+    }
+}
+
+#[test]
+fn panic_of_the_machine_is_reported() {
+    assert_wrong(check(&[(1, 200), (2, 200)], &[]), "panics at entry 3: the sum is too large");
+}
+
+#[test]
+fn log_that_is_split_or_has_a_gap_is_no_witness() {
+    let mut witness = log(&[(1, 5), (1, 5), (2, 6)]);
+    assert_eq!(witness.commands(), [(Index(2), &[5][..]), (Index(4), &[6][..])]);
+    witness.see(Index(1), Some(&wire::open("sum")));
+    assert_eq!(witness.flaw(), None);
+    witness.see(Index(2), None);
+    assert!(witness.flaw().unwrap().starts_with("two different entries 2"));
+    let mut witness = log(&[]);
+    witness.see(Index(3), None);
+    assert!(witness.flaw().unwrap().contains("not those before it"));
+}

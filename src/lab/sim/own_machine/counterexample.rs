@@ -1,0 +1,229 @@
+//! The report of a simulation that has failed.
+
+use std::env;
+use std::fmt::{self, Formatter};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use jangada_actors::Order;
+use jangada_files::escape_control;
+use jangada_script::{Scenario, Statement, pluralize};
+
+use super::SCENARIO_VARIABLE;
+use super::run::{INVARIANT, IS_BROKEN, PANIC};
+use crate::sim::Violation;
+use crate::sim::shrink::count_orders;
+
+/// The most lines of a scenario that are shown.
+const SHOWN_LINES: usize = 60;
+
+const NOT_DETERMINISTIC: &str = "The same commands give different results, without any fault. \
+    Does the machine iterate over a HashMap or a HashSet, reply with one, read a clock, or draw a \
+    random number? Use a BTreeMap, and put times and random numbers into the command.";
+const INCOMPLETE_SNAPSHOT: &str = "It takes a restart from a snapshot to show this. Is part of \
+    the state missing from the snapshot: a field with #[serde(skip)], a static, or something that \
+    `snapshot` or `restore` leaves out?";
+const PANICS: &str = "A command that panics stops every server, and again after each restart; a \
+    query stops one after the other. Check the input, and return an error instead.";
+const ENDLESS: &str = "Does the machine loop forever, or wait for something?";
+const NEEDS_FAULTS: &str = "The same calls do not show this on a single server. Unless the machine \
+    depends on something that seldom changes, this is a bug in jangada: please report it with the \
+    scenario.";
+
+/// A scenario in which a [`Simulation`](super::Simulation) fails. Both `Display` and `Debug` write
+/// the whole report.
+pub struct Counterexample(Box<Report>);
+
+struct Report {
+    machine: &'static str,
+    scenario: Scenario,
+    violation: Violation,
+    /// The seed of the world that the scenario was shrunk from, and the orders of that.
+    world: Option<(u64, usize)>,
+    file: io::Result<PathBuf>,
+    /// The test that runs the simulation.
+    test: Option<String>,
+}
+
+/// Where a scenario comes from.
+pub(super) enum Origin<'a> {
+    World { seed: u64, scenario: &'a Scenario },
+    File(&'a Path),
+}
+
+impl Counterexample {
+    /// Writes the scenario to a file, unless it comes from one.
+    pub(super) fn new(
+        machine: &'static str,
+        scenario: Scenario,
+        violation: Violation,
+        origin: &Origin<'_>,
+        test: Option<&str>,
+    ) -> Self {
+        let (world, file) = match *origin {
+            Origin::World { seed, scenario: whole } => {
+                let text = format!("# {}\n{scenario}", headline(machine, &violation));
+                (Some((seed, count_orders(whole))), save(machine, &text))
+            }
+            Origin::File(path) => (None, std::path::absolute(path)),
+        };
+        let test = test.map(str::to_owned);
+        Self(Box::new(Report { machine, scenario, violation, world, file, test }))
+    }
+
+    /// Returns the seed that failed; `None` if a saved scenario did.
+    pub fn seed(&self) -> Option<u64> {
+        self.0.world.map(|(seed, _)| seed)
+    }
+
+    /// Returns what is violated.
+    pub fn violation(&self) -> &Violation {
+        &self.0.violation
+    }
+
+    /// Returns the shortest scenario that was found to fail. It needs no generator.
+    pub fn scenario(&self) -> &Scenario {
+        &self.0.scenario
+    }
+
+    /// Returns how many statements the scenario has, besides settings and waits.
+    pub fn orders(&self) -> usize {
+        count_orders(&self.0.scenario)
+    }
+
+    /// Returns the file that has the scenario, unless none could be written.
+    pub fn file(&self) -> Option<&Path> {
+        self.0.file.as_deref().ok()
+    }
+
+    /// Returns the likely cause. What has survived shrinking is needed, so the scenario tells.
+    fn hint(&self) -> Option<&'static str> {
+        let Report { scenario, violation, .. } = &*self.0;
+        let (mut restores, mut has_faults) = (scenario.snapshots.is_some(), false);
+        for (_, statement) in scenario.statements() {
+            match statement {
+                Statement::Order(order) | Statement::Try(order) => match order {
+                    Order::Snapshot(_) => restores = true,
+                    Order::Crash(_) | Order::Recover(_) => {}
+                    _ => has_faults = true,
+                },
+                Statement::Intervene(_) | Statement::TryIntervene(_) => has_faults = true,
+                _ => {}
+            }
+        }
+        let is_alone = scenario.servers == Some(1) && !has_faults;
+        let (panics, breaks) =
+            (violation.property.starts_with(PANIC), violation.property.starts_with(INVARIANT));
+        match violation {
+            _ if violation.is_endless() => Some(ENDLESS),
+            _ if !is_alone || !(panics || breaks || violation.is_difference()) => {
+                self.seed().map(|_| NEEDS_FAULTS)
+            }
+            _ if restores => Some(INCOMPLETE_SNAPSHOT),
+            _ if breaks => None,
+            _ if panics => Some(PANICS),
+            _ => Some(NOT_DETERMINISTIC),
+        }
+    }
+
+    /// Writes how the scenario is run again.
+    fn write_replay(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let file = match &self.0.file {
+            Ok(file) => file.to_string_lossy(),
+            Err(error) => return write!(f, "The scenario could not be saved: {error}"),
+        };
+        let variable = match cfg!(windows) {
+            true => format!("$env:{SCENARIO_VARIABLE}='{}';", file.replace('\'', "''")),
+            false => format!("{SCENARIO_VARIABLE}={}", shell_word(&file)),
+        };
+        let Some(test) = &self.0.test else {
+            return write!(f, "To replay it, run this program again with:\n\n    {variable}");
+        };
+        let package = env::var("CARGO_PKG_NAME").map(|name| format!(" -p {}", shell_word(&name)));
+        let (package, test) = (package.unwrap_or_default(), shell_word(test));
+        let target = target_option().unwrap_or_default();
+        write!(f, "To replay it:\n\n    {variable} cargo test{package}{target} -- --exact {test}")
+    }
+}
+
+impl fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Report { machine, scenario, violation, world, .. } = &*self.0;
+        writeln!(f, "{}", headline(machine, violation))?;
+        if !violation.property.starts_with(INVARIANT) {
+            write_indented(f, violation.text.lines())?;
+        }
+        let orders = pluralize(self.orders(), "order");
+        match world {
+            Some((seed, all)) => {
+                writeln!(f, "\nSeed {seed} has {all} orders; shrunk to {orders}:")?
+            }
+            None => writeln!(f, "\nThe scenario has {orders}:")?,
+        }
+        let text = scenario.to_string();
+        let more = text.lines().count().saturating_sub(SHOWN_LINES);
+        let more = (more > 0).then(|| format!("# and {}", pluralize(more, "more line")));
+        write_indented(f, text.lines().take(SHOWN_LINES).chain(more.as_deref()))?;
+        if let Some(hint) = self.hint() {
+            writeln!(f, "\n{hint}")?;
+        }
+        writeln!(f)?;
+        self.write_replay(f)
+    }
+}
+
+impl fmt::Debug for Counterexample {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for Counterexample {}
+
+/// Says in one line what is wrong.
+fn headline(machine: &str, violation: &Violation) -> String {
+    let property = escape_control(&violation.property);
+    match property.strip_prefix(PANIC) {
+        Some(location) => format!("`{machine}` panics at {location}"),
+        None if property.starts_with(INVARIANT) => format!("`{machine}`: {property}{IS_BROKEN}"),
+        None if violation.is_difference() => format!("`{machine}` gives inconsistent results"),
+        None => format!("a cluster of `{machine}` violates {property}"),
+    }
+}
+
+fn write_indented<'a>(f: &mut Formatter<'_>, lines: impl Iterator<Item = &'a str>) -> fmt::Result {
+    writeln!(f)?;
+    lines.into_iter().try_for_each(|line| writeln!(f, "    {}", escape_control(line)))
+}
+
+/// Writes a new file in cargo's target directory if this program is there, and otherwise in the
+/// temporary one.
+fn save(machine: &str, text: &str) -> io::Result<PathBuf> {
+    let program = env::current_exe().unwrap_or_default();
+    let target = program.ancestors().find(|folder| folder.join("CACHEDIR.TAG").is_file());
+    let folder = target.map(|target| target.join("jangada"));
+    let folder = folder.filter(|folder| std::fs::create_dir_all(folder).is_ok());
+    let prefix = machine.replace(|c: char| !c.is_ascii_alphanumeric(), "_") + "-";
+    let mut builder = tempfile::Builder::new();
+    builder.prefix(&prefix).suffix(".jangada");
+    let mut file = builder.tempfile_in(folder.unwrap_or_else(env::temp_dir))?;
+    file.write_all(text.as_bytes())?;
+    Ok(file.keep()?.1)
+}
+
+/// Returns the option without which `cargo test` does not run this program: that of an example,
+/// which is `examples/NAME-HASH`.
+fn target_option() -> Option<String> {
+    let program = env::current_exe().ok()?;
+    let (name, _) = program.file_stem()?.to_str()?.rsplit_once('-')?;
+    // The name of the file has `_` for `-`, which only a pattern can stand for.
+    let pattern = shell_word(&name.replace('_', "?"));
+    program.parent()?.ends_with("examples").then(|| format!(" --example {pattern}"))
+}
+
+fn shell_word(text: &str) -> String {
+    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
