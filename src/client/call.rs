@@ -16,7 +16,7 @@ use jangada_files::LockToken;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use super::answer::Answer;
@@ -361,13 +361,19 @@ impl Client {
             true => deadline.max(began + self.silence()),
             false => deadline,
         };
+        // What gets its turn at the last moment would be cut off, with an unknown outcome.
+        let patience = deadline.saturating_duration_since(began).min(self.silence()) / 2;
+        let lease =
+            timeout_at(began + patience, self.pool.lease(endpoint)).await.map_err(|_| {
+                let reason = "all connections of this client are in use".to_owned();
+                AttemptError::new(FailureKind::NotApplied, Error::Unavailable(reason))
+            })?;
         let message = self.message(endpoint, request, state, deadline).map_err(|error| {
             let error = Error::InvalidRequest(format!("the request cannot be sent: {error}"));
             AttemptError::new(FailureKind::Permanent, error)
         })?;
         // The futures of all calls would otherwise contain this one, which is large and deep.
-        let sending: Pin<Box<dyn Future<Output = _> + Send + '_>> =
-            Box::pin(Arc::clone(&self.pool).send(endpoint, message));
+        let sending: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(lease.send(message));
         let (kind, reason) = tokio::select! {
             biased;
             response = sending => match response {
@@ -562,5 +568,18 @@ mod tests {
     fn debug_leaves_the_token_out() {
         let options = Options { token: Some("secret".to_owned()), ..Options::default() };
         assert!(!format!("{options:?}").contains("secret"));
+    }
+
+    /// Many tasks may share a client, and each of their watches keeps a connection.
+    #[tokio::test(start_paused = true)]
+    async fn a_change_that_gets_no_connection_has_not_been_made() {
+        let endpoints = vec!["127.0.0.1:1".parse().unwrap()];
+        let client = Client::new(Options { endpoints, ..Options::default() }).unwrap();
+        let mut leases = Vec::new();
+        for _ in 0..CONNECTIONS {
+            leases.push(client.pool.lease(&client.endpoints[0]).await);
+        }
+        let error = client.transfer(None).await.unwrap_err();
+        assert!(matches!(&error, Error::Unavailable(why) if why.contains("in use")), "{error:?}");
     }
 }

@@ -52,26 +52,11 @@ impl Pool {
         Arc::new(Self { connector, permits, idle: Mutex::default() })
     }
 
-    /// Sends a request, once, and waits for the head of the response.
-    ///
-    /// # Errors
-    /// Whether the server may have received it, and why there is no response.
-    pub(super) async fn send(
-        self: Arc<Self>,
-        endpoint: &Endpoint,
-        request: Request<RequestBody>,
-    ) -> Result<Response<ResponseBody>, (FailureKind, String)> {
+    /// Waits until a connection to this server may be used.
+    pub(super) async fn lease(self: &Arc<Self>, endpoint: &Endpoint) -> Lease {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.expect("invariant: nobody closes the semaphore");
-        let connection = match self.reuse(endpoint) {
-            Some(connection) => connection,
-            None => (self.connector.connect(endpoint).await)
-                .map_err(|error| (FailureKind::Unreachable, connector::explain(&error)))?,
-        };
-        let mut response = connection.send(request).await.map_err(|error| classify(&error))?;
-        let lease = Lease { pool: self, endpoint: endpoint.clone(), _permit: permit };
-        response.body_mut().lease = Some(lease);
-        Ok(response)
+        Lease { pool: Arc::clone(self), endpoint: endpoint.clone(), _permit: permit }
     }
 
     /// The open connection to a server that was used last: it is the least likely to be closed just
@@ -92,6 +77,24 @@ impl Pool {
 }
 
 impl Lease {
+    /// Sends a request, once, and waits for the head of the response.
+    ///
+    /// # Errors
+    /// Whether the server may have received it, and why there is no response.
+    pub(super) async fn send(
+        self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<ResponseBody>, (FailureKind, String)> {
+        let unreachable = |error| (FailureKind::Unreachable, connector::explain(&error));
+        let connection = match self.pool.reuse(&self.endpoint) {
+            Some(connection) => connection,
+            None => self.pool.connector.connect(&self.endpoint).await.map_err(unreachable)?,
+        };
+        let mut response = connection.send(request).await.map_err(|error| classify(&error))?;
+        response.body_mut().lease = Some(self);
+        Ok(response)
+    }
+
     pub(super) fn give_back(self, connection: Connection) {
         let mut idle = locked(&self.pool.idle);
         idle.push_back(Idle { endpoint: self.endpoint, connection, since: Instant::now() });

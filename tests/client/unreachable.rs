@@ -1,11 +1,15 @@
 //! The commands when servers are down, hang, or are not of this cluster, or not servers at all.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use jangada::client::{Client, Options};
 use jangada::raft::ServerId;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, Stream};
 
 use crate::fake_servers::{gone, message, mute, nobody, refuse, refusing, server, website};
 use crate::process::{Cluster, PATIENCE, until};
@@ -267,6 +271,29 @@ fn plain_http_to_an_https_port_applies_nothing() {
     });
     let output = run_anywhere(&endpoint, &["rm", "a", "--timeout", "3s"], b"");
     assert_eq!((output.code, output.error.contains("`https://`")), (4, true), "{}", output.error);
+}
+
+/// The text of rustls for it refers to its manual.
+#[test]
+fn a_closed_connection_has_the_same_message_over_tls() {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let trusted = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trusted, own.cert.pem()).unwrap();
+    let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = config.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+    let (listener, secure) = listen();
+    thread::spawn(move || {
+        let mut tls = ServerConnection::new(Arc::new(config)).unwrap();
+        Stream::new(&mut tls, &mut listener.accept().unwrap().0).read(&mut [0; 4096]).unwrap()
+    });
+    let transfer = ["transfer", "--cacert", trusted.path().to_str().unwrap()];
+    for endpoint in [server(|_, _| {}), secure.replace("http", "https")] {
+        let output = run_anywhere(&endpoint, &transfer, b"");
+        let why = output.error.contains("it closed the connection");
+        assert_eq!((output.code, why), (6, true), "{}", output.error);
+    }
 }
 
 /// The login page of a network does.
