@@ -36,8 +36,8 @@ enum CertCommand {
         /// The folder for ca.pem and ca.key
         #[arg(value_parser = directory())]
         dir: PathBuf,
-        /// The uuid of the cluster [default: a new one]
-        #[arg(long, value_name = "UUID")]
+        /// The uuid of the cluster, or the name that a program gives it [default: a new uuid]
+        #[arg(long, value_name = "UUID", value_parser = jangada::daemon::config::cluster_uuid)]
         cluster: Option<Uuid>,
     },
     /// Create the certificate of a server.

@@ -7,7 +7,9 @@ use jangada_actors::{
 };
 use jangada_client::api::{ChangeMembers, ClusterLevel, Member, Membership, Progress, Status};
 use jangada_net::Peers;
-use jangada_raft::{Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, ServerId};
+use jangada_raft::{
+    Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
+};
 use jangada_script::{Statement, Variables, parse};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
@@ -17,6 +19,7 @@ use uuid::Uuid;
 use super::health::HealthMonitor;
 use super::jobs::{Job, run_job};
 use super::metrics::encode;
+use super::relay::{self, Declined, Relay};
 use super::{level, why};
 use crate::http::{self, Admin, AdminFuture, Code, Leader, Problem};
 
@@ -24,6 +27,10 @@ use crate::http::{self, Admin, AdminFuture, Code, Leader, Problem};
 pub(super) struct AdminService {
     pub(super) cluster: Uuid,
     pub(super) handle: ReplicaHandle,
+    /// The name of the state machine, unless it is the file store.
+    pub(super) machine: Option<MachineName>,
+    /// Takes the orders for such a machine to the leader.
+    pub(super) relay: Option<Relay>,
     pub(super) links: Links,
     pub(super) health: HealthMonitor,
     pub(super) registry: Registry,
@@ -137,21 +144,29 @@ impl Admin for AdminService {
     fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()> {
         Box::pin(async move {
             let request = change_request(change)?;
-            self.handle.change(request).await.map_err(|error| self.refusal(&error))
+            match &self.relay {
+                Some(relay) => relayed(relay, relay::Order::Change(request, None)).await,
+                None => self.handle.change(request).await.map_err(|error| self.refusal(&error)),
+            }
         })
     }
 
     fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()> {
         Box::pin(async move {
             let to = to.map(number).transpose()?;
-            self.handle.hand_over(to).await.map_err(|error| self.refusal(&error))
+            match &self.relay {
+                Some(relay) => relayed(relay, relay::Order::HandOver(to)).await,
+                None => self.handle.hand_over(to).await.map_err(|error| self.refusal(&error)),
+            }
         })
     }
 
     fn level(&self) -> AdminFuture<'_, ClusterLevel> {
         Box::pin(async {
             let seen = self.handle.observe().await.ok_or_else(unanswered)?;
-            Ok(level::report(&seen, &self.links.peers))
+            let mut level = level::report(&seen, &self.links.peers);
+            level.machine = self.machine.map(|name| name.to_string());
+            Ok(level)
         })
     }
 
@@ -261,6 +276,17 @@ impl Admin for AdminService {
     }
 }
 
+async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
+    relay.at_leader(order).await.map(drop).map_err(|declined| match declined {
+        Declined::NoLeader => Problem::not_leader(None),
+        Declined::NotNow(why) | Declined::Impossible(why) => Problem::new(Code::Refused, why),
+        Declined::Unknown => {
+            let detail = "the leader was lost before it answered; check whether this was done";
+            Problem::new(Code::OutcomeUnknown, detail)
+        }
+    })
+}
+
 fn membership(id: ServerId, seen: &Observation) -> Membership {
     let known = &seen.raft.configuration;
     match (known.is_voter(id), known.future_voters().contains(&id)) {
@@ -354,6 +380,8 @@ mod tests {
             let admin = AdminService {
                 cluster,
                 handle: server.handle(),
+                machine: None,
+                relay: None,
                 links: Links { peers, http: String::new(), peer: String::new() },
                 health: HealthMonitor::default(),
                 registry: Registry::default(),

@@ -7,6 +7,7 @@
 
 mod pod;
 mod portable;
+mod program;
 mod s3;
 mod values;
 
@@ -24,6 +25,7 @@ use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
 use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
 use uuid::Uuid;
 
+pub use program::cluster_uuid;
 pub use s3::S3Settings;
 use values::{
     blackbox_bytes, hosts, log_format, origins, path, positive, positive_duration, positive_u32,
@@ -308,18 +310,22 @@ pub struct Config {
     pub replicas_file: Option<PathBuf>,
     /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
     pub s3: Option<S3Settings>,
+    /// Whether a missing data directory is created without `founders`, too, to join the cluster.
+    #[doc(hidden)]
+    pub joins: bool,
 }
 
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
-        Self { settings, https: None, founders: Vec::new(), replicas_file: None, s3: None }
+        let founders = Vec::new();
+        Self { settings, https: None, founders, replicas_file: None, s3: None, joins: false }
     }
 }
 
 impl Config {
     /// Whether a missing data directory is created.
     pub(crate) fn creates_directory(&self) -> bool {
-        !self.founders.is_empty() || self.replicas_file.is_some()
+        !self.founders.is_empty() || self.replicas_file.is_some() || self.joins
     }
 
     pub(crate) fn serves_https(&self) -> bool {

@@ -18,16 +18,19 @@ use crate::http::{Code, Problem};
 
 const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get() && NEWEST_LEVEL == NEWEST_FORMAT);
 
-/// Makes a server that has just been started keep its level in its directory.
-pub(crate) fn track(server: &Replica, directory: &DataDir) -> Arc<Levels> {
+/// Makes a server that has just been started keep its level in its directory. Only the state of one
+/// that `has_files` follows it: that takes commands of the file store.
+pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
     let (id, write) = (server.id(), directory.level_writer());
     let levels = Levels::new(directory.level(), move |level| {
         write(level).map_err(|error| error.to_string())?;
         log::info!(server = id.0; "{id} is at feature level {level}");
         Ok(())
     });
-    let recorded = levels.clone();
-    server.follow_level(move || FeatureLevel::new(recorded.current()));
+    if has_files {
+        let recorded = levels.clone();
+        server.follow_level(move || FeatureLevel::new(recorded.current()));
+    }
     if let Some(level) = directory.founding_level() {
         let (levels, founders) = (levels.clone(), directory.founders());
         server.events().watch(move |event| {

@@ -4,19 +4,24 @@
 //! its own thread, and so has each worker of the HTTP server. If the process ends for any other
 //! reason than a signal, that is a [`ServerError`], which has an exit code.
 //!
-//! [`Server`] embeds the same server in another program.
+//! [`Server`] embeds the same server in another program, and `jangada-node` runs it with a state
+//! machine other than the file store.
 
 #![forbid(unsafe_code)]
 
+mod address_book;
 mod admin;
 mod bootstrap;
 mod check;
 pub mod config;
+mod control;
 mod error;
 mod foreign_keys;
 mod founding;
+mod goal;
 mod grace_period;
 mod health;
+mod hosted;
 pub mod http;
 mod idle_uploads;
 mod jobs;
@@ -25,6 +30,7 @@ mod logging;
 mod machine;
 mod metrics;
 mod peers;
+mod relay;
 mod replicas;
 mod serve;
 mod server;
@@ -40,4 +46,11 @@ pub use peers::{PeerAddresses, server_ids};
 pub use serve::serve;
 pub use server::Server;
 
-jangada_actors::impl_debug!(Server);
+// For `jangada-node`: hidden, and not promised to programs.
+pub use control::Control;
+pub use goal::{Goal, Missed};
+pub use hosted::Hosted;
+pub use peers::address as parse_address;
+pub use server::spawn;
+
+jangada_actors::impl_debug!(Control, Hosted, Server);

@@ -60,6 +60,7 @@ impl Metrics {
         registry: &mut Registry,
         disk: DiskMetrics,
         recording: Option<RecordingMetrics>,
+        has_files: bool,
     ) -> Self {
         let help = "How long batches of writes took, with their sync";
         registry.register("disk_sync_seconds", help, disk.sync_seconds);
@@ -73,23 +74,19 @@ impl Metrics {
         let apply = Histogram::new(exponential_buckets(1e-5, 2.0, 18));
         let help = "How long applying a batch of entries took";
         registry.register("apply_seconds", help, apply.clone());
-        let bytes_help = "Bytes of all files, and of uploads in progress";
         let repaired_help = "Chunks that the disk had lost, received from other servers";
+        let applied = register(registry, "applied_entries", "Entries applied to the state");
+        let mut of_store = |name: &str, help: &str| match has_files {
+            true => register(registry, name, help),
+            false => Gauge::default(),
+        };
         Self {
             apply,
-            applied: register(registry, "applied_entries", "Entries applied to the state"),
-            files: register(registry, "store_files", "Files in the store"),
-            bytes: register(registry, "store_bytes", bytes_help),
-            max_files: register(
-                registry,
-                "store_max_files",
-                "The maximum number of files in the store",
-            ),
-            max_bytes: register(
-                registry,
-                "store_max_bytes",
-                "The maximum size of the store in bytes",
-            ),
+            applied,
+            files: of_store("store_files", "Files in the store"),
+            bytes: of_store("store_bytes", "Bytes of all files, and of uploads in progress"),
+            max_files: of_store("store_max_files", "The maximum number of files in the store"),
+            max_bytes: of_store("store_max_bytes", "The maximum size of the store in bytes"),
             refusals: register(registry, "refusals", "Refused calls, by reason"),
             elections: register(registry, "elections", "Elections that the server started"),
             terms_led: register(registry, "terms_led", "Elections that the server won"),

@@ -21,7 +21,8 @@ pub(super) fn server_id(text: &str) -> Result<ServerId, String> {
 }
 
 /// Parses `HOST:PORT`, with IPv6 addresses in brackets.
-pub(super) fn address(text: &str) -> Result<String, String> {
+#[doc(hidden)]
+pub fn address(text: &str) -> Result<String, String> {
     let text = trim(text);
     let wanted = "expected HOST:PORT, such as `127.0.0.1:4001` or `[::1]:4001`";
     let (host, port) = text.rsplit_once(':').ok_or(wanted)?;

@@ -6,6 +6,7 @@ mod listeners;
 mod process;
 mod reload;
 mod replica;
+mod sole_founder;
 mod system;
 
 use jangada_actors::{ClockKind, run};
@@ -19,6 +20,7 @@ use system::{exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_
 
 use super::config::{Config, ConfigError, Settings};
 use super::error::ServerError;
+use super::hosted::Hosted;
 use super::signals::Signals;
 
 /// Serves until a signal stops the process, or the server fails.
@@ -73,7 +75,7 @@ async fn run_server(
     let starting = exit_on_signal();
     // Before certificates and tokens are read: a SIGHUP after that says that they have changed.
     let mut signals = Signals::new()?;
-    let (process, receivers) = Process::start(config).await?;
+    let (process, receivers) = Process::start(config, Hosted::files()).await?;
     drop(starting);
     process.announce();
     let watched = is_watched();

@@ -1,15 +1,19 @@
 //! A server that is embedded in another program.
 
-use std::sync::mpsc::{Sender, channel};
+use std::convert::identity;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::channel;
 use std::thread::{Builder, JoinHandle};
 
 use jangada_actors::{EventKind, ReplicaHandle};
+use jangada_invariants::panic_message;
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
 
-use super::admin::Links;
 use super::config::{Config, Settings};
+use super::control::Control;
 use super::error::ServerError;
+use super::hosted::Hosted;
 use super::serve::{Process, run_in_system, unexpected_end};
 
 /// A file server embedded in another program. It is the same that [`serve`](super::serve()) runs,
@@ -22,8 +26,7 @@ use super::serve::{Process, run_in_system, unexpected_end};
 /// it without waiting.
 #[must_use = "the server stops when this is dropped"]
 pub struct Server {
-    handle: ReplicaHandle,
-    links: Links,
+    control: Control,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<(), ServerError>>,
 }
@@ -54,31 +57,28 @@ impl Server {
         config: Config,
         on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
     ) -> Result<Self, ServerError> {
-        let (started_sender, started) = channel();
-        let (stop, stopped) = oneshot::channel();
-        let thread = Builder::new().name("jangada-server".to_owned());
-        let server = move || run_in_system(run_server(config, on_role, started_sender, stopped));
-        let thread = thread.spawn(server);
-        let thread = thread.map_err(|error| ServerError::System { what: "a thread", error })?;
+        let (on_start, started) = channel();
+        let on_start = move |control| drop(on_start.send(control));
+        let (stop, thread) = spawn(config, Hosted::files(), on_role, on_start, identity)?;
         match started.recv() {
-            Ok((handle, links)) => Ok(Self { handle, links, stop, thread }),
+            Ok(control) => Ok(Self { control, stop, thread }),
             Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),
         }
     }
 
     /// A handle to use the server without HTTP: its status, its leader, and clients for its files.
     pub fn handle(&self) -> ReplicaHandle {
-        self.handle.clone()
+        self.control.handle().clone()
     }
 
     /// The address for HTTP clients, as `host:port`.
     pub fn http_address(&self) -> &str {
-        &self.links.http
+        self.control.http_address()
     }
 
     /// The address for other servers and native clients, as `host:port`.
     pub fn peer_address(&self) -> &str {
-        &self.links.peer
+        self.control.peer_address()
     }
 
     /// Stops the server gracefully. Blocks until its addresses and its data directory are free: no
@@ -93,14 +93,43 @@ impl Server {
     }
 }
 
-/// Runs a server until `stopped` is sent or its sender is dropped.
+/// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
+/// `on_role` as [`Server::start_observed`] says, `on_start` once the server serves, and `on_end`
+/// when its addresses and its data directory are free again.
+///
+/// # Errors
+/// If the system refuses the thread.
+#[doc(hidden)]
+pub fn spawn<T: Send + 'static>(
+    config: Config,
+    machine: Hosted,
+    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
+    on_start: impl FnOnce(Control) + Send + 'static,
+    on_end: impl FnOnce(Result<(), ServerError>) -> T + Send + 'static,
+) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
+    let (stop, stopped) = oneshot::channel();
+    let server = move || run_in_system(run_server(config, machine, on_role, on_start, stopped));
+    let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
+        on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
+            Err(ServerError::Assertion(panic_message(&*panic).unwrap_or_default().to_owned()))
+        }))
+    });
+    Ok((stop, thread.map_err(|error| ServerError::System { what: "a thread", error })?))
+}
+
 async fn run_server(
     config: Config,
+    machine: Hosted,
     on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
-    started: Sender<(ReplicaHandle, Links)>,
-    stopped: oneshot::Receiver<()>,
+    on_start: impl FnOnce(Control),
+    mut stopped: oneshot::Receiver<()>,
 ) -> Result<(), ServerError> {
-    let (process, receivers) = Process::start(config).await?;
+    let (process, receivers) = tokio::select! {
+        biased;
+        started = Process::start(config, machine) => started?,
+        // It may wait minutes for a name.
+        _ = &mut stopped => return Ok(()),
+    };
     if let Some(seen) = process.server.handle().observe().await {
         on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
     }
@@ -109,11 +138,13 @@ async fn run_server(
             on_role(role, term, leader);
         }
     });
-    // Cannot fail: `start` waits for this.
-    let _ = started.send((process.server.handle(), process.links.clone()));
+    on_start(Control::new(process.admin.clone()));
     tokio::select! {
         biased;
-        failure = process.run_until_failure(receivers, || {}) => Err(failure),
+        failure = process.run_until_failure(receivers, || {}) => {
+            process.abandon().await;
+            Err(failure)
+        }
         _ = stopped => process.stop().await,
     }
 }

@@ -152,6 +152,12 @@ impl Sub<Index> for Index {
     }
 }
 
+impl From<u64> for ServerId {
+    fn from(number: u64) -> Self {
+        Self(number)
+    }
+}
+
 impl fmt::Display for ServerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "S{}", self.0)

@@ -84,12 +84,22 @@ impl ClientCommand for Status {
         let current = latest.map_or(&[][..], |it| it.members.as_slice());
         let (mut rows, mut entries, mut failed) = (Vec::new(), Vec::new(), None);
         let mut silent: BTreeSet<u64> = BTreeSet::new();
+        let mut has_machines = false;
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
-            let (address, level) = (endpoint.to_string(), level.ok().map(|it| it.level));
+            let address = endpoint.to_string();
+            let (level, machine) = level.ok().map(|it| (it.level, it.machine)).unzip();
             match status {
                 Ok(status) => {
-                    rows.push(answered(status, current, level, address.clone()));
-                    entries.push(json!({ "endpoint": address, "status": status, "level": level }));
+                    let mut entry =
+                        json!({ "endpoint": address, "status": status, "level": level });
+                    // Feature levels say nothing about another machine.
+                    let mut runs = level.map(|level| level.to_string());
+                    if let Some(name) = machine.flatten() {
+                        runs = Some(name.escape_debug().to_string());
+                        (entry["machine"], has_machines) = (name.into(), true);
+                    }
+                    rows.push(answered(status, current, runs, address));
+                    entries.push(entry);
                 }
                 Err(error) if !screen.uses_default_endpoints() || known(&address) => {
                     let id = current.iter().find(|it| is_at(it, &address)).map(|it| it.id);
@@ -118,7 +128,8 @@ impl ClientCommand for Status {
             screen.print_json(&entries)?;
         } else if !rows.is_empty() {
             let titles = ["SERVER", "ROLE", "TERM", "LEADER", "COMMITTED", "APPLIED", "SNAPSHOT"];
-            let titles = [&titles[..], &["LEVEL", "UP", "ADDRESS"]].concat();
+            let runs = if has_machines { "MACHINE" } else { "LEVEL" };
+            let titles = [&titles[..], &[runs, "UP", "ADDRESS"]].concat();
             screen.print_table(&titles, rows)?;
         }
         if !answers.is_empty() {
@@ -142,11 +153,11 @@ fn is_at(member: &Member, url: &str) -> bool {
     member.http.as_ref().is_some_and(|http| url.ends_with(&format!("//{http}")))
 }
 
-/// The table row of a server that answers.
+/// The table row of a server that answers. It `runs` this machine, or files at this level.
 fn answered(
     status: &jangada::client::Status,
     current: &[Member],
-    level: Option<u32>,
+    runs: Option<String>,
     address: String,
 ) -> Vec<String> {
     let leader = status.leader.map_or_else(|| "-".to_owned(), |it| format!("S{it}"));
@@ -156,7 +167,7 @@ fn answered(
     let mut row = vec![format!("S{}", status.id), role.to_owned()];
     row.extend([status.term.to_string(), leader]);
     row.extend(numbers.map(|number| number.to_string()));
-    row.push(level.map_or_else(|| "-".to_owned(), |level| level.to_string()));
+    row.push(runs.unwrap_or_else(|| "-".to_owned()));
     row.extend([format!("{} s", status.uptime_seconds), address]);
     row
 }

@@ -13,6 +13,9 @@ pub struct ClusterLevel {
     pub understands: u32,
     /// The members, sorted by number.
     pub members: Vec<MemberLevel>,
+    /// The name of the state machine that the cluster replicates, unless that is the file store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
 }
 
 /// What a member understands.
@@ -41,7 +44,7 @@ pub struct NewLevel {
 impl ClusterLevel {
     #[doc(hidden)]
     pub fn new(level: u32, understands: u32, members: Vec<MemberLevel>) -> Self {
-        Self { level, understands, members }
+        Self { level, understands, members, machine: None }
     }
 
     /// Says of each member that keeps the cluster from rising to this level why it does.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_net::tls::Https;
-use jangada_raft::ServerId;
+use jangada_raft::{MachineName, ServerId};
 
 use super::s3::S3Port;
 use super::tokens::Tokens;
@@ -14,6 +14,8 @@ use super::tokens::Tokens;
 pub(crate) struct Config {
     /// The server that it belongs to, which answers stale reads and watches.
     pub(crate) server: ServerId,
+    /// The name of its state machine, unless that is the file store.
+    pub(crate) machine: Option<MachineName>,
     /// Its data directory, whose disk a large content has to fit on.
     pub(crate) data: PathBuf,
     /// The certificates for HTTPS; `None` for plain HTTP.

@@ -94,6 +94,8 @@ codes! {
     LockLost: PRECONDITION_FAILED;
     /// The feature level of the cluster is too low.
     NeedsUpgrade: CONFLICT;
+    /// The cluster replicates another state machine than the file store.
+    OtherMachine: CONFLICT;
     /// The file was changed or deleted while it was read.
     Changed: CONFLICT;
     /// A condition of the request does not hold.
@@ -255,6 +257,15 @@ impl Problem {
             None => (Code::NoLeader, ", and knows no leader at the moment".to_owned()),
         };
         Self::new(code, format!("this server does not lead{who}")).with_leader(leader)
+    }
+
+    /// The request is for the file store, and the server has this machine.
+    pub(super) fn other_machine(name: &str) -> Self {
+        let detail = format!(
+            "this cluster replicates the state machine `{name}`, and has no files, locks or access \
+             keys: its port answers `jangada status`, `member`, `transfer` and `snapshot`"
+        );
+        Self::new(Code::OtherMachine, detail)
     }
 
     /// The path supports only these methods.

@@ -231,6 +231,14 @@ impl Route {
         self.role() == Some(Role::Write) || matches!(self, Route::Holder(_))
     }
 
+    /// Whether it works without the file store. All other routes send its commands and queries.
+    pub(super) fn suits_any_machine(&self) -> bool {
+        use Route::{Chaos, Cluster, Home, Level, Members, OpenApi, Snapshot, Transfer, Why};
+        matches!(self, Cluster | Members | Transfer | Snapshot | Level | Why | Chaos)
+            || matches!(self, OpenApi | Home)
+            || self.is_monitoring()
+    }
+
     /// Whether it is for monitoring, and exempt from rate and request limits.
     pub(super) fn is_monitoring(&self) -> bool {
         matches!(self, Route::Live | Route::Ready | Route::Metrics | Route::Version)

@@ -38,6 +38,7 @@ pub(super) fn shared(limits: Limits) -> Arc<Shared> {
 fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
     let config = Config {
         server: ServerId(1),
+        machine: None,
         data: std::env::temp_dir(),
         tls: None,
         hosts: Vec::new(),

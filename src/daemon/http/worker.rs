@@ -94,6 +94,9 @@ impl Worker {
             return self.health(request, &route);
         }
         auth.check_rate(&self.shared)?;
+        if let Some(name) = self.shared.config.machine.filter(|_| !route.suits_any_machine()) {
+            return Err(Problem::other_machine(name.as_str()));
+        }
         let _permit = self.shared.acquire_request()?;
         if !route.has_versions() && Preconditions::evaluate_without_version(request)? {
             return Ok(HttpResponse::NotModified().finish());

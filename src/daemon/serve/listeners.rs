@@ -40,7 +40,7 @@ pub(super) fn start_http(
     settings: &Settings,
     listeners: [Listeners; 2],
     credentials: &Credentials,
-    control: AdminService,
+    control: Arc<AdminService>,
 ) -> io::Result<Http> {
     let Credentials { https: tls, tokens, s3, .. } = credentials.clone();
     let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
@@ -52,6 +52,7 @@ pub(super) fn start_http(
     let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
     let config = http::Config {
         server: settings.id,
+        machine: control.machine,
         data: settings.data.clone(),
         tls,
         hosts: hosts.into_iter().chain(own).chain(certified).collect(),
@@ -61,13 +62,7 @@ pub(super) fn start_http(
         workers,
         limits,
     };
-    http::start(
-        config,
-        listeners,
-        move || handle.client(),
-        Arc::new(control),
-        settings.shutdown_timeout,
-    )
+    http::start(config, listeners, move || handle.client(), control, settings.shutdown_timeout)
 }
 
 /// Limits the HTTP connections to half of the `files` that the process may open. The rest is needed

@@ -21,15 +21,18 @@ use super::listeners::{
 use super::reload::{Files, Reloader};
 use super::replica::{open_directory, start_server, watch_failures};
 use super::system::notify;
-use super::unexpected_end;
+use super::{sole_founder, unexpected_end};
+use crate::address_book::AddressBook;
 use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
 use crate::error::ServerError;
 use crate::founding::{self, Unanimity};
 use crate::health::HealthMonitor;
+use crate::hosted::Hosted;
 use crate::http::{Http, S3Port};
 use crate::jobs::{self, Job, run_jobs};
 use crate::metrics::StateCollector;
+use crate::relay::{self, Relay};
 use crate::why::initial_members;
 use crate::{foreign_keys, idle_uploads, level, logging, replicas, stale_peers};
 
@@ -38,7 +41,7 @@ pub(crate) struct Process {
     pub(super) settings: Settings,
     directory: DataDir,
     pub(crate) server: Replica,
-    pub(crate) links: Links,
+    pub(crate) admin: Arc<AdminService>,
     http: Http,
     s3: Option<Arc<S3Port>>,
     /// What it was started with.
@@ -62,12 +65,25 @@ pub(super) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 
 impl Process {
     /// Starts the server, its connections and the HTTP API.
-    pub(crate) async fn start(config: Config) -> Result<(Self, Receivers), ServerError> {
+    pub(crate) async fn start(
+        mut config: Config,
+        machine: Hosted,
+    ) -> Result<(Self, Receivers), ServerError> {
         let settings = config.settings.clone();
         let began = Instant::now();
         let seed = Uuid::new_v4().as_u64_pair().0;
+        let own_machine = machine.own_name();
+        if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
+            let why = format!("`s3` serves files, which `{name}` does not have: remove it");
+            return Err(ConfigError(why).into());
+        }
+        if let Some(name) = own_machine
+            && sole_founder::is_called(&config, name).await?
+        {
+            config.founders.clear();
+        }
         founding::create_if_missing(&config)?;
-        let directory = open_directory(&settings, seed)?;
+        let directory = open_directory(&settings, machine.name(), seed)?;
         let cluster = directory.identity().cluster;
         let files = Files::of(&config);
         let credentials = Credentials::load(&config, cluster)?;
@@ -78,8 +94,8 @@ impl Process {
             None => Vec::new(),
         };
         let mut registry = Registry::with_prefix("jangada");
-        let server = start_server(&settings, &directory, seed, &mut registry)?;
-        let levels = level::track(&server, &directory);
+        let server = start_server(&settings, &directory, machine, seed, &mut registry)?;
+        let levels = level::track(&server, &directory, own_machine.is_none());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
@@ -93,7 +109,15 @@ impl Process {
         of_peers.seed = seed;
         let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
         let inbound = Unanimity::guard(server.handle(), &directory, &later, timing);
+        let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with_levels(of_peers, levels, inbound).await?;
+        let relay = own_machine.map(|_| {
+            let book = AddressBook::open(directory.path(), peers.clone());
+            actix_rt::spawn(book.clone().follow());
+            let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
+            actix_rt::spawn(relay.clone().serve(orders));
+            relay
+        });
         if !later.is_empty() {
             let (handle, peers) = (server.handle(), peers.clone());
             actix_rt::spawn(founding::ask_whether_empty(later, handle, peers, timing));
@@ -118,25 +142,27 @@ impl Process {
         }));
         let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
         let (stopping, stops) = watch::channel(false);
-        let control = AdminService {
+        let admin = Arc::new(AdminService {
             cluster,
             handle: server.handle(),
+            machine: own_machine,
+            relay,
             registry,
-            links: links.clone(),
+            links,
             health: health.clone(),
             began,
             chaos: settings.chaos,
             jobs: job_sender,
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
-        };
-        let http = start_http(&settings, [listeners, s3_listeners], &credentials, control);
+        });
+        let http = start_http(&settings, [listeners, s3_listeners], &credentials, admin.clone());
         let http = http.map_err(|error| listen_error(&settings.http, error))?;
         let process = Self {
             settings,
             directory,
             server,
-            links,
+            admin,
             http,
             s3,
             config,
@@ -150,13 +176,13 @@ impl Process {
     /// Announces that the server is ready: to systemd, and with a line of JSON on standard output.
     pub(super) fn announce(&self) {
         let id = self.settings.id;
-        let (peers, http) = (&self.links.peer, &self.links.http);
+        let (peers, http) = (&self.admin.links.peer, &self.admin.links.http);
         log::info!(server = id.0, peers, http; "{id} serves");
         let mut line = serde_json::json!({
             "event": "serving",
             "id": id.0,
             "cluster": self.directory.identity().cluster.to_string(),
-            "peers": self.links.peers.local_address().map(|address| address.to_string()),
+            "peers": self.admin.links.peers.local_address().map(|address| address.to_string()),
             "http": self.http.addresses().iter().map(ToString::to_string).collect::<Vec<_>>(),
             "pid": std::process::id(),
         });
@@ -177,15 +203,16 @@ impl Process {
         on_sample: impl Fn(),
     ) -> ServerError {
         let Receivers { failed, jobs } = receivers;
-        let (handle, peers) = (self.server.handle(), &self.links.peers);
+        let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
         let replicas_file = self.config.replicas_file.as_deref();
+        let has_files = self.admin.machine.is_none();
         let failure = tokio::select! {
             // First, because it has the reason: the others only notice that the actors ended.
             biased;
             failure = failed => failure.ok(),
             () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
             () = run_jobs(&self.server, jobs) => None,
-            () = idle_uploads::drop_abandoned(handle.clone()) => None,
+            () = idle_uploads::drop_abandoned(handle.clone()), if has_files => None,
             () = foreign_keys::report(self.s3.as_deref(), handle.clone()) => None,
             () = replicas::follow(replicas_file, handle.clone(), peers) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
@@ -220,6 +247,9 @@ impl Process {
             log::warn!("some HTTP requests were not answered in time");
         }
         self.server.end(DISK_RESERVE).await;
+        if let Some(relay) = &self.admin.relay {
+            relay.book.save().await;
+        }
         drop(self.server);
         self.directory.close()?;
         Ok(())
@@ -227,7 +257,9 @@ impl Process {
 
     /// Drops a server that has failed. Returns when nothing uses its disk any more, which may take
     /// for ever if that hangs.
-    pub(super) async fn abandon(self) {
+    pub(crate) async fn abandon(self) {
+        // Its threads would keep the port. One of them may hang.
+        let _ = tokio::time::timeout(DISK_RESERVE, self.http.abort()).await;
         self.server.end(Duration::ZERO).await;
     }
 }
@@ -249,7 +281,7 @@ mod tests {
         let mut settings = Settings::new(id, &data, None).unwrap();
         (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
         let ended = run_in_system(async move {
-            let (process, _receivers) = Process::start(settings.into()).await?;
+            let (process, _receivers) = Process::start(settings.into(), Hosted::files()).await?;
             process.abandon().await;
             DataDir::open(&data, ExpectedIdentity::default())?;
             Ok(())

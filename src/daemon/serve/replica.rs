@@ -5,7 +5,6 @@ use std::path::Path;
 use std::rc::Rc;
 
 use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions};
-use jangada_files::{FileStore, HistoryLimits};
 use jangada_invariants::blackbox::{self, BlackBox};
 use jangada_raft::{Limits, MachineName, Options};
 use jangada_storage::{DataDir, ExpectedIdentity};
@@ -15,19 +14,20 @@ use uuid::Uuid;
 
 use crate::config::{ConfigError, Settings};
 use crate::error::ServerError;
+use crate::hosted::Hosted;
 use crate::logging;
 use crate::metrics::Metrics;
 
-/// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
-const HISTORY: HistoryLimits =
-    HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
-
-pub(super) fn open_directory(settings: &Settings, seed: u64) -> Result<DataDir, ServerError> {
+pub(super) fn open_directory(
+    settings: &Settings,
+    machine: MachineName,
+    seed: u64,
+) -> Result<DataDir, ServerError> {
     let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
     let (id, data) = (settings.id, settings.data.display().to_string());
     // This may take minutes, in which the server answers nobody.
     log::info!(server = id.0, data; "{id} reads its disk");
-    let directory = crate::machine::open_directory(&settings.data, expected, MachineName::FILES)?;
+    let directory = crate::machine::open_directory(&settings.data, expected, machine)?;
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
     if let Some(tail) = directory.torn() {
@@ -54,13 +54,15 @@ pub(crate) fn warn_if_shared(data: &Path) {
 pub(super) fn start_server(
     settings: &Settings,
     directory: &DataDir,
+    machine: Hosted,
     seed: u64,
     registry: &mut Registry,
 ) -> Result<Replica, ServerError> {
     let cluster = directory.identity().cluster;
+    let has_files = machine.own_name().is_none();
     let black_box = start_recording(settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
-    let counts = Metrics::new(registry, directory.metrics(), recording);
+    let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
     let server = Replica::start(ReplicaOptions {
         id: settings.id,
         cluster,
@@ -74,11 +76,12 @@ pub(super) fn start_server(
         snapshots: settings.snapshots,
         scrub_period: settings.scrub_period,
         storage: directory.storage(),
-        machine: Rc::new(|| Box::new(FileStore::default().with_history(HISTORY))),
+        machine: machine.into_factory(),
         metrics: Some(Rc::new(counts.clone())),
         black_box,
     });
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
+    server.keep_machine_in(directory.path().join("machine"));
     logging::log_events(server.events());
     counts.count_events(server.events());
     Ok(server)

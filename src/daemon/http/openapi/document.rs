@@ -295,6 +295,7 @@ impl Operation {
         let all = [
             self.codes,
             if of_file { FILES } else { none },
+            if route.suits_any_machine() { none } else { &[Code::OtherMachine] },
             if self.path.contains("{name}") { NAMES } else { none },
             if named && !matches!(self.method, HttpMethod::Put) { EXISTING } else { none },
             if changes && of_file { CHANGES } else { none },
