@@ -250,6 +250,17 @@ pub mod net {
     };
 }
 
+/// A durable node for a state machine of your own, and its clients.
+///
+/// [`jangada_node`] has the introduction.
+pub mod node {
+    pub use jangada_node::{
+        AnyMachine, BlockingClient, Builder, Client, Connect, Consistency, DataDir, DiskMachine,
+        DiskResult, Error, MAX_VALUE_BYTES, Machine, MachineName, Member, Membership, Node,
+        NodeError, OnDisk, ServerId, StateHash, Status, block_on, connect,
+    };
+}
+
 /// The Raft protocol as a plain value that is advanced step by step: no clock, no randomness, no
 /// disk, no network, no actors.
 ///

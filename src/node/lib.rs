@@ -1,3 +1,74 @@
 //! A durable node of jangada for a state machine of your own.
+//!
+//! Write a [`Machine`], start a [`Node`] for it in each process, and use the [`Client`] of any
+//! node:
+//!
+//! ```
+//! use jangada_node::{Machine, Node};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Counter(u64);
+//!
+//! impl Machine for Counter {
+//!     const NAME: &str = "counter";
+//!     type Command = u64;
+//!     type Reply = u64;
+//!     type Query = ();
+//!     type Answer = u64;
+//!
+//!     fn apply(&mut self, step: u64) -> u64 {
+//!         self.0 = self.0.saturating_add(step);
+//!         self.0
+//!     }
+//!
+//!     fn query(&self, (): ()) -> u64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! #   let folder = tempfile::tempdir()?;
+//! #   let data = folder.path().join("1");
+//!     let node = Node::<Counter>::builder(1, data)
+//!         .cluster("my-counter")
+//!         .members([(1, "127.0.0.1:0")]) // Three or five, to survive a failure.
+//!         .start()
+//!         .await?;
+//!     let counter = node.client();
+//!     assert_eq!(counter.propose(2).await?, 2);
+//!     assert_eq!(counter.query(()).await?, 2);
+//!     node.stop().await?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A process without a node gets the same client from [`connect`]. `examples/bank.rs` has three
+//! nodes, and a simulation of its machine.
+//!
+//! A node is the server of `jangada serve` with another machine. It logs through the crate `log`,
+//! handles no signals, and never exits the process.
 
 #![forbid(unsafe_code)]
+
+mod builder;
+mod connect;
+mod error;
+mod node;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use builder::Builder;
+pub use connect::{Connect, connect};
+pub use error::NodeError;
+#[doc(inline)]
+pub use jangada_client::api::{Member, Membership, Status};
+pub use jangada_machine::{
+    AnyMachine, BlockingClient, Client, Consistency, DiskMachine, DiskResult, Error,
+    MAX_VALUE_BYTES, Machine, OnDisk, StateHash, block_on,
+};
+pub use jangada_raft::{MachineName, ServerId};
+pub use jangada_storage::DataDir;
+pub use node::Node;

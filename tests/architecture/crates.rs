@@ -27,6 +27,20 @@ fn the_core_and_the_actors_are_light() {
     }
 }
 
+/// What a program with a machine of its own depends on, and what its tests do.
+#[test]
+fn a_node_and_its_laboratory_need_neither_the_console_nor_s3() {
+    let heavy = ["jangada-console", "jangada-web", "rustyline", "jangada-s3", "s3s"];
+    let heavy_in = |name| {
+        let built = built_for(name);
+        let is_built = |it: &&str| built.iter().any(|built| built.split(' ').next() == Some(it));
+        heavy.into_iter().filter(is_built).collect::<Vec<_>>()
+    };
+    assert_eq!([heavy_in("jangada-node"), heavy_in("jangada-lab")], [[""; 0]; 2]);
+    assert_eq!(heavy_in("jangada"), heavy);
+    assert!(!uses("jangada-node", "jangada-lab"));
+}
+
 #[test]
 fn crates_do_without_each_other() {
     for (user, used) in [

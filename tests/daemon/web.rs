@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use crate::process::{Cluster, jangada, run, until};
 
-struct Web {
+pub(crate) struct Web {
     child: Child,
     address: String,
     secret: String,
 }
 
 impl Web {
-    fn start(arguments: &[&str]) -> Self {
+    pub(crate) fn start(arguments: &[&str]) -> Self {
         let mut command = jangada(&[&["web", "--no-open"], arguments].concat());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let url = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -44,12 +44,12 @@ impl Web {
         serde_json::from_str(&body).unwrap()
     }
 
-    fn ask(&self, request: &Value) -> Value {
+    pub(crate) fn ask(&self, request: &Value) -> Value {
         self.ask_as("tab", request)
     }
 
     /// Returns the frame as soon as it is as wanted.
-    fn frame(&self, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn frame(&self, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
         until(what, || Some(self.ask(&json!({ "op": "frame" }))["frame"].take()).filter(&is_wanted))
     }
 }

@@ -1,0 +1,153 @@
+//! The builder of a node.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+
+use jangada_machine::{AnyMachine, block_on};
+use jangada_raft::ServerId;
+
+use crate::settings::{Wishes, collect};
+use crate::{Node, NodeError};
+
+/// The settings of a [`Node`] that is to be started.
+///
+/// It needs the name of the [`cluster`](Self::cluster), and either its
+/// [`members`](Self::members) or nodes to [`join`](Self::join). Beyond one machine it needs
+/// [`tls`](Self::tls), too. The rest has the defaults of `jangada serve`: every command is synced
+/// to the disks of a majority, snapshots keep the log short, and a black box records the protocol.
+///
+/// Addresses are `host:port`. Nothing is checked before [`start`](Self::start).
+#[must_use = "nothing happens before `start`"]
+pub struct Builder<M> {
+    pub(crate) wishes: Wishes,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: AnyMachine> Builder<M> {
+    pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
+        let (cluster, members, join, file) = (None, None, None, None);
+        let wishes = Wishes { id, data, cluster, members, join, settings: BTreeMap::new(), file };
+        Self { wishes, machine: PhantomData }
+    }
+
+    /// Names the cluster, or gives its uuid: the same on all of its nodes, and for good. Nodes of
+    /// different clusters refuse each other. Certificates have it, so [`tls`](Self::tls) makes this
+    /// optional.
+    pub fn cluster(mut self, name: impl ToString) -> Self {
+        self.wishes.cluster = Some(name.to_string());
+        self
+    }
+
+    /// Lists the nodes that found the cluster, with this one, and their addresses. All of them need
+    /// the same ids here. Leave those as they are when members are added or removed.
+    ///
+    /// The cluster is founded when all of them run, and none has data. So a node that has lost its
+    /// disk founds no second one: it recovers from the others. **A sole founder has nobody to
+    /// ask.** Without data, it listens for two seconds whether members call that were added since;
+    /// but they may be down. So once its cluster has grown, start it with [`join`](Self::join).
+    ///
+    /// Port 0 is any free one for this node, and for another one says that it will call.
+    pub fn members(
+        mut self,
+        founders: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+    ) -> Self {
+        self.wishes.members = Some(collect(founders));
+        self
+    }
+
+    /// Makes it a node of a cluster that exists, and lists some nodes of that; the list may have
+    /// this one, too. It never founds a cluster, even with [`members`](Self::members). A new node
+    /// takes part once [`Node::add_member`] has added it.
+    pub fn join(
+        mut self,
+        nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+    ) -> Self {
+        self.wishes.join = Some(collect(nodes));
+        self
+    }
+
+    /// Sets where it listens for other nodes and for clients. The default is its own address in
+    /// `members` or `join`, or else port 4000 + its id on 127.0.0.1.
+    pub fn listen(self, address: impl ToString) -> Self {
+        self.setting("listen", address)
+    }
+
+    /// Sets where it answers `/metrics`, `/readyz`, and commands such as `jangada status`, by HTTP.
+    /// The default is port 3000 + its id on 127.0.0.1, where those commands look; or any free port,
+    /// if it [listens](Self::listen) on any. Beyond loopback it needs [`tokens`](Self::tokens), and
+    /// is HTTPS if there are [certificates](Self::tls).
+    pub fn admin(self, address: impl ToString) -> Self {
+        self.setting("http", address)
+    }
+
+    /// Encrypts and authenticates its connections, with `ca.pem`, `serverN.pem` and `serverN.key`
+    /// in this folder. They are read again when they change. To make them for node 1:
+    ///
+    /// ```text
+    /// jangada cert ca certs --cluster my-bank
+    /// jangada cert server 1 --dir certs
+    /// ```
+    pub fn tls(self, folder: impl AsRef<Path>) -> Self {
+        self.setting("tls", folder.as_ref().display())
+    }
+
+    /// Allows plain text beyond loopback. Anyone who reaches a node can then read and change
+    /// everything.
+    pub fn insecure(self) -> Self {
+        self.setting("insecure", true)
+    }
+
+    /// Admits to the admin port only the tokens in this file, which `jangada token` makes. Those
+    /// with the roles `read` and `write` also admit [clients](crate::connect) that have no
+    /// certificate. It is read again when it changes.
+    pub fn tokens(self, file: impl AsRef<Path>) -> Self {
+        self.setting("tokens", file.as_ref().display())
+    }
+
+    /// Sets any other setting of `jangada serve`, as in `.setting("election-timeout", "1s..2s")`
+    /// or `.setting("snapshot-entries", 10_000)`. `jangada serve --help` lists them. Those of the
+    /// log have no effect: the logger is the program's.
+    pub fn setting(mut self, name: &str, value: impl ToString) -> Self {
+        self.wishes.settings.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Reads the settings that this builder does not have from a file of `jangada serve`. Variables
+    /// of the environment are never read.
+    pub fn settings_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.wishes.file = Some(file.into());
+        self
+    }
+
+    /// Starts the node on a thread of its own, the first time and ever after: it creates its data
+    /// directory if there is none. Returns when it has read its log, and listens. It may not know
+    /// a leader yet; its client waits for one.
+    ///
+    /// # Errors
+    /// Why it cannot start, and what to do. Its addresses and its directory are free again then.
+    pub async fn start(self) -> Result<Node<M>, NodeError> {
+        Node::start(self.wishes).await
+    }
+
+    /// Does the same for a program without an executor.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_blocking(self) -> Result<Node<M>, NodeError> {
+        block_on(self.start())
+    }
+}
+
+impl<M> Clone for Builder<M> {
+    fn clone(&self) -> Self {
+        Self { wishes: self.wishes.clone(), machine: PhantomData }
+    }
+}
+
+impl<M> fmt::Debug for Builder<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Builder").field(&self.wishes).finish()
+    }
+}

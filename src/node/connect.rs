@@ -1,0 +1,171 @@
+//! Clients in processes that have no node.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::thread;
+use std::time::Duration;
+
+use jangada_actors::{ClockKind, run};
+use jangada_machine::{AnyMachine, BlockingClient, Client, block_on};
+use jangada_net::tls::{Tls, TlsFiles};
+use jangada_net::{Peers, PeersConfig, Role, Security};
+use jangada_raft::{MachineName, ServerId};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::NodeError::{self, Invalid, Unreachable};
+use crate::settings::{
+    Nodes, check_loopback, check_name, check_nodes, cluster_of, collect, parse_cluster,
+};
+
+/// How long it waits for a node that accepts it.
+const PATIENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Connects to a cluster, by its name and the ids and addresses of its nodes. Awaiting this returns
+/// a [`Client`] as soon as one of them has accepted it.
+///
+/// The client depends on no single node: it finds the leader among these, and connects again to
+/// those that come back. It learns of no others, so list all that may lead.
+///
+/// ```no_run
+/// # async fn f<Bank: jangada_node::Machine>() -> Result<(), jangada_node::NodeError> {
+/// let nodes = [(1, "db-1:4000"), (2, "db-2:4000"), (3, "db-3:4000")];
+/// let bank = jangada_node::connect::<Bank>("my-bank", nodes).tls("certs").name("ada").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// If an argument is invalid, or no node accepts it within 5 s, with the reason of each.
+pub fn connect<M: AnyMachine>(
+    cluster: impl ToString,
+    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+) -> Connect<M> {
+    let (cluster, nodes) = (cluster.to_string(), collect(nodes));
+    let (tls, name, token) = (None, None, None);
+    Connect { cluster, nodes, tls, name, token, insecure: false, machine: PhantomData }
+}
+
+/// A client that is to be [connected](connect). Like a node, it uses plain text only on loopback,
+/// unless it is [`insecure`](Self::insecure).
+#[must_use = "nothing happens before it is awaited"]
+pub struct Connect<M> {
+    cluster: String,
+    nodes: Nodes,
+    tls: Option<PathBuf>,
+    name: Option<String>,
+    token: Option<String>,
+    insecure: bool,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: AnyMachine> Connect<M> {
+    /// Uses TLS, and trusts `ca.pem` in this folder. The nodes then want a [`name`](Self::name) or
+    /// a [`token`](Self::token).
+    pub fn tls(self, folder: impl Into<PathBuf>) -> Self {
+        Self { tls: Some(folder.into()), ..self }
+    }
+
+    /// Presents the certificate that `jangada cert client NAME` has put into that folder.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// Presents one of the [tokens](crate::Builder::tokens) of the nodes, which must have the roles
+    /// `read` and `write`.
+    pub fn token(self, token: impl Into<String>) -> Self {
+        Self { token: Some(token.into().trim().to_owned()), ..self }
+    }
+
+    /// Allows plain text beyond loopback.
+    pub fn insecure(self) -> Self {
+        Self { insecure: true, ..self }
+    }
+
+    /// Connects without an executor, and returns a client that needs none.
+    ///
+    /// # Errors
+    /// As for [`connect`].
+    pub fn blocking(self) -> Result<BlockingClient<M>, NodeError> {
+        Ok(block_on(self.into_future())?.blocking())
+    }
+
+    /// Blocks. The client would only find the nodes down, so a connection of its own asks why.
+    fn open(self) -> Result<Client<M>, NodeError> {
+        let (machine, config) = (check_name(M::NAME)?, self.into_config()?);
+        run(ClockKind::Real, probe(machine, config.clone())).map_err(no_thread)??;
+        Client::connect(config).map_err(no_thread)
+    }
+
+    fn into_config(self) -> Result<PeersConfig, NodeError> {
+        let (nodes, named) = (check_nodes(&self.nodes)?, parse_cluster(&self.cluster)?);
+        if nodes.is_empty() {
+            return Err(Invalid("there is no node to connect to: list at least one".to_owned()));
+        }
+        let role = Role::Client(self.name.clone().unwrap_or_default());
+        let security = match &self.tls {
+            Some(folder) => {
+                let mut files = TlsFiles::in_directory(folder, &role);
+                files.identity.take_if(|_| self.name.is_none());
+                let cluster = cluster_of(Some((&self.cluster, named)), Some(&files))?;
+                let tls = Tls::load(files, cluster, role.clone());
+                Security::Tls(tls.map_err(|error| Invalid(error.to_string()))?)
+            }
+            None if self.insecure => Security::Insecure,
+            None => {
+                nodes.values().try_for_each(|it| check_loopback(it)).map(|()| Security::Insecure)?
+            }
+        };
+        let mut config = PeersConfig::new(named, role, security);
+        (config.peers, config.token) = (nodes, self.token);
+        Ok(config)
+    }
+}
+
+/// Returns when a node has accepted a connection.
+async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeError> {
+    let (nodes, deadline) = (config.peers.clone(), Instant::now() + PATIENCE);
+    let peers = Peers::start_for(machine, config, drop).await;
+    let peers = peers.map_err(|error| Unreachable(error.to_string()))?;
+    while !nodes.keys().any(|id| peers.is_connected(*id)) {
+        if Instant::now() >= deadline || nodes.keys().all(|id| peers.refusal(*id).is_some()) {
+            let why = |(id, address): (&ServerId, &String)| {
+                let why = peers.refusal(*id).unwrap_or_else(|| "nothing answers".to_owned());
+                format!("{id} at {address}: {why}")
+            };
+            return Err(Unreachable(nodes.iter().map(why).collect::<Vec<_>>().join("; ")));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn no_thread(error: std::io::Error) -> NodeError {
+    Unreachable(format!("the operating system refuses a thread: {error}"))
+}
+
+impl<M: AnyMachine> IntoFuture for Connect<M> {
+    type Output = Result<Client<M>, NodeError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let (done, opened) = oneshot::channel();
+            let thread = thread::Builder::new().name("jangada-connect".to_owned());
+            thread.spawn(move || drop(done.send(self.open()))).map_err(no_thread)?;
+            opened.await.unwrap_or_else(|_| Err(Unreachable("its thread panicked".to_owned())))
+        })
+    }
+}
+
+/// Without the token.
+impl<M> fmt::Debug for Connect<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut connect = f.debug_struct("Connect");
+        connect.field("cluster", &self.cluster).field("nodes", &self.nodes).finish_non_exhaustive()
+    }
+}

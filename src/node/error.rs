@@ -1,0 +1,75 @@
+//! The errors of a node.
+
+use jangada_daemon::config::ConfigError;
+use jangada_daemon::{Missed, ServerError};
+
+/// Why a node does not start, has ended, cannot be reached, or has not changed its cluster.
+/// Commands and queries fail with an [`Error`](crate::Error).
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// An argument or a setting is invalid. Trying again does not help.
+    #[error("{0}")]
+    Invalid(String),
+    /// The node cannot use its data directory, its certificates or one of its addresses.
+    #[error("the node cannot start: {0}")]
+    Start(String),
+    /// The node has ended by itself: its machine panicked, its disk failed, or its state differs
+    /// from that of the others.
+    #[error("the node has failed: {0}")]
+    Failed(String),
+    /// No node has accepted a [client](crate::connect).
+    #[error("no node accepts the client: {0}")]
+    Unreachable(String),
+    /// The node was stopped. A change that it had asked for may still be made.
+    #[error("the node was stopped")]
+    Stopped,
+    /// The members, or the leader, were not changed.
+    #[error("not done: {0}")]
+    Refused(String),
+    /// The change has begun, or may have, and may still be completed. It is safe to ask again.
+    #[error("not complete: {0}. It may still be completed")]
+    Unfinished(String),
+}
+
+impl NodeError {
+    pub(crate) fn of_start(error: ServerError) -> Self {
+        match error {
+            ServerError::Config(error) => error.into(),
+            ServerError::Http { address, error } => Self::Start(format!(
+                "its admin port cannot listen at {address}: {error}; choose another with \
+                 `.admin(..)`, or any free one with port 0"
+            )),
+            error => Self::Start(reason(error)),
+        }
+    }
+
+    pub(crate) fn of_failure(error: ServerError) -> Self {
+        Self::Failed(reason(error))
+    }
+}
+
+/// Without the words about a server that ends.
+fn reason(error: ServerError) -> String {
+    match error {
+        ServerError::Assertion(why) => why,
+        error => error.to_string(),
+    }
+}
+
+#[doc(hidden)]
+impl From<ConfigError> for NodeError {
+    fn from(error: ConfigError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl From<Missed> for NodeError {
+    fn from(missed: Missed) -> Self {
+        match missed {
+            Missed::Refused(why) => Self::Refused(why),
+            Missed::Unfinished(why) => Self::Unfinished(why),
+        }
+    }
+}

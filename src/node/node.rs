@@ -1,0 +1,283 @@
+//! A node that has been started.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use jangada_client::api::{Member, Status};
+use jangada_daemon::{Control, Goal, Hosted, ServerError};
+use jangada_machine::{AnyMachine, Blueprint, Client, block_on};
+use jangada_net::lock;
+use jangada_raft::ServerId;
+use tokio::sync::{oneshot, watch};
+
+use crate::settings::{Wishes, check_address, check_id, check_loopback, check_name, is_any_port};
+use crate::{Builder, NodeError};
+
+/// One member of a cluster that replicates the machine `M`, with its disk, its connections and its
+/// admin port, on threads of its own.
+///
+/// It is `Send` and `Sync`. Its futures are `Send`, block no executor, and need no particular one;
+/// a program that has none waits for them with [`block_on`]. Dropping it stops it without waiting.
+#[must_use = "the node stops when this is dropped"]
+pub struct Node<M: AnyMachine> {
+    control: Control,
+    client: Client<M>,
+    /// Closed when the node has ended.
+    leader: watch::Receiver<Option<ServerId>>,
+    end: End,
+    stop: Mutex<Option<oneshot::Sender<()>>>,
+    /// Whether it uses plain text, and nobody has said that this may leave the machine.
+    only_loopback: bool,
+    /// Whether it would found a cluster by itself if it lost its disk.
+    founds_alone: bool,
+}
+
+/// How the node's thread has ended, once it has.
+struct End(watch::Receiver<Option<Result<(), NodeError>>>);
+
+impl End {
+    async fn wait(&self) -> Result<(), NodeError> {
+        let mut end = self.0.clone();
+        let ended = end.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        ended.unwrap_or(Err(NodeError::Stopped))
+    }
+
+    async fn error(&self) -> NodeError {
+        self.wait().await.err().unwrap_or(NodeError::Stopped)
+    }
+}
+
+impl<M: AnyMachine> Node<M> {
+    /// Begins to describe the node with this id, from 1 to 99, which keeps everything in the
+    /// directory `data`.
+    pub fn builder(id: impl Into<ServerId>, data: impl Into<PathBuf>) -> Builder<M> {
+        Builder::new(id.into(), data.into())
+    }
+
+    pub(crate) async fn start(wishes: Wishes) -> Result<Self, NodeError> {
+        let (id, name) = (wishes.id, check_name(M::NAME)?);
+        let (config, only_loopback) = wishes.into_config()?;
+        let founds_alone =
+            config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
+        let blueprint = Blueprint::of::<M>();
+        let machine = Hosted::new(name, move || blueprint.fresh());
+
+        let (leads, leader) = watch::channel(None);
+        let on_role = move |_, _, leader| _ = leads.send_replace(leader);
+        let (serves, started) = oneshot::channel();
+        let (ends, end) = watch::channel(None);
+        let has_served = Arc::new(AtomicBool::new(false));
+        let on_start = {
+            let has_served = has_served.clone();
+            move |control| has_served.store(serves.send(control).is_ok(), Relaxed)
+        };
+        let on_end = move |result: Result<(), ServerError>| {
+            let word =
+                if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
+            ends.send_replace(Some(result.map_err(word)));
+        };
+        let spawned = jangada_daemon::spawn(config, machine, on_role, on_start, on_end);
+        let (stop, end) = (spawned.map_err(NodeError::of_start)?.0, End(end));
+        let Ok(control) = started.await else { return Err(end.error().await) };
+
+        let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
+        let node = Self { control, client, leader, end, stop, only_loopback, founds_alone };
+        node.warn_if_grown();
+        Ok(node)
+    }
+
+    /// Its id.
+    pub fn id(&self) -> ServerId {
+        self.control.handle().id()
+    }
+
+    /// Where other nodes and [clients](crate::connect) reach it, as `host:port`.
+    pub fn address(&self) -> &str {
+        self.control.peer_address()
+    }
+
+    /// Where its admin port is, as `host:port`.
+    pub fn admin_address(&self) -> &str {
+        self.control.http_address()
+    }
+
+    /// A client that goes through this node: to its own machine if it leads, and otherwise to the
+    /// leader. It follows a change of leader, and each command is still applied once.
+    ///
+    /// It shares the fate of this node, and its [`Error`](crate::Error) says whether a command may
+    /// have been applied:
+    ///
+    /// - While the node is cut off from the majority, calls fail after their timeout. Only
+    ///   [stale](crate::Consistency::Stale) queries are answered. The client works again when the
+    ///   node is back.
+    /// - Once the node has stopped or failed, calls fail for good. A command that was in flight
+    ///   then may have been applied; later ones are not.
+    ///
+    /// A client from [`connect`](crate::connect) depends on no single node.
+    pub fn client(&self) -> Client<M> {
+        self.client.clone()
+    }
+
+    /// The leader, if this node knows one. That may be outdated, even if it is this node: never
+    /// take it for a lock.
+    pub fn leader(&self) -> Option<ServerId> {
+        self.leader.has_changed().ok().and_then(|_| *self.leader.borrow())
+    }
+
+    /// Waits until this node knows a leader, however long that takes.
+    ///
+    /// # Errors
+    /// If the node has ended.
+    pub async fn wait_for_leader(&self) -> Result<ServerId, NodeError> {
+        loop {
+            if let Some(leader) = self.leader_changed(None).await? {
+                return Ok(leader);
+            }
+        }
+    }
+
+    /// Waits until the [`leader`](Self::leader) is another than `known`, and returns it; `None` is
+    /// the time between two. Pass what it returned last, and no change goes unnoticed that lasts.
+    ///
+    /// ```no_run
+    /// # use jangada_node::{Machine, Node, NodeError};
+    /// # async fn follow(node: Node<impl Machine>) -> Result<(), NodeError> {
+    /// let mut leader = None;
+    /// loop {
+    ///     leader = node.leader_changed(leader).await?;
+    ///     println!("this node leads: {}", leader == Some(node.id()));
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the node has ended.
+    pub async fn leader_changed(
+        &self,
+        known: Option<ServerId>,
+    ) -> Result<Option<ServerId>, NodeError> {
+        let mut leader = self.leader.clone();
+        let changed = leader.wait_for(|now| *now != known).await.ok().map(|now| *now);
+        self.unless_ended(changed.filter(|_| leader.has_changed().is_ok())).await
+    }
+
+    /// Its role, its log, and the cluster as it knows it: what `jangada status` shows.
+    ///
+    /// # Errors
+    /// If the node has ended.
+    pub async fn status(&self) -> Result<Status, NodeError> {
+        self.unless_ended(self.control.status().await).await
+    }
+
+    /// The members and their addresses, as this node knows them.
+    ///
+    /// # Errors
+    /// If the node has ended.
+    pub async fn members(&self) -> Result<Vec<Member>, NodeError> {
+        Ok(self.status().await?.members)
+    }
+
+    /// Adds the node that runs at this address, and was started with [`join`](Builder::join).
+    /// Returns when it has caught up, and votes; at once if it does already.
+    ///
+    /// Any node can do this, whether it leads or not. All nodes learn the address, and keep it in
+    /// their directories.
+    ///
+    /// # Errors
+    /// If the new node cannot be reached, or there is no progress for 10 s. If the change is
+    /// [`Unfinished`](NodeError::Unfinished), [`remove_member`](Self::remove_member) withdraws it.
+    pub async fn add_member(
+        &self,
+        id: impl Into<ServerId>,
+        address: impl ToString,
+    ) -> Result<(), NodeError> {
+        let id = id.into();
+        let address = check_address(id, &address.to_string())?;
+        if is_any_port(&address) {
+            let why = format!("{id} cannot be at port 0: `address()` of that node has its port");
+            return Err(NodeError::Invalid(why));
+        }
+        if self.only_loopback {
+            check_loopback(&address)?;
+        }
+        self.reach(Goal::Voter(id, address)).await?;
+        self.warn_if_grown();
+        Ok(())
+    }
+
+    /// Removes a member, which may be down, the leader, or this node. Returns when the others do
+    /// without it; at once if it is no member. It keeps running until it is stopped.
+    ///
+    /// # Errors
+    /// If the rest would have no majority that runs, or there is no progress for 10 s.
+    pub async fn remove_member(&self, id: impl Into<ServerId>) -> Result<(), NodeError> {
+        self.reach(Goal::Gone(check_id(id.into())?)).await
+    }
+
+    /// Makes this member the leader, and returns when it is. Any node can do this.
+    ///
+    /// # Errors
+    /// If it is no voter, or does not take over within 10 s.
+    pub async fn transfer_leadership(&self, to: impl Into<ServerId>) -> Result<(), NodeError> {
+        self.reach(Goal::Leader(check_id(to.into())?)).await
+    }
+
+    /// Waits until the node has ended, and returns why: [`Failed`](NodeError::Failed) with the
+    /// reason, or [`Stopped`](NodeError::Stopped). Its addresses and its directory are free then.
+    ///
+    /// A program should wait for this, and exit: nothing else ends a process whose node is dead.
+    pub async fn failed(&self) -> NodeError {
+        self.end.error().await
+    }
+
+    /// Stops the node: if it leads, it hands over first. Returns when its addresses and its
+    /// directory are free, which takes 5 s at most, unless its disk hangs. It remains a member.
+    ///
+    /// # Errors
+    /// If the node had failed before, or its disk fails now.
+    pub async fn stop(&self) -> Result<(), NodeError> {
+        drop(lock(&self.stop).take());
+        self.end.wait().await
+    }
+
+    /// Does the same for a program without an executor.
+    ///
+    /// # Errors
+    /// As for [`stop`](Self::stop).
+    pub fn stop_blocking(&self) -> Result<(), NodeError> {
+        block_on(self.stop())
+    }
+
+    async fn reach(&self, goal: Goal) -> Result<(), NodeError> {
+        Ok(self.unless_ended(self.control.reach(goal).await).await??)
+    }
+
+    /// Returns the answer of the node's thread, or why there is none.
+    async fn unless_ended<T>(&self, answer: Option<T>) -> Result<T, NodeError> {
+        match answer {
+            Some(answer) => Ok(answer),
+            None => Err(self.end.error().await),
+        }
+    }
+
+    fn warn_if_grown(&self) {
+        if self.founds_alone && self.control.handle().cluster_view().members.len() > 1 {
+            log::warn!(
+                "{} has founded the cluster alone, and may found it again if it lost its disk: \
+                 from now on start it with `.join(..)` and the addresses of the others",
+                self.id()
+            );
+        }
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for Node<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, address) = (self.id(), self.address());
+        let mut node = f.debug_struct("Node");
+        node.field("machine", &M::NAME).field("id", &id).field("address", &address);
+        node.finish_non_exhaustive()
+    }
+}

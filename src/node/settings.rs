@@ -1,0 +1,207 @@
+//! Turns what a program says into the settings of a server, and what is wrong into its words.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use jangada_daemon::config::{Config, Layers, cluster_uuid};
+use jangada_daemon::{PeerAddresses, parse_address};
+use jangada_net::tls::TlsFiles;
+use jangada_raft::{MachineName, ServerId};
+use uuid::Uuid;
+
+use crate::NodeError::{self, Invalid};
+
+/// Nodes and their addresses, unchecked.
+pub(crate) type Nodes = Vec<(ServerId, String)>;
+
+/// What a builder was told.
+#[derive(Clone, Debug)]
+pub(crate) struct Wishes {
+    pub(crate) id: ServerId,
+    pub(crate) data: PathBuf,
+    pub(crate) cluster: Option<String>,
+    pub(crate) members: Option<Nodes>,
+    pub(crate) join: Option<Nodes>,
+    /// By the names of `jangada serve`.
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl Wishes {
+    /// Returns the settings, and whether they hold only as long as all nodes are on loopback.
+    pub(crate) fn into_config(self) -> Result<(Config, bool), NodeError> {
+        let mut layers = self.layers()?;
+        let has_tls = ["tls", "tls-ca", "tls-cert"].iter().any(|it| layers.given(it).is_some());
+        let only_loopback = !has_tls && layers.given("insecure") != Some("true");
+        if only_loopback {
+            layers.set_default("insecure", "true");
+        }
+        // Tokens do not cross a network in plain text, if there is a certificate.
+        if has_tls && layers.given("http").is_some_and(|admin| !is_loopback(admin)) {
+            layers.set_default("https", "true");
+        }
+        let mut config = layers.config()?;
+        let settings = &mut config.settings;
+        settings.data = self.data;
+        let asked = self.cluster.as_deref().map(|name| (name, parse_cluster(name)));
+        let asked = asked.map(|(name, uuid)| uuid.map(|uuid| (name, uuid))).transpose()?;
+        let named = asked.or(settings.cluster.map(|uuid| ("`cluster`", uuid)));
+        settings.cluster = Some(cluster_of(named, settings.tls.as_ref())?);
+        if only_loopback {
+            let mut all = settings.peers.0.values().chain([&settings.listen]);
+            all.try_for_each(|address| check_loopback(address))?;
+        }
+        let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
+        if !is_guarded && !is_loopback(&settings.http) {
+            return Err(Invalid(format!(
+                "anyone who reaches the admin port at {} could change the members: add \
+                 `.tokens(file)` (`jangada token` makes them), or keep it on 127.0.0.1",
+                settings.http
+            )));
+        }
+        if self.join.is_some() {
+            config.founders.clear();
+        } else if config.founders.is_empty() && config.replicas_file.is_none() {
+            return Err(Invalid(
+                "the node knows no cluster: add `.members(..)` with the nodes that found it, or \
+                 `.join(..)` with nodes of one that exists"
+                    .to_owned(),
+            ));
+        }
+        config.joins = true;
+        Ok((config, only_loopback))
+    }
+
+    fn layers(&self) -> Result<Layers, NodeError> {
+        let (id, mut given) = (check_id(self.id)?, self.settings.clone());
+        let founders = check_nodes(self.members.iter().flatten())?;
+        if self.members.is_some() && self.join.is_none() && !founders.contains_key(&id) {
+            return Err(Invalid(format!(
+                "{id} is not among the members that found the cluster: list it in `.members(..)`, \
+                 on all nodes; or, if the cluster exists, start it with `.join(..)` and call \
+                 `add_member`"
+            )));
+        }
+        if !founders.is_empty() {
+            let ids: Vec<_> = founders.keys().map(|id| id.0.to_string()).collect();
+            given.insert("founders".to_owned(), ids.join(","));
+        }
+        let mut nodes = founders;
+        nodes.extend(check_nodes(self.join.iter().flatten())?);
+        let own = nodes.get(&id).cloned();
+        nodes.retain(|_, address| !is_any_port(address));
+        if !nodes.is_empty() {
+            given.insert("peers".to_owned(), PeerAddresses(nodes).to_string());
+        }
+        given.insert("id".to_owned(), id.0.to_string());
+        given.insert("data".to_owned(), self.data.display().to_string());
+
+        let mut layers = Layers::of_program(&given, self.file.as_deref())?;
+        if let Some(own) = own {
+            layers.set_default("listen", &own);
+            if !is_any_port(&own) {
+                layers.set_default("advertise", &own);
+            }
+        }
+        if layers.effective("listen").is_some_and(is_any_port) {
+            layers.set_default("http", "127.0.0.1:0");
+        }
+        // The port is for operators alone, and the files that a process may open are the program's.
+        layers.set_default("http-workers", "1");
+        layers.set_default("http-connections", "64");
+        Ok(layers)
+    }
+}
+
+pub(crate) fn collect(
+    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+) -> Nodes {
+    nodes.into_iter().map(|(id, address)| (id.into(), address.to_string())).collect()
+}
+
+pub(crate) fn check_name(name: &str) -> Result<MachineName, NodeError> {
+    let why = match MachineName::new(name) {
+        Ok(name) if !name.is_reserved() => return Ok(name),
+        Ok(_) => "that is reserved, choose another".to_owned(),
+        Err(why) => why.to_string(),
+    };
+    Err(Invalid(format!("the `NAME` of the machine is {name:?}: {why}")))
+}
+
+pub(crate) fn check_id(id: ServerId) -> Result<ServerId, NodeError> {
+    ServerId::from_number(id.0).ok_or_else(|| {
+        Invalid(format!("the id of a node is from 1 to {}, not {}", ServerId::MAX_NUMBER, id.0))
+    })
+}
+
+pub(crate) fn check_address(id: ServerId, address: &str) -> Result<String, NodeError> {
+    check_id(id)?;
+    parse_address(address).map_err(|why| Invalid(format!("{id} is at `{address}`: {why}")))
+}
+
+pub(crate) fn check_nodes<'a>(
+    nodes: impl IntoIterator<Item = &'a (ServerId, String)>,
+) -> Result<BTreeMap<ServerId, String>, NodeError> {
+    let mut checked = BTreeMap::new();
+    for (id, address) in nodes {
+        let address = check_address(*id, address)?;
+        let twin = checked.iter().find(|(_, other)| **other == address && !is_any_port(&address));
+        if let Some((other, _)) = twin.filter(|(other, _)| *other != id) {
+            return Err(Invalid(format!("{other} and {id} cannot both be at {address}")));
+        }
+        if checked.insert(*id, address).is_some() {
+            return Err(Invalid(format!("{id} is listed twice")));
+        }
+    }
+    Ok(checked)
+}
+
+/// Fails unless plain text to this address stays on this machine.
+pub(crate) fn check_loopback(address: &str) -> Result<(), NodeError> {
+    match is_loopback(address) {
+        true => Ok(()),
+        false => Err(Invalid(format!(
+            "{address} is not a loopback address, and there are no certificates: add `.tls(..)` \
+             with a folder that `jangada cert` has filled; or `.insecure()`, but then anyone who \
+             reaches a node can read and change everything"
+        ))),
+    }
+}
+
+pub(crate) fn parse_cluster(name: &str) -> Result<Uuid, NodeError> {
+    cluster_uuid(name).map_err(|why| Invalid(format!("the cluster is `{name}`: {why}")))
+}
+
+/// The cluster that is `named`, or else the one in the certificate.
+pub(crate) fn cluster_of(
+    named: Option<(&str, Uuid)>,
+    tls: Option<&TlsFiles>,
+) -> Result<Uuid, NodeError> {
+    let certified = tls.map(TlsFiles::cluster).transpose();
+    match (named, certified.map_err(|error| Invalid(error.to_string()))?.flatten()) {
+        (Some((name, uuid)), Some(other)) if uuid != other => Err(Invalid(format!(
+            "the certificate is for cluster {other}, but {name} is cluster {uuid}: use that uuid \
+             as the name, or make the certificates with `jangada cert ca DIR --cluster {uuid}`"
+        ))),
+        (Some((_, uuid)), _) | (None, Some(uuid)) => Ok(uuid),
+        (None, None) => Err(Invalid(
+            "the cluster has no name: add `.cluster(\"a-name\")`, the same on all of its nodes"
+                .to_owned(),
+        )),
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case("localhost")),
+    }
+}
+
+pub(crate) fn is_any_port(address: &str) -> bool {
+    address.ends_with(":0")
+}
+
+#[cfg(test)]
+mod tests;

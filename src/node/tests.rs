@@ -1,0 +1,283 @@
+//! Nodes on real disks and sockets, without an executor. The system chooses the ports.
+//!
+//! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+
+use crate::*;
+
+const ANY: &str = "127.0.0.1:0";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Bank(u64);
+
+impl Machine for Bank {
+    const NAME: &str = "bank";
+    type Command = u64;
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, amount: u64) -> u64 {
+        self.0 = self.0.checked_add(amount).expect("the vault bursts");
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Other;
+
+impl Machine for Other {
+    const NAME: &str = "other";
+    type Command = String;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: String) {}
+
+    fn query(&self, (): ()) {}
+}
+
+/// The directories of a cluster.
+struct Site(TempDir);
+
+impl Site {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn builder<M: Machine>(&self, id: u64) -> Builder<M> {
+        Node::builder(id, self.0.path().join(id.to_string())).cluster("my-bank")
+    }
+
+    /// Starts some of three founders. Each is told where those before it are.
+    fn start<const N: usize>(&self, ids: [u64; N]) -> [Node<Bank>; N] {
+        let mut members: BTreeMap<_, _> = (1..=3).map(|id| (id, ANY.to_owned())).collect();
+        ids.map(|id| {
+            let node = self.builder(id).members(members.clone()).start_blocking().unwrap();
+            members.insert(id, node.address().to_owned());
+            node
+        })
+    }
+
+    fn join<M: Machine>(&self, id: u64, known: &[&Node<Bank>]) -> Node<M> {
+        let known = known.iter().map(|node| (node.id(), node.address()));
+        self.builder(id).join(known).listen(ANY).start_blocking().unwrap()
+    }
+
+    fn alone<M: Machine>(&self) -> Builder<M> {
+        self.builder(1).members([(1, ANY)])
+    }
+}
+
+/// Waits for a future, but not for ever.
+fn wait<T>(future: impl IntoFuture<Output = T, IntoFuture: Send>) -> T {
+    let timers = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    timers
+        .block_on(async { tokio::time::timeout(PATIENCE, future).await })
+        .expect("it takes too long")
+}
+
+fn client(node: &Node<Bank>) -> BlockingClient<Bank> {
+    node.client().with_timeout(PATIENCE).blocking()
+}
+
+fn ids(node: &Node<Bank>) -> Vec<u64> {
+    wait(node.members()).unwrap().iter().map(|member| member.id).collect()
+}
+
+#[test]
+fn a_node_is_send_and_sync() {
+    fn shared<T: Send + Sync + 'static>() {}
+    shared::<(Node<Bank>, Builder<Bank>, Connect<Bank>, NodeError)>();
+}
+
+#[test]
+fn a_client_of_addresses_outlives_the_leader_and_the_data_all_nodes() {
+    let site = Site::new();
+    let nodes = site.start([1, 2, 3]);
+    let addresses = nodes.each_ref().map(|node| (node.id(), node.address()));
+    let remote = connect::<Bank>("my-bank", addresses).blocking().unwrap().with_timeout(PATIENCE);
+    assert_eq!(remote.propose(1), Ok(1));
+
+    let first = wait(nodes[0].wait_for_leader()).unwrap();
+    let (leader, other) = (&nodes[first.0 as usize - 1], &nodes[first.0 as usize % 3]);
+    wait(leader.stop()).unwrap();
+    let mut known = Some(first);
+    while known.is_none_or(|it| it == first) {
+        known = wait(other.leader_changed(known)).unwrap();
+    }
+    assert_eq!((remote.propose(2), client(other).propose(4)), (Ok(3), Ok(7)));
+    assert_eq!(client(leader).propose(8), Err(Error::Stopped));
+    assert_eq!((leader.leader(), wait(leader.failed())), (None, NodeError::Stopped));
+    assert_eq!(wait(leader.wait_for_leader()), Err(NodeError::Stopped));
+    assert_eq!(wait(leader.remove_member(1)), Err(NodeError::Stopped));
+
+    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    assert_eq!(client(&site.start([1, 2, 3])[0]).query(()), Ok(7));
+}
+
+#[test]
+fn followers_change_the_members_and_the_leader() {
+    let site = Site::new();
+    let [one, two, three] = site.start([1, 2, 3]);
+    assert_eq!(client(&one).propose(5), Ok(5));
+    wait(two.transfer_leadership(1)).unwrap();
+    assert_eq!(two.leader(), Some(ServerId(1)));
+
+    // It knows nobody: only the call has an address.
+    let four = site.join::<Bank>(4, &[]);
+    wait(two.add_member(4, four.address())).unwrap();
+    let members = wait(two.members()).unwrap();
+    assert_eq!((members[3].id, members[3].membership), (4, Membership::Voter));
+    wait(four.add_member(4, four.address())).unwrap();
+    let taken = wait(two.add_member(4, three.address())).unwrap_err();
+    assert!(taken.to_string().contains("S4 is a member already"), "{taken}");
+    assert_eq!(
+        wait(three.transfer_leadership(9)),
+        Err(NodeError::Refused("S9 is not a voter".into()))
+    );
+
+    wait(three.remove_member(1)).unwrap();
+    assert_eq!(ids(&three), [2, 3, 4]);
+    wait(two.transfer_leadership(4)).unwrap();
+    wait(two.remove_member(2)).unwrap();
+    assert_eq!((client(&three).propose(1), ids(&four)), (Ok(6), vec![3, 4]));
+
+    // S3 knows from its disk alone where S4 is, whose address for S3 is outdated.
+    three.stop_blocking().unwrap();
+    let [three] = site.start([3]);
+    assert_eq!(client(&three).propose(1), Ok(7));
+}
+
+#[test]
+fn a_node_that_cannot_take_part_is_not_added() {
+    let site = Site::new();
+    let one = site.alone::<Bank>().start_blocking().unwrap();
+    let stranger = site.join::<Other>(2, &[]);
+    let refused = wait(one.add_member(2, stranger.address())).unwrap_err();
+    assert!(matches!(&refused, NodeError::Refused(why) if why.contains("`other`")), "{refused}");
+    for address in ["nowhere", ANY, "db-2:4000"] {
+        assert!(matches!(wait(one.add_member(2, address)), Err(NodeError::Invalid(_))));
+    }
+    assert_eq!((client(&one).propose(1), ids(&one)), (Ok(1), vec![1]));
+    let last = wait(one.remove_member(1)).unwrap_err();
+    assert_eq!(last.to_string(), "not done: a cluster needs at least one voter");
+
+    let address = [(1, one.address())];
+    let other_cluster = wait(connect::<Bank>("your-bank", address)).unwrap_err().to_string();
+    assert!(other_cluster.contains("it is of cluster"), "{other_cluster}");
+    let other_machine = wait(connect::<Other>("my-bank", address)).unwrap_err().to_string();
+    assert!(other_machine.contains("`bank`"), "{other_machine}");
+}
+
+/// Two of three have lost their disks, and would be a majority.
+#[test]
+fn lost_disks_found_no_second_cluster() {
+    let site = Site::new();
+    let nodes = site.start([1, 2, 3]);
+    assert_eq!(client(&nodes[0]).propose(5), Ok(5));
+    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    for lost in ["1", "2"] {
+        fs::remove_dir_all(site.0.path().join(lost)).unwrap();
+    }
+    let [one, _two] = site.start([1, 2]);
+    let refused = client(&one).with_timeout(Duration::from_secs(3)).propose(1).unwrap_err();
+    assert!(!refused.may_have_applied() && wait(one.status()).unwrap().recovering, "{refused}");
+}
+
+#[test]
+fn a_sole_founder_that_has_lost_its_disk_hears_that_the_cluster_has_grown() {
+    let site = Site::new();
+    // Keeps the port from others. Whoever names it can listen there.
+    let port = tokio::net::TcpSocket::new_v4().unwrap();
+    port.bind(ANY.parse().unwrap()).unwrap();
+    port.set_reuseaddr(true).unwrap();
+    let founder = site.builder::<Bank>(1).members([(1, port.local_addr().unwrap())]).admin(ANY);
+    let one = founder.clone().start_blocking().unwrap();
+    assert_eq!(client(&one).propose(5), Ok(5));
+    let others = [2, 3].map(|id| site.join::<Bank>(id, &[&one]));
+    others.iter().for_each(|node| wait(one.add_member(node.id(), node.address())).unwrap());
+    one.stop_blocking().unwrap();
+    fs::remove_dir_all(site.0.path().join("1")).unwrap();
+    // It listens for as long as that, however slow this machine is.
+    let one = founder.setting("election-timeout", "300ms..60s").start_blocking().unwrap();
+    let identity = fs::read_to_string(site.0.path().join("1/identity")).unwrap();
+    assert!(!identity.contains("founders"), "{identity}");
+    assert_eq!(client(&one).query(()), Ok(5));
+}
+
+#[test]
+fn a_node_without_a_majority_answers_only_stale_queries() {
+    let site = Site::new();
+    let [one, two, three] = site.start([1, 2, 3]);
+    assert_eq!((client(&one).propose(5), client(&one).query(())), (Ok(5), Ok(5)));
+    wait(one.transfer_leadership(1)).unwrap();
+    assert_eq!(client(&one).query(()), Ok(5));
+    [&two, &three].iter().for_each(|node| node.stop_blocking().unwrap());
+    assert!(client(&one).with_timeout(Duration::from_millis(200)).query(()).is_err());
+    assert_eq!(client(&one).query_with((), Consistency::Stale), Ok(5));
+    let _two = site.start([2]);
+    assert_eq!(client(&one).propose(1), Ok(6));
+}
+
+#[test]
+fn a_panic_in_apply_is_reported_and_frees_the_ports() {
+    let site = Site::new();
+    let node = site.alone::<Bank>().start_blocking().unwrap();
+    assert_eq!(client(&node).propose(1), Ok(1));
+    assert!(client(&node).propose(u64::MAX).unwrap_err().may_have_applied());
+    let failure = wait(node.failed());
+    assert!(
+        matches!(&failure, NodeError::Failed(why) if why.contains("the vault bursts")),
+        "{failure}"
+    );
+    assert_eq!((node.stop_blocking(), wait(node.status())), (Err(failure.clone()), Err(failure)));
+    assert!(TcpStream::connect(node.admin_address()).is_err());
+}
+
+#[test]
+fn a_failed_disk_is_reported() {
+    let site = Site::new();
+    let node = site.alone::<Other>().start_blocking().unwrap();
+    // The next segment of the log cannot be made there.
+    fs::rename(site.0.path().join("1/log"), site.0.path().join("gone")).unwrap();
+    let failure = wait(async {
+        while node.client().with_timeout(PATIENCE).propose("a".repeat(500_000)).await.is_ok() {}
+        node.failed().await
+    });
+    assert!(matches!(&failure, NodeError::Failed(why) if why.contains("storage")), "{failure}");
+}
+
+#[test]
+fn a_node_that_cannot_start_says_why_and_leaves_nothing_behind() {
+    let site = Site::new();
+    let listener = TcpListener::bind(ANY).unwrap();
+    let taken = listener.local_addr().unwrap();
+    let why = |builder: Builder<Bank>| wait(builder.start()).unwrap_err().to_string();
+    assert!(why(site.alone().admin(taken)).contains("choose another with `.admin(..)`"));
+    assert!(why(site.alone().listen(taken).admin(ANY)).contains("another process listening"));
+    assert!(
+        why(site.alone().setting("s3", ANY).setting("s3-secret", "a")).contains("serves files")
+    );
+    let node = site.alone::<Bank>().start_blocking().unwrap();
+    assert_eq!(client(&node).propose(1), Ok(1));
+    assert!(why(site.alone()).contains("is in use"));
+    node.stop_blocking().unwrap();
+    assert!(why(site.alone().cluster("your-bank")).contains("belongs to"));
+    let other = site.alone::<Other>().start_blocking().unwrap_err().to_string();
+    assert!(other.contains("`bank`") && other.contains("`other`"), "{other}");
+    assert_eq!(client(&site.alone().start_blocking().unwrap()).query(()), Ok(1));
+}
