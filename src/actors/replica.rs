@@ -347,6 +347,14 @@ impl ReplicaHandle {
         StateMachineClient::new(self.requester())
     }
 
+    /// Returns the same, which sends nothing if the server runs another machine than this.
+    #[doc(hidden)]
+    pub fn client_for(&self, machine: &str) -> StateMachineClient {
+        // No server has an invalid name.
+        let machine = machine.parse().unwrap_or(MachineName::UNNAMED);
+        StateMachineClient::new(self.requester().only_for(machine))
+    }
+
     fn requester(&self) -> Requester {
         let number = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let rng = seeded_rng(self.0.seed, &RngStream::Client(number));

@@ -160,7 +160,7 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
         bootstrap(data, &Identity { cluster, server: *id }, voters).map(|()| (cluster, true))
     };
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
-    let machine = own_machine(data);
+    let machine = machine_note(data);
     let (data, voters) = (data.display(), voters.join(", "));
     let message = made.map(|(cluster, is_new)| match is_new {
         true => format!("{data} is {id} of cluster {cluster}, founded by {voters}"),
@@ -181,7 +181,7 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
         "join",
         made.map(|aside| {
             let aside = aside.map(|path| put_aside(data, &path)).unwrap_or_default();
-            let machine = own_machine(data);
+            let machine = machine_note(data);
             format!("{} is {id} and joins cluster {cluster}{machine}{aside}", data.display())
         }),
     )
@@ -195,7 +195,7 @@ pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
             0 => String::new(),
             files => format!("\nfiles lost with their names: {files}"),
         };
-        let machine = own_machine(new);
+        let machine = machine_note(new);
         let report = format!("the server of {}{machine} {salvage}{missing}", new.display());
         damaged.iter().fold(report, |report, name| format!("{report}\ndamaged: {name}"))
     });
@@ -209,10 +209,14 @@ pub(crate) fn adopt(Adopt { directory, machine, replace }: &Adopt) -> Outcome {
     finish("adopt", adopted.map(|()| message))
 }
 
-/// Names the state machine of a directory, in parentheses, unless it is the file store.
-fn own_machine(data: &Path) -> String {
-    let machine = DataDir::machine_of(data).ok().flatten().filter(|it| *it != MachineName::FILES);
-    machine.map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
+/// Returns the state machine of a directory, unless that is the file store.
+pub(super) fn own_machine(data: &Path) -> Option<MachineName> {
+    DataDir::machine_of(data).ok()?.filter(|name| *name != MachineName::FILES)
+}
+
+/// Names the same in parentheses.
+fn machine_note(data: &Path) -> String {
+    own_machine(data).map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
 }
 
 /// Says where the damaged log was moved, and what to do if there is no other server.

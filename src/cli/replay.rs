@@ -12,6 +12,7 @@ use jangada::console::{self, SessionOptions};
 use jangada::script::read_scenario;
 use jangada::sim::World;
 
+use super::bootstrap::own_machine;
 use super::sim::WorldArguments;
 use super::{Outcome, invalid, print, print_error};
 
@@ -94,10 +95,12 @@ fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
     if let Some(Err(error)) = trace.as_mut().map(Write::flush) {
         print_error(&format_args!("the trace is not complete: {error}"));
     }
+    let machine = folders.iter().find_map(|folder| own_machine(Path::new(folder)));
+    let machine = machine.map(|name| format!("state machine `{name}`\n")).unwrap_or_default();
     if piped {
-        print_error(&report);
+        print_error(&format_args!("{machine}{report}"));
     } else {
-        print(format_args!("{report}\n"));
+        print(format_args!("{machine}{report}\n"));
     }
     Ok(if report.is_equal() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

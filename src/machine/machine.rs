@@ -36,7 +36,8 @@ use crate::value;
 /// [`restore`](Self::restore) must still read the old ones, and [`state_hash`](Self::state_hash)
 /// must stay what it was while both versions run.
 pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
-    /// Tells this machine from others, in snapshots, on disks and on connections. Never change it.
+    /// Tells this machine from others, in snapshots, on disks and on connections: 1 to 32 ASCII
+    /// letters, digits, `-`, `_` and `.`, but neither `files` nor `unnamed`. Never change it.
     const NAME: &'static str;
 
     /// What changes the state.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use jangada_files::{Access, Answer, Command, Condition, IdempotencyKey, LockToken, Query};
 use jangada_net::{Consistency, Request, Response};
-use jangada_raft::{Index, ServerId};
+use jangada_raft::{Index, MachineName, ServerId};
 use rand::Rng;
 use uuid::Uuid;
 
@@ -157,7 +157,8 @@ pub enum ClientError {
 
 impl Shared {
     fn new(requester: Requester, session: Arc<Session>) -> Rc<Self> {
-        Rc::new(Self { requester: requester.for_files(), session, twin: OnceCell::new() })
+        let requester = requester.only_for(MachineName::FILES);
+        Rc::new(Self { requester, session, twin: OnceCell::new() })
     }
 }
 

@@ -179,8 +179,7 @@ pub enum NotDone {
 
 impl NotDone {
     /// Returns the error of a client that is for `wanted`, unless the server may run that.
-    #[doc(hidden)]
-    pub fn of_machine(
+    pub(crate) fn of_machine(
         server: ServerId,
         runs: Option<MachineName>,
         wanted: MachineName,
@@ -216,9 +215,9 @@ impl Requester {
         }
     }
 
-    /// Returns the same one, which sends nothing to servers of another machine than the file store.
-    fn for_files(self) -> Self {
-        Self { machine: Some(MachineName::FILES), ..self }
+    /// Returns the same one, which sends nothing to servers of another machine than this.
+    pub(crate) fn only_for(self, machine: MachineName) -> Self {
+        Self { machine: Some(machine), ..self }
     }
 
     /// Returns another one with the same transport and timeout, and random numbers of its own.

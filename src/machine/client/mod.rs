@@ -61,7 +61,7 @@ impl<M: AnyMachine> Client<M> {
     pub fn of_replica(replica: &jangada_actors::ReplicaHandle) -> Self {
         let ((client, inbox), handle) = (Self::new(), replica.clone());
         replica.run_beside(move || {
-            let session = SessionClient::new(handle.state_machine_client(), M::NAME);
+            let session = SessionClient::new(handle.client_for(M::NAME), M::NAME);
             spawn_local(inbox.drive(session, move || handle.has_ended()));
         });
         client
@@ -71,16 +71,17 @@ impl<M: AnyMachine> Client<M> {
     /// that ends with its last clone.
     ///
     /// # Errors
-    /// If the thread cannot be started.
+    /// If the name of the machine is not valid, or the thread cannot be started.
     #[cfg(feature = "tcp")]
     pub fn connect(mut config: jangada_net::PeersConfig) -> std::io::Result<Self> {
         use jangada_actors::{ClockKind, Connection, run};
 
+        let machine = jangada_raft::MachineName::new(M::NAME).map_err(std::io::Error::other)?;
         let (client, inbox) = Self::new();
         config.listen = None;
         let drive = async move || {
             // Only listening can fail.
-            if let Ok(connection) = Connection::open(config).await {
+            if let Ok(connection) = Connection::open_for(machine, config).await {
                 let session = SessionClient::new(connection.state_machine_client(), M::NAME);
                 inbox.drive(session, || false).await;
             }

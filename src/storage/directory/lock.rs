@@ -15,7 +15,15 @@ use super::error::DataDirError;
 pub(super) const LOCK: &str = "lock";
 
 /// The lock on a data directory, which is held until this is dropped.
-pub(super) struct Lock(#[expect(dead_code, reason = "held, not used")] File);
+pub(super) struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while another thread starts a process, which has a copy of the
+        // descriptor for a moment. It still ends the lock if this fails.
+        let _ = self.0.unlock();
+    }
+}
 
 /// How often to try again while a directory has no owner, but is being inspected.
 const RETRIES: u32 = 20;

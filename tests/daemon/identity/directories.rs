@@ -14,7 +14,7 @@ use jangada::storage::{DataDir, ExpectedIdentity};
 use super::program::{Kind, Program, name_in, remove_name};
 use crate::levels::released;
 use crate::load::{patient, with_runtime};
-use crate::process::{Cluster, ClusterOptions, PATIENCE, run};
+use crate::process::{Cluster, ClusterOptions, run};
 
 const BANK: Kind = Kind::Named("bank");
 
@@ -129,17 +129,10 @@ fn a_directory_without_a_name_is_judged_by_its_commands() {
 #[test]
 fn a_file_store_is_recognised_by_its_snapshot_and_in_a_wrapper() {
     let (_cluster, data) = founded("1");
-    let write = |program: &Program, name| {
-        with_runtime(async {
-            let client = program.handle.client();
-            client.set_timeout(PATIENCE);
-            client.load_bytes(name, "set sail").await.unwrap();
-        });
-    };
-    write(&Program::start(&data, Kind::Wrapped(false)).unwrap(), "a");
+    Program::start(&data, Kind::Wrapped(false)).unwrap().write("a");
     assert_eq!(name_in(&data), None);
     let wrapped = Program::start(&data, Kind::Wrapped(true)).unwrap();
-    write(&wrapped, "b");
+    wrapped.write("b");
     wrapped.take_snapshot();
     drop(wrapped);
     assert_eq!(name_in(&data).as_deref(), Some("files"));
@@ -163,6 +156,7 @@ fn offline_tools_show_the_name_and_keep_it() {
         assert!(said.contains(text), "{line}: {said}");
     };
     shows("log verify DIR", "\nmachine     bank\n");
+    shows("replay DIR", "0 state machine `bank`\n");
     shows("init --id 1 --data DIR --voters 1 --if-missing", "(state machine `bank`)");
     shows("salvage DIR DIR-new", "DIR-new (state machine `bank`) is now the only member");
     assert_eq!(Program::start(&cluster.path("1-new"), BANK).unwrap().deposits(), 1);

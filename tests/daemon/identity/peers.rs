@@ -3,6 +3,7 @@
 use jangada::actors::{ClientError, Connection, Consistency, NotDone, RequestError};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::{Change, ChangeRequest, MachineName, ServerId};
+use jangada_machine::{Client, Machine};
 
 use super::directories::founded;
 use super::program::{Kind, Program};
@@ -13,12 +14,27 @@ use crate::process::{Cluster, PATIENCE, until};
 const S1: ServerId = ServerId(1);
 const S2: ServerId = ServerId(2);
 
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Shop;
+
+impl Machine for Shop {
+    const NAME: &str = "shop";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
 /// Starts a bank of one server with a deposit, and has `jangada serve` join it as a learner.
-fn joined(kind: Kind, is_released: bool) -> (Cluster, Program) {
+fn joined(kind: Kind, prepare: impl FnOnce(&mut Cluster, &Program)) -> (Cluster, Program) {
     let (mut cluster, data) = founded("1");
     let bank = Program::start(&data, kind).unwrap();
     bank.deposit();
-    cluster.install(2, is_released.then(released));
+    prepare(&mut cluster, &bank);
     cluster.make("join", 2, &[]);
     cluster.serve(2, &["--peers", &format!("1={}", bank.address())]);
     let add = ChangeRequest { change: Change::AddLearner(S2), expected: None };
@@ -39,7 +55,7 @@ fn assert_stays_out(cluster: &Cluster, why: &str) {
 #[test]
 fn a_file_store_cannot_join_a_bank() {
     for (kind, name) in [(Kind::Named("bank"), "`bank`"), (Kind::Unnamed, "(`unnamed`)")] {
-        let (cluster, bank) = joined(kind, false);
+        let (cluster, bank) = joined(kind, |_, _| {});
         assert_stays_out(&cluster, &format!("{name}, but this server runs the file store"));
         let why = bank.peers.refusal(S2).expect("it knows why");
         assert!(why.starts_with("it is for the file store") && why.contains(name), "{why}");
@@ -48,9 +64,20 @@ fn a_file_store_cannot_join_a_bank() {
 
 #[test]
 fn a_file_store_takes_no_commands_from_an_old_bank() {
-    let (cluster, _bank) = joined(Kind::Old, false);
+    let (cluster, _bank) = joined(Kind::Old, |_, _| {});
     assert_stays_out(&cluster, "the commands of its cluster are not for the file store");
     assert_eq!(cluster.log(2).matches("S1 names no state machine").count(), 1);
+}
+
+#[test]
+fn a_file_store_stops_at_the_snapshot_of_an_old_bank() {
+    let (mut cluster, bank) = joined(Kind::Old, |_, bank| {
+        bank.take_snapshot();
+        until("it has compacted", || (bank.seen().raft.log_base.0 > 1).then_some(()));
+    });
+    assert_eq!(cluster.wait(2).0.code(), Some(3));
+    assert!(cluster.log(2).contains("It was taken by another state machine"));
+    assert_eq!(bank.deposits(), 1);
 }
 
 /// Before the first command, nothing tells them apart.
@@ -67,7 +94,7 @@ fn a_file_store_that_leads_an_old_bank_answers_no_deposit() {
     let answer = with_runtime(files.handle.proposer(S1).propose("deposit 100".into()));
     assert!(answer.is_err(), "{answer:?}");
     assert!(files.peers.refusal(S2).unwrap().contains("are not for the file store"));
-    with_runtime(files.handle.client().load_bytes("notes.txt", "set sail")).unwrap();
+    files.write("notes.txt");
     assert_eq!(files.peers.refusal(S2), None);
 }
 
@@ -83,7 +110,7 @@ fn an_unnamed_bank_joins_an_old_one_but_no_old_file_store() {
         until("it leads", || old.handle.cluster_view().leader);
         match is_bank {
             true => old.deposit(),
-            false => drop(with_runtime(old.handle.client().load_bytes("a", "b")).unwrap()),
+            false => old.write("notes.txt"),
         }
         let last = old.seen().raft.last_log.index;
         let add = ChangeRequest { change: Change::AddLearner(S2), expected: None };
@@ -121,6 +148,14 @@ fn clients_of_another_machine_are_told_so_and_send_nothing() {
             };
             let shop = query(open("shop").await).await;
             assert!(matches!(shop, Err(RequestError::NotDone(NotDone::OtherMachine { .. }))));
+            let typed = [
+                Client::<Shop>::connect(config.clone()).unwrap(),
+                Client::of_replica(&bank.handle),
+            ];
+            for shop in typed {
+                let why = shop.with_timeout(PATIENCE).propose(()).await.unwrap_err().to_string();
+                assert!(why.contains(name) && why.contains("`shop`"), "{why}");
+            }
             assert_eq!([query(any).await, query(open(name).await).await], [Ok(0), Ok(0)]);
         });
     }
@@ -129,7 +164,8 @@ fn clients_of_another_machine_are_told_so_and_send_nothing() {
 #[test]
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn the_released_program_is_told_why_it_cannot_join_a_bank() {
-    let (cluster, bank) = joined(Kind::Named("bank"), true);
+    let (cluster, bank) =
+        joined(Kind::Named("bank"), |cluster, _| cluster.install(2, Some(released())));
     let why = "the state machine \"bank\", which the other end runs";
     until("it logs why", || cluster.log(2).replace('\\', "").contains(why).then_some(()));
     assert_eq!(cluster.status(2).unwrap()["last_log_index"], 0);

@@ -12,6 +12,7 @@ use jangada::actors::{
     CallError, ClockKind, Consistency, Observation, PeerTransport, Replica, ReplicaHandle,
     ReplicaOptions, StartError, StateMachine, StateRestorer, StateSnapshot, run,
 };
+use jangada::blackbox::{self, BlackBox};
 use jangada::files::FileStore;
 use jangada::net::{Attachment, Audit, Peers, PeersConfig, Request, Role, Security};
 use jangada::raft::{ChunkId, Index, Message, ServerId};
@@ -153,6 +154,14 @@ impl Program {
             let (identity, seed) = (directory.identity(), uuid::Uuid::new_v4().as_u64_pair().0);
             let mut options = ReplicaOptions::new(identity, seed, directory.storage());
             options.machine = Rc::new(move || kind.machine());
+            // A server that joins after a snapshot is sent that.
+            options.raft.limits.kept_entries = 0;
+            let recordings = data.join(blackbox::FOLDER);
+            if matches!(kind, Kind::Named(_)) {
+                let opened =
+                    BlackBox::open(&recordings, identity.cluster, seed, blackbox::MIN_BYTES);
+                options.black_box = Some(opened.unwrap());
+            }
             let server = match Replica::start(options) {
                 Ok(server) => server,
                 Err(error) => return report.send(Err(error)).unwrap(),
@@ -196,6 +205,14 @@ impl Program {
             let client = self.handle.state_machine_client();
             client.set_timeout(PATIENCE);
             client.propose("deposit 100".into()).await.unwrap();
+        });
+    }
+
+    pub(super) fn write(&self, file: &str) {
+        with_runtime(async {
+            let client = self.handle.client();
+            client.set_timeout(PATIENCE);
+            client.load_bytes(file, "set sail").await.unwrap();
         });
     }
 
