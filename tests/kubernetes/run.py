@@ -10,7 +10,6 @@ import os
 import re
 import socket
 import sys
-import tempfile
 import time
 import traceback
 from collections.abc import Callable, Iterator
@@ -25,7 +24,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
 from control_plane import NAMESPACE, ControlPlane, Json  # noqa: E402
 from node import Image, Node, Pod  # noqa: E402
-from system import attempt, background_failures, in_background, refused, shell, until  # noqa: E402
+from system import attempt, background_failures, in_background, refused, rerun_in_namespaces, shell, until  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "packaging/helm/jangada"
@@ -367,12 +366,7 @@ def test(folder: Path, program: Path) -> bool:
 def main() -> None:
     if len(sys.argv) != 2 or os.geteuid() != 0:
         sys.exit(__doc__)
-    if os.getpid() != 1:
-        # When the first process of a namespace ends, so do all others, and with them the mounts.
-        apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.argv]
-        with tempfile.TemporaryDirectory() as empty:
-            sys.exit(os.spawnvpe(os.P_WAIT, apart[0], apart, os.environ | {"FOLDER": empty}))
-    folder = Path(os.environ["FOLDER"])
+    folder = rerun_in_namespaces()
     shell(f"mount -t tmpfs -o mode=755 tmpfs {folder}")
     os._exit(0 if test(folder, Path(sys.argv[1]).resolve()) else 1)
 

@@ -8,7 +8,6 @@ whose only network is loopback, with made-up keys, and leaves nothing behind.
 import os
 import socket
 import sys
-import tempfile
 import time
 import traceback
 from collections.abc import Callable, Iterable
@@ -17,7 +16,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
-from system import shell  # noqa: E402
+from system import rerun_in_namespaces, shell  # noqa: E402
 
 # No client looks for a cloud's metadata service, or for news from its makers.
 QUIET = {"AWS_EC2_METADATA_DISABLED": "true", "CHECKPOINT_DISABLE": "1"}
@@ -75,14 +74,9 @@ def test() -> bool:
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    if os.getpid() != 1:
-        # When the first process of a namespace ends, so do all others, and with them the mounts.
-        user = [] if os.geteuid() == 0 else ["--map-root-user"]
-        apart = ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.argv]
-        with tempfile.TemporaryDirectory() as empty:
-            sys.exit(os.spawnvpe(os.P_WAIT, apart[0], apart, os.environ | {"FOLDER": empty}))
+    folder = rerun_in_namespaces()
     sys.path[0] = os.path.abspath(sys.path[0])
-    set_up(Path(os.environ["FOLDER"]), Path(sys.argv[1]).resolve())
+    set_up(folder, Path(sys.argv[1]).resolve())
     os._exit(0 if test() else 1)
 
 

@@ -3,10 +3,13 @@
 import ctypes
 import os
 import subprocess
+import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -66,6 +69,17 @@ def shell(script: str, given: str = "") -> str:
 def refused(script: str, reason: str, given: str = "") -> None:
     ended = attempt(script, given)
     assert ended.returncode != 0 and reason in ended.stderr, f"{script}\nis not refused with {reason!r}: {ended.stderr}"
+
+
+def rerun_in_namespaces() -> Path:
+    """Runs this script again with a network and processes of its own. Returns only there, with an empty folder."""
+    if os.getpid() == 1:
+        return Path(os.environ["FOLDER"])
+    # When the first process of a namespace ends, so do all others, and with them the mounts.
+    user = [] if os.geteuid() == 0 else ["--map-root-user"]
+    apart = ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.argv]
+    with tempfile.TemporaryDirectory() as empty:
+        sys.exit(os.spawnvpe(os.P_WAIT, apart[0], apart, os.environ | {"FOLDER": empty}))
 
 
 def in_thread(work: Callable[[], T]) -> T:
