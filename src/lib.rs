@@ -53,7 +53,9 @@
 //! | to | use |
 //! |---|---|
 //! | test against a cluster that fails on command | [`Sandbox`](actors::Sandbox), as above |
-//! | replicate a state machine of your own | [`StateMachine`](actors::StateMachine), and a [`StateMachineClient`](actors::StateMachineClient) for its commands; `examples/own_machine.rs` |
+//! | replicate a state machine of your own | [`Machine`](machine::Machine) and [`Node`](node::Node); `docs/embedding.md` is the guide |
+//! | test that machine under faults | [`Simulation`](sim::Simulation) |
+//! | replicate commands as bytes, without sessions | [`StateMachine`](actors::StateMachine) and [`StateMachineClient`](actors::StateMachineClient); `examples/own_machine.rs` |
 //! | run a file server with the HTTP API | [`daemon::Server`]; `examples/embedded_server.rs` |
 //! | build a server yourself, also for your own state machine | [`Replica`](actors::Replica); `examples/own_servers.rs` |
 //! | read and write files in a cluster | [`client::Client`] over HTTP, [`Connection`](actors::Connection) over the servers' own protocol |
@@ -76,8 +78,9 @@
 //!
 //! # The modules
 //!
-//! A program needs `actors`, `client` or `daemon`, and the modules whose types these use: `files`,
-//! `net`, `raft` and `storage`. The others are public for the command `jangada` and for its tests.
+//! A program needs `node`, `sim`, `actors`, `client` or `daemon`, and the modules whose types these
+//! use: `machine`, `files`, `net`, `raft` and `storage`. The others are public for the command
+//! `jangada` and for its tests.
 //!
 //! The modules re-export the crates of the workspace. A program that needs less depends on one of
 //! those: [`jangada_raft`] is the protocol alone, and [`jangada_actors`] the sandbox without disks
