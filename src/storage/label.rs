@@ -11,8 +11,8 @@ pub enum MachineMismatch {
     /// The directory has the name of another machine.
     #[error(
         "{path} belongs to {}, but this program runs {}: start the program that it belongs to, or \
-         give this one another directory. If the name is wrong, or the machine was renamed, run \
-         `jangada adopt {path} --machine {runs} --replace {found}`",
+         give this one another directory. If the name is wrong, or the machine was renamed, see \
+         `jangada adopt --help`",
         found.described(),
         runs.described()
     )]
