@@ -136,7 +136,8 @@ pub mod client {
 /// [`jangada_console`] has the introduction.
 pub mod console {
     pub use jangada_console::{
-        ColorChoice, Options, PlainScreen, SessionOptions, main, prompt, replay, watch_notices,
+        ColorChoice, Options, PlainScreen, SessionOptions, main, prompt, prompt_with, replay,
+        watch_notices,
     };
 }
 

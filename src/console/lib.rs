@@ -52,7 +52,7 @@ pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};
 #[cfg(unix)]
-pub use own_machine::prompt;
+pub use own_machine::{prompt, prompt_with};
 pub use paint::ColorChoice;
 pub use plain::PlainScreen;
 #[cfg(unix)]

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use clap::Parser;
 use jangada_actors::{ClockKind, Sandbox};
 use jangada_files::escape_control;
+use jangada_lab::Simulation;
 use jangada_lab::replay::{Timeline, header};
 use jangada_lab::run::{Failure, Runner, Screen, read_scenario_for};
 use jangada_machine::{AnyMachine, Blueprint};
@@ -80,6 +81,15 @@ struct Arguments {
 /// Inside an async runtime, because it drives its own: call it from a plain `fn main`.
 pub fn prompt<M: AnyMachine>() -> ExitCode {
     main(&Arguments::parse(), &Blueprint::of::<M>())
+}
+
+/// As [`prompt`], with the invariants of a simulation: a server that breaks one reports a violation.
+/// So a scenario that the simulation has saved fails here in the same way, and `why` explains it.
+///
+/// # Panics
+/// As [`prompt`].
+pub fn prompt_with<M: AnyMachine>(simulation: &Simulation<M>) -> ExitCode {
+    main(&Arguments::parse(), &simulation.blueprint())
 }
 
 fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {

@@ -6,7 +6,7 @@ use jangada_machine::Machine;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::{Session, Transcript};
+use crate::{LineKind, Session, Transcript};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Bank {
@@ -68,9 +68,11 @@ impl Console {
 
     /// Opens a scenario on the bank, at its beginning.
     fn open(scenario: &str) -> Self {
+        let simulation = Simulation::<Bank>::new(|_| Command::Bonus(0))
+            .invariant("nobody is rich", |bank| bank.accounts.values().all(|it| *it < 1000));
         let scenario = Scenario::parse(scenario.as_bytes()).unwrap();
         let timeline = Timeline::new(&scenario, Path::new("it.jangada"));
-        Self::on(timeline.with_machine(Blueprint::of::<Bank>()))
+        Self::on(timeline.with_machine(simulation.blueprint()))
     }
 
     /// Three servers, of which S1 leads.
@@ -80,7 +82,7 @@ impl Console {
         console
     }
 
-    /// Carries out lines that must succeed, and returns what the last one shows.
+    /// Carries out lines that must succeed, and returns what the last one shows but for notices.
     #[track_caller]
     fn done(&mut self, lines: &str) -> String {
         for line in lines.lines() {
@@ -89,7 +91,8 @@ impl Console {
                 panic!("{line}: {failure}");
             }
         }
-        self.transcript.take().into_iter().map(|(_, text)| text + "\n").collect()
+        let shown = self.transcript.take().into_iter();
+        shown.filter(|(kind, _)| *kind != LineKind::Notice).map(|(_, text)| text + "\n").collect()
     }
 
     #[track_caller]
@@ -115,7 +118,7 @@ fn calls_are_typed_and_shown_as_json() {
     assert_has(&unmet, &["expect reply 70 to query \"ada\" does not hold\n    found: 71\n"]);
     console.done(&"& propose Deposit(ada, 1)\n".repeat(5));
     console.done("wait jobs\nexpect reply 76 to query ada lease\nexpect progress within 1s");
-    console.done("expect states equal within 1s\nexpect not stale read\nstatus");
+    console.done("expect states equal within 1s\nexpect not stale read\nexpect linearizable");
     console.done("partition 3\npropose Deposit(ada, 1)\nexpect reply 76 to at 3 query ada stale");
     console.done("expect stale read\ncrash 2\nexpect not progress within 1s");
 }
@@ -184,7 +187,7 @@ fn why_explains_a_proposal_that_hangs_or_has_failed() {
     let mut console = Console::new();
     console.done("crash 2,3\nplay 2s");
     console.failed("propose Bonus 1");
-    assert_has(&console.done("why"), &["ended with", "no leader", "crash 2,3"]);
+    assert_has(&console.done("why"), &["ended with", "No server leads", "crash 2,3"]);
 }
 
 #[test]
@@ -201,6 +204,13 @@ fn why_names_the_lines_that_cause_a_violation() {
     let answer = console.done("why");
     assert_has(&answer, &["nobody overdraws", "This line is enough"]);
     assert_eq!(lines(&answer), [6]);
+
+    let deposits = ["ada", "bob", "ada"].map(|to| format!("propose Deposit({to}, 500)\n"));
+    let mut console = Console::open(&deposits.concat());
+    console.session.debugger.skip_to_end();
+    let answer = console.done("why");
+    assert_has(&answer, &["nobody is rich", "each is needed"]);
+    assert_eq!(lines(&answer), [1, 3]);
 
     let mut console = Console::open(
         "servers 3\npropose Bonus 1\npropose Deposit(bob, 1)\nwait 1s\nsnapshot 2\nwait 1s\n\
