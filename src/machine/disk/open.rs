@@ -186,7 +186,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn state_hash(&self) -> u64 {
-        self.replies
+        // Until an import is complete, the state counts as empty.
+        if self.import.is_some() { 0 } else { self.replies }
     }
 
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {
