@@ -9,7 +9,7 @@ use jangada_raft::MachineName;
 /// A state machine for a server: the file store, or that of another program.
 ///
 /// The commands and queries of the file store would be garbage to another machine. So whatever
-/// sends one by itself, or for an HTTP client, asks for [`own_name`](Self::own_name) first.
+/// sends one by itself, or for an HTTP client, asks for `own_name` first.
 #[doc(hidden)]
 pub struct Hosted {
     name: MachineName,

@@ -1,7 +1,7 @@
 //! The builder of a node.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ impl<M: AnyMachine> Builder<M> {
     /// Names the cluster, or gives its uuid: the same on all of its nodes, and for good. Nodes of
     /// different clusters refuse each other. Certificates have it, so [`tls`](Self::tls) makes this
     /// optional.
-    pub fn cluster(mut self, name: impl ToString) -> Self {
+    pub fn cluster(mut self, name: impl Display) -> Self {
         self.wishes.cluster = Some(name.to_string());
         self
     }
@@ -51,7 +51,7 @@ impl<M: AnyMachine> Builder<M> {
     /// Port 0 is any free one for this node, and for another one says that it will call.
     pub fn members(
         mut self,
-        founders: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+        founders: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
     ) -> Self {
         self.wishes.members = Some(collect(founders));
         self
@@ -62,7 +62,7 @@ impl<M: AnyMachine> Builder<M> {
     /// takes part once [`Node::add_member`] has added it.
     pub fn join(
         mut self,
-        nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+        nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
     ) -> Self {
         self.wishes.join = Some(collect(nodes));
         self
@@ -70,7 +70,7 @@ impl<M: AnyMachine> Builder<M> {
 
     /// Sets where it listens for other nodes and for clients. The default is its own address in
     /// `members` or `join`, or else port 4000 + its id on 127.0.0.1.
-    pub fn listen(self, address: impl ToString) -> Self {
+    pub fn listen(self, address: impl Display) -> Self {
         self.setting("listen", address)
     }
 
@@ -78,7 +78,7 @@ impl<M: AnyMachine> Builder<M> {
     /// The default is port 3000 + its id on 127.0.0.1, where those commands look; or any free port,
     /// if it [listens](Self::listen) on any. Beyond loopback it needs [`tokens`](Self::tokens), and
     /// is HTTPS if there are [certificates](Self::tls).
-    pub fn admin(self, address: impl ToString) -> Self {
+    pub fn admin(self, address: impl Display) -> Self {
         self.setting("http", address)
     }
 
@@ -109,7 +109,7 @@ impl<M: AnyMachine> Builder<M> {
     /// Sets any other setting of `jangada serve`, as in `.setting("election-timeout", "1s..2s")`
     /// or `.setting("snapshot-entries", 10_000)`. `jangada serve --help` lists them. Those of the
     /// log have no effect: the logger is the program's.
-    pub fn setting(mut self, name: &str, value: impl ToString) -> Self {
+    pub fn setting(mut self, name: &str, value: impl Display) -> Self {
         self.wishes.settings.insert(name.to_owned(), value.to_string());
         self
     }

@@ -53,15 +53,14 @@
 #![forbid(unsafe_code)]
 
 mod builder;
-mod connect;
 mod error;
 mod node;
+mod remote;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub use builder::Builder;
-pub use connect::{Connect, connect};
 pub use error::NodeError;
 #[doc(inline)]
 pub use jangada_client::api::{Member, Membership, Status};
@@ -72,3 +71,4 @@ pub use jangada_machine::{
 pub use jangada_raft::{MachineName, ServerId};
 pub use jangada_storage::DataDir;
 pub use node::Node;
+pub use remote::{Connect, connect};

@@ -1,6 +1,6 @@
 //! A node that has been started.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -191,7 +191,7 @@ impl<M: AnyMachine> Node<M> {
     pub async fn add_member(
         &self,
         id: impl Into<ServerId>,
-        address: impl ToString,
+        address: impl Display,
     ) -> Result<(), NodeError> {
         let id = id.into();
         let address = check_address(id, &address.to_string())?;

@@ -1,6 +1,7 @@
 //! Turns what a program says into the settings of a server, and what is wrong into its words.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -115,7 +116,7 @@ impl Wishes {
 }
 
 pub(crate) fn collect(
-    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
 ) -> Nodes {
     nodes.into_iter().map(|(id, address)| (id.into(), address.to_string())).collect()
 }

@@ -7,6 +7,8 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
+use jangada_actors::{ClockKind, Connection, run};
+use jangada_net::{PeersConfig, Role, Security};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -58,8 +60,13 @@ impl Site {
         Self(tempfile::tempdir().unwrap())
     }
 
+    /// Its own: an address that a node remembers may be that of another test by now.
+    fn name(&self) -> String {
+        self.0.path().display().to_string()
+    }
+
     fn builder<M: Machine>(&self, id: u64) -> Builder<M> {
-        Node::builder(id, self.0.path().join(id.to_string())).cluster("my-bank")
+        Node::builder(id, self.0.path().join(id.to_string())).cluster(self.name())
     }
 
     /// Starts some of three founders. Each is told where those before it are.
@@ -109,7 +116,7 @@ fn a_client_of_addresses_outlives_the_leader_and_the_data_all_nodes() {
     let site = Site::new();
     let nodes = site.start([1, 2, 3]);
     let addresses = nodes.each_ref().map(|node| (node.id(), node.address()));
-    let remote = connect::<Bank>("my-bank", addresses).blocking().unwrap().with_timeout(PATIENCE);
+    let remote = connect::<Bank>(site.name(), addresses).blocking().unwrap().with_timeout(PATIENCE);
     assert_eq!(remote.propose(1), Ok(1));
 
     let first = wait(nodes[0].wait_for_leader()).unwrap();
@@ -179,8 +186,29 @@ fn a_node_that_cannot_take_part_is_not_added() {
     let address = [(1, one.address())];
     let other_cluster = wait(connect::<Bank>("your-bank", address)).unwrap_err().to_string();
     assert!(other_cluster.contains("it is of cluster"), "{other_cluster}");
-    let other_machine = wait(connect::<Other>("my-bank", address)).unwrap_err().to_string();
+    let other_machine = wait(connect::<Other>(site.name(), address)).unwrap_err().to_string();
     assert!(other_machine.contains("`bank`"), "{other_machine}");
+}
+
+/// A client with a certificate or a token is no operator.
+#[test]
+fn only_nodes_pass_on_orders() {
+    let site = Site::new();
+    let node = site.alone::<Bank>().start_blocking().unwrap();
+    let cluster = wait(node.status()).unwrap().cluster.parse().unwrap();
+    let is_obeyed = |role: Role| {
+        let mut config = PeersConfig::new(cluster, role, Security::Insecure);
+        config.peers.insert(node.id(), node.address().to_owned());
+        let answer = run(ClockKind::Real, async {
+            let connection = Connection::open_for("bank".parse().unwrap(), config).await.unwrap();
+            let client = connection.state_machine_client();
+            client.set_timeout(PATIENCE);
+            client.propose(b"\xff\xffjangada order 1\n\"Report\"".to_vec().into()).await
+        });
+        answer.unwrap().is_ok_and(|done| done.answer.starts_with(b"{"))
+    };
+    assert!(is_obeyed(Role::Server(ServerId(2))));
+    assert!(!is_obeyed(Role::Client("ada".to_owned())));
 }
 
 /// Two of three have lost their disks, and would be a majority.

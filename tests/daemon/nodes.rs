@@ -33,8 +33,9 @@ impl Machine for Bank {
     }
 }
 
+/// The cluster is named after its folder, so that the nodes of two tests refuse each other.
 fn builder(folder: &Path, id: u64) -> Builder<Bank> {
-    Node::builder(id, folder.join(id.to_string())).cluster("my-bank")
+    Node::builder(id, folder.join(id.to_string())).cluster(folder.display())
 }
 
 /// Three founders, whose leader is not deposed if the machine pauses for a moment.
@@ -79,7 +80,7 @@ fn operators_have_their_commands() {
 
     let table = at(&all, &["status"]);
     assert!(table.contains("MACHINE") && table.matches(" bank ").count() == 3, "{table}");
-    let status: Value = serde_json::from_str(&at(&all, &["status", "--json"])).unwrap();
+    let status: Value = serde_json::from_str(&at(&all, &["status", "--output", "json"])).unwrap();
     assert_eq!(
         (&status[0]["machine"], &status[0]["status"]["leader"]),
         (&json!("bank"), &json!(1))
@@ -162,7 +163,8 @@ fn certificates_and_tokens_guard_both_ports() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (certs, tokens, token_file) = (path("certs"), path("tokens"), path("admin.token"));
-    good(&["cert", "ca", &certs, "--cluster", "my-bank"]);
+    let cluster = folder.path().to_str().unwrap();
+    good(&["cert", "ca", &certs, "--cluster", cluster]);
     for [role, name] in [["server", "1"], ["server", "2"], ["server", "3"], ["client", "ada"]] {
         good(&["cert", role, name, "--dir", &certs]);
     }
@@ -171,7 +173,7 @@ fn certificates_and_tokens_guard_both_ports() {
     let nodes = found(folder.path(), |builder| builder.tls(&certs).tokens(&tokens));
 
     let addresses = nodes.each_ref().map(|node| (node.id(), node.address()));
-    let plain = || connect::<Bank>("my-bank", addresses);
+    let plain = || connect::<Bank>(cluster, addresses);
     for (client, balance) in
         [(plain().tls(&certs).name("ada"), 1), (plain().tls(&certs).token(token), 2)]
     {

@@ -1,6 +1,6 @@
 //! Clients in processes that have no node.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -41,8 +41,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// # Errors
 /// If an argument is invalid, or no node accepts it within 5 s, with the reason of each.
 pub fn connect<M: AnyMachine>(
-    cluster: impl ToString,
-    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl ToString)>,
+    cluster: impl Display,
+    nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
 ) -> Connect<M> {
     let (cluster, nodes) = (cluster.to_string(), collect(nodes));
     let (tls, name, token) = (None, None, None);
@@ -143,8 +143,7 @@ async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeErro
     Ok(())
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn no_thread(error: std::io::Error) -> NodeError {
+fn no_thread(error: impl Display) -> NodeError {
     Unreachable(format!("the operating system refuses a thread: {error}"))
 }
 
