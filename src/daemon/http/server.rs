@@ -135,11 +135,6 @@ impl Http {
     pub(crate) async fn stop(&self) {
         self.handle.stop(true).await;
     }
-
-    /// Closes the sockets and all connections at once.
-    pub(crate) async fn abort(&self) {
-        self.handle.stop(false).await;
-    }
 }
 
 /// Offers HTTP/1.1 only. The limits do not work for HTTP/2: a connection may carry any number of

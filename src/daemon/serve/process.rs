@@ -258,8 +258,6 @@ impl Process {
     /// Drops a server that has failed. Returns when nothing uses its disk any more, which may take
     /// for ever if that hangs.
     pub(crate) async fn abandon(self) {
-        // Its threads would keep the port. One of them may hang.
-        let _ = tokio::time::timeout(DISK_RESERVE, self.http.abort()).await;
         self.server.end(Duration::ZERO).await;
     }
 }
