@@ -10,25 +10,30 @@ use jangada_files::escape_control;
 use jangada_script::{Scenario, Statement, pluralize};
 
 use super::SCENARIO_VARIABLE;
-use super::run::{INVARIANT, IS_BROKEN, PANIC};
+use super::run::{ERROR, INVARIANT, IS_BROKEN, PANIC};
 use crate::sim::Violation;
 use crate::sim::shrink::count_orders;
 
 /// The most lines of a scenario that are shown.
 const SHOWN_LINES: usize = 60;
 
-const NOT_DETERMINISTIC: &str = "The same commands give different results, without any fault. \
-    Does the machine iterate over a HashMap or a HashSet, reply with one, read a clock, or draw a \
-    random number? Use a BTreeMap, and put times and random numbers into the command.";
-const INCOMPLETE_SNAPSHOT: &str = "It takes a restart from a snapshot to show this. Is part of \
-    the state missing from the snapshot: a field with #[serde(skip)], a static, or something that \
-    `snapshot` or `restore` leaves out?";
-const PANICS: &str = "A command that panics stops every server, and again after each restart; a \
-    query stops one after the other. Check the input, and return an error instead.";
+const NOT_DETERMINISTIC: &str = "\
+    The same commands give different results, without any fault. Does the machine iterate\n\
+    over a HashMap or a HashSet, reply with one, read a clock, or draw a random number?\n\
+    Use a BTreeMap, and put times and random numbers into the command.";
+const INCOMPLETE_SNAPSHOT: &str = "\
+    It takes a snapshot to show this. Is part of the state missing from it: a field with\n\
+    #[serde(skip)], a static, or what your own `snapshot`, `commit` or `export` leaves out?";
+const NEEDS_RESTART: &str = "\
+    It takes a restart to show this. Does anything outlive the machine: a static, a file,\n\
+    or a change on disk before `commit`?";
+const STOPS_SERVERS: &str = "\
+    Such a command stops every server, and again after each restart; a query stops one\n\
+    after the other. Check the input, and refuse it in the reply.";
 const ENDLESS: &str = "Does the machine loop forever, or wait for something?";
-const NEEDS_FAULTS: &str = "The same calls do not show this on a single server. Unless the machine \
-    depends on something that seldom changes, this is a bug in jangada: please report it with the \
-    scenario.";
+const NEEDS_FAULTS: &str = "\
+    The same calls do not show this one after the other. Unless the machine depends on\n\
+    something that seldom changes, this is a bug in jangada: please report the scenario.";
 
 /// A scenario in which a [`Simulation`](super::Simulation) fails. Both `Display` and `Debug` write
 /// the whole report.
@@ -99,29 +104,34 @@ impl Counterexample {
     /// Returns the likely cause. What has survived shrinking is needed, so the scenario tells.
     fn hint(&self) -> Option<&'static str> {
         let Report { scenario, violation, .. } = &*self.0;
-        let (mut restores, mut has_faults) = (scenario.snapshots.is_some(), false);
+        let mut snapshots = scenario.snapshots.is_some();
+        let (mut restarts, mut is_sequence) = (false, true);
         for (_, statement) in scenario.statements() {
             match statement {
                 Statement::Order(order) | Statement::Try(order) => match order {
-                    Order::Snapshot(_) => restores = true,
-                    Order::Crash(_) | Order::Recover(_) => {}
-                    _ => has_faults = true,
+                    Order::Snapshot(_) => snapshots = true,
+                    Order::Crash(_) | Order::Recover(_) => restarts = true,
+                    _ => is_sequence = false,
                 },
-                Statement::Intervene(_) | Statement::TryIntervene(_) => has_faults = true,
+                Statement::Intervene(_)
+                | Statement::TryIntervene(_)
+                | Statement::TryCall { .. } => {
+                    is_sequence = false;
+                }
                 _ => {}
             }
         }
-        let is_alone = scenario.servers == Some(1) && !has_faults;
-        let (panics, breaks) =
-            (violation.property.starts_with(PANIC), violation.property.starts_with(INVARIANT));
+        let breaks = violation.property.starts_with(INVARIANT);
+        let stops = violation.property.starts_with(PANIC) || violation.property == ERROR;
+        let is_of_machine = breaks || stops || violation.is_difference();
         match violation {
             _ if violation.is_endless() => Some(ENDLESS),
-            _ if !is_alone || !(panics || breaks || violation.is_difference()) => {
-                self.seed().map(|_| NEEDS_FAULTS)
-            }
-            _ if restores => Some(INCOMPLETE_SNAPSHOT),
+            // A file may have been written by hand.
+            _ if !is_of_machine || !(is_sequence || snapshots) => self.seed().map(|_| NEEDS_FAULTS),
+            _ if snapshots => Some(INCOMPLETE_SNAPSHOT),
+            _ if restarts => Some(NEEDS_RESTART),
             _ if breaks => None,
-            _ if panics => Some(PANICS),
+            _ if stops => Some(STOPS_SERVERS),
             _ => Some(NOT_DETERMINISTIC),
         }
     }
@@ -186,14 +196,18 @@ fn headline(machine: &str, violation: &Violation) -> String {
     match property.strip_prefix(PANIC) {
         Some(location) => format!("`{machine}` panics at {location}"),
         None if property.starts_with(INVARIANT) => format!("`{machine}`: {property}{IS_BROKEN}"),
+        None if property == ERROR => format!("`{machine}` returns an error"),
         None if violation.is_difference() => format!("`{machine}` gives inconsistent results"),
         None => format!("a cluster of `{machine}` violates {property}"),
     }
 }
 
-fn write_indented<'a>(f: &mut Formatter<'_>, lines: impl Iterator<Item = &'a str>) -> fmt::Result {
+fn write_indented<'a>(
+    f: &mut Formatter<'_>,
+    mut lines: impl Iterator<Item = &'a str>,
+) -> fmt::Result {
     writeln!(f)?;
-    lines.into_iter().try_for_each(|line| writeln!(f, "    {}", escape_control(line)))
+    lines.try_for_each(|line| writeln!(f, "    {}", escape_control(line)))
 }
 
 /// Writes a new file in cargo's target directory if this program is there, and otherwise in the

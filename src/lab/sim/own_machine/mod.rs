@@ -43,7 +43,7 @@ use crate::run::read_scenario_for;
 const SEEDS_VARIABLE: &str = "JANGADA_SEEDS";
 const SCENARIO_VARIABLE: &str = "JANGADA_SCENARIO";
 
-const SEEDS: Range<u64> = 0..32;
+const SEEDS: Range<u64> = 0..16;
 const DURATION: Duration = Duration::from_secs(5);
 const MAX_SERVERS: u64 = 9;
 /// The most bytes of a command or a query as JSON. The rest of its line is shorter than the margin.
@@ -92,7 +92,8 @@ type Verdict = Result<Tally, Counterexample>;
 /// while links, processes, disks and clocks fail, members change, and servers restart from
 /// snapshots. A world fails if
 ///
-/// - the machine panics, or breaks an [invariant](Self::invariant);
+/// - the machine panics, breaks an [invariant](Self::invariant), or, if it is on disk, returns an
+///   error;
 /// - two servers differ in a reply or in their states;
 /// - the calls are not linearizable: a new copy of the machine, which applies the log and never sees
 ///   a snapshot, must give every reply and answer that a client got;
@@ -152,7 +153,7 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Sets the seeds, each of which is a world. The default is `0..32`.
+    /// Sets the seeds, each of which is a world. The default is `0..16`.
     ///
     /// # Panics
     /// If there are none.

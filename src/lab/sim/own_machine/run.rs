@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
-use jangada_actors::{Panic, catch_panics};
+use jangada_actors::{EventKind, Panic, catch_panics};
 use jangada_machine::Blueprint;
 use jangada_script::Scenario;
+use jangada_storage::StorageError;
 
 use crate::run::{Failure, MachineOutcome, Runner};
 use crate::sim::run::{Setup, run_and_inspect};
@@ -18,6 +19,8 @@ pub(super) const INVARIANT: &str = "the invariant ";
 pub(super) const IS_BROKEN: &str = " is broken";
 /// How the property of any other panic begins. Its location follows.
 pub(super) const PANIC: &str = "panic at ";
+/// The property that a machine on disk violates by returning an error.
+pub(super) const ERROR: &str = "machine_error";
 
 /// How much real time passes before a new copy of the machine applies the log. A machine that reads
 /// the clock must find another time there than the servers did.
@@ -75,7 +78,7 @@ impl Subject {
         let (done, panic) = catch_panics(self.is_quiet, || {
             run_and_inspect(scenario, setup, |runner, failure| {
                 inspect(runner);
-                (count_calls(runner), failure.and_then(difference))
+                (count_calls(runner), failure.and_then(difference), error_of(runner))
             })
         });
         let Some(done) = done else {
@@ -84,11 +87,12 @@ impl Subject {
             let tally = Tally { seeds: 1, ..Tally::default() };
             return Ok(Outcome { tally, violation: Some(violation) });
         };
-        let (mut outcome, (calls, difference)) = done?;
+        let (mut outcome, (calls, difference, error)) = done?;
         outcome.tally.add(&calls);
-        outcome.violation = outcome.violation.map(|violation| match (panic, difference) {
-            (Some(panic), _) => violation_of(panic, violation.at),
-            (None, Some(text)) if violation.is_difference() => Violation { text, ..violation },
+        outcome.violation = outcome.violation.map(|violation| match (panic, error, difference) {
+            (_, Some(text), _) => Violation { property: ERROR.to_owned(), text, ..violation },
+            (Some(panic), ..) => violation_of(panic, violation.at),
+            (.., Some(text)) if violation.is_difference() => Violation { text, ..violation },
             _ => violation,
         });
         Ok(outcome)
@@ -115,6 +119,14 @@ fn difference(failure: &Failure) -> Option<String> {
         Failure::UnmetExpectation(unmet) => Some(unmet.found.clone()),
         _ => None,
     }
+}
+
+/// Returns the first error of a machine on disk.
+fn error_of(runner: &Runner) -> Option<String> {
+    runner.cluster().events().latest(usize::MAX).into_iter().find_map(|event| match event.kind {
+        EventKind::Failed { error: StorageError::Machine(reason), .. } => Some(reason),
+        _ => None,
+    })
 }
 
 fn violation_of(Panic { location, message }: Panic, at: Duration) -> Violation {

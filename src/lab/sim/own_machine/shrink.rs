@@ -1,18 +1,18 @@
 //! Shrinks a failure of a program's own machine.
 //!
 //! A machine sees nothing of a cluster but commands, queries and snapshots. So its bugs show on a
-//! single server that is given the same calls one after the other, at worst with a restart after
-//! each command. Such a sequence runs fast, and leaving out one line does not disturb the others.
-//! Only a failure that no sequence shows is shrunk as a world.
+//! server that is given the same calls one after the other, at worst with a restore after each
+//! command. Such a sequence runs fast, and leaving out one line does not disturb the others. Only a
+//! failure that no sequence shows is shrunk as a world.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use jangada_actors::{Consistency, Order, Servers};
 use jangada_machine::Blueprint;
-use jangada_raft::Index;
+use jangada_raft::{Index, ServerId};
 use jangada_script::{
-    Expectation, FileCall, FileCommand, Json, Scenario, Setting, Statement, Wait,
+    Expectation, FileCall, FileCommand, Json, Scenario, Setting, Snapshots, Statement, Wait,
 };
 
 use super::run::{Pause, Subject};
@@ -28,6 +28,16 @@ const SLOW_RUNS: u64 = 60;
 const WORLD_RUNS: u64 = 400;
 /// So few that making them fewer is not worth a second for each run.
 const FEW_ORDERS: usize = 10;
+
+/// What happens after each command of a sequence.
+#[derive(Clone, Copy)]
+enum Interlude {
+    Nothing,
+    /// The only server restarts from a snapshot.
+    Restart,
+    /// One of three servers gets the snapshot of another. Only then does a machine on disk import.
+    Transfer,
+}
 
 pub(super) fn shrink(
     subject: &Subject,
@@ -70,17 +80,20 @@ fn shrink_as_sequence(
             |scenario: &Scenario| reproduce(subject, scenario, pause, |it| it.property == property);
         Shrinker::of_sequence(scenario, first, limit, &mut fails_alike).shrink().map(Some)
     };
-    let calm = sequence(generators, &calls, false, violation);
+    let calm = sequence(generators, &calls, Interlude::Nothing, violation);
     let mut shrunk = shrink(&calm, Pause::Short, SEQUENCE_RUNS)?;
     // Without a pause, a clock in seconds shows only while the scenario is long.
     if violation.is_difference() && shrunk.as_ref().is_none_or(|it| it.orders > FEW_ORDERS) {
         let best = shrunk.as_ref().map_or(&calm, |it| &it.scenario);
         shrunk = shrink(best, Pause::UntilNextSecond, SLOW_RUNS)?.or(shrunk);
     }
-    match shrunk {
-        None => shrink(&sequence(generators, &calls, true, violation), Pause::Short, SEQUENCE_RUNS),
-        shrunk => Ok(shrunk),
+    for interlude in [Interlude::Restart, Interlude::Transfer] {
+        if shrunk.is_none() {
+            let scenario = sequence(generators, &calls, interlude, violation);
+            shrunk = shrink(&scenario, Pause::Short, SEQUENCE_RUNS)?;
+        }
     }
+    Ok(shrunk)
 }
 
 /// Returns the violation of a scenario, if it is `wanted`. The seed does not govern a clock or a
@@ -124,25 +137,61 @@ fn calls_in_order(runner: &Runner, machine: &Blueprint) -> Vec<FileCommand> {
 fn sequence(
     generators: &Generators,
     calls: &[FileCommand],
-    restarts: bool,
+    interlude: Interlude,
     violation: &Violation,
 ) -> Scenario {
     let mut statements = vec![generators.heading()];
     for command in calls {
         let call = FileCall { at: None, command: command.clone() };
         statements.push(Statement::File { call, background: false });
-        if restarts && command.is_write() {
-            statements.extend([
-                Statement::Order(Order::Snapshot(Servers::All)),
-                Statement::Wait(Wait::Time(ms(10))),
-                Statement::Order(Order::Crash(Servers::All)),
-                Statement::Try(Order::Recover(Servers::All)),
-            ]);
+        if command.is_write() {
+            statements.extend(interlude.statements());
         }
     }
-    statements.push(Statement::Wait(Wait::Time(ms(1000))));
+    statements.push(wait(1000));
     if violation.is_difference() {
         statements.push(Statement::Expect(Expectation::Linearizable));
     }
-    Scenario::new(&[Setting::Servers(1)], &statements)
+    Scenario::new(&interlude.settings(), &statements)
+}
+
+impl Interlude {
+    fn settings(self) -> Vec<Setting> {
+        match self {
+            Self::Nothing | Self::Restart => vec![Setting::Servers(1)],
+            Self::Transfer => {
+                let snapshots = Snapshots { keep: 0, ..Snapshots::default() };
+                vec![Setting::Servers(3), Setting::Snapshots(snapshots)]
+            }
+        }
+    }
+
+    fn statements(self) -> Vec<Statement> {
+        let snapshot = Statement::Try(Order::Snapshot(Servers::All));
+        let crash = |id| Statement::Try(Order::Crash(ServerId(id).into()));
+        let recover = |id| Statement::Try(Order::Recover(ServerId(id).into()));
+        match self {
+            Self::Nothing => Vec::new(),
+            Self::Restart => vec![snapshot, wait(10), crash(1), recover(1)],
+            Self::Transfer => {
+                let missed_entry = Statement::Expect(Expectation::Progress { within: ms(5000) });
+                // The follower needs a heartbeat to apply the command. Its leader keeps entries for
+                // it until it has been silent for an election timeout.
+                vec![
+                    wait(60),
+                    crash(3),
+                    missed_entry,
+                    wait(400),
+                    snapshot,
+                    wait(10),
+                    recover(3),
+                    wait(200),
+                ]
+            }
+        }
+    }
+}
+
+fn wait(milliseconds: u64) -> Statement {
+    Statement::Wait(Wait::Time(ms(milliseconds)))
 }

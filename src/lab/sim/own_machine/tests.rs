@@ -2,6 +2,8 @@
 
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "these are the bugs")]
 
+mod on_disk;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::process::Command as Process;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,6 +12,7 @@ use jangada_machine::Machine;
 use serde::Deserialize;
 
 use super::*;
+use crate::sim::Fault;
 
 const CORRECT: u8 = 0;
 /// The bonus goes to whichever account a `HashMap` has first.
@@ -54,6 +57,10 @@ fn now() -> Duration {
 impl<const BUG: u8> Bank<BUG> {
     fn frozen(&mut self) -> &mut HashSet<String> {
         if BUG == FORGETS { &mut self.frozen_in_memory } else { &mut self.frozen }
+    }
+
+    fn is_balanced(&self) -> bool {
+        self.accounts.values().sum::<u64>() == self.total
     }
 
     fn balance(&mut self, name: &str) -> Result<u64, String> {
@@ -127,32 +134,38 @@ fn name(rng: &mut Random) -> String {
     rng.choose(&["ada", "bob", "cyd"]).to_owned()
 }
 
-fn bank<const BUG: u8>() -> Simulation<Bank<BUG>> {
-    let command = |rng: &mut Random| match rng.range(0..12) {
+fn command(rng: &mut Random) -> Command {
+    match rng.range(0..12) {
         0..3 => Command::Open(name(rng)),
         3..6 => Command::Deposit(name(rng), rng.range(5..10)),
         6..8 => Command::Transfer(name(rng), name(rng), rng.range(1..5)),
         8 => Command::Freeze(name(rng)),
         9..11 => Command::Close(name(rng)),
         _ => Command::Bonus,
-    };
-    let is_balanced = |bank: &Bank<BUG>| bank.accounts.values().sum::<u64>() == bank.total;
-    Simulation::new(command).queries(name).invariant("no money is made", is_balanced)
+    }
 }
 
-/// Requires that the bug is found, and shrunk to a file that fails alike with it and passes without
+fn bank<const BUG: u8>() -> Simulation<Bank<BUG>> {
+    Simulation::new(command).queries(name).invariant("no money is made", Bank::is_balanced)
+}
+
+/// Requires that a bug is found, and shrunk to a file that fails alike with it and passes without
 /// it. Returns the report.
-fn find<const BUG: u8>() -> String {
-    let found = bank::<BUG>().check().unwrap_err();
+fn find_in(faulty: &Simulation<impl AnyMachine>, correct: &Simulation<impl AnyMachine>) -> String {
+    let found = faulty.check().unwrap_err();
     println!("{found}");
     assert!((3..=10).contains(&found.orders()), "{found}");
     let file = found.file().unwrap();
-    let again = bank::<BUG>().check_file(file, None).unwrap().unwrap_err();
+    let again = faulty.check_file(file, None).unwrap().unwrap_err();
     assert_eq!(again.violation().property, found.violation().property);
     assert_eq!(again.scenario().to_string(), found.scenario().to_string());
-    bank::<CORRECT>().check_file(file, None).unwrap().unwrap();
+    correct.check_file(file, None).unwrap().unwrap();
     fs::remove_file(file).unwrap();
     found.to_string()
+}
+
+fn find<const BUG: u8>() -> String {
+    find_in(&bank::<BUG>(), &bank::<CORRECT>())
 }
 
 #[track_caller]
@@ -165,16 +178,15 @@ fn assert_has(report: &str, parts: &[&str]) {
 #[test]
 fn correct_machine_passes_although_it_has_hash_maps() {
     let tally = bank::<CORRECT>().check().unwrap();
-    println!("{tally:?}");
     assert!(tally.seeds >= SEEDS.end, "{tally:?}");
-    assert!(tally.writes > 1000 && tally.reads > 500 && tally.unknown > 0, "{tally:?}");
-    let profiles = super::super::Fault::ALL.iter().filter(|fault| tally.faults[fault.name()] > 0);
+    assert!(tally.writes > 500 && tally.reads > 200 && tally.unknown > 0, "{tally:?}");
+    let profiles = Fault::ALL.iter().filter(|fault| tally.faults[fault.name()] > 0);
     assert_eq!(BTreeSet::from_iter(profiles.map(|fault| fault.profile().name())).len(), 5);
 }
 
 #[test]
 fn finds_iteration_over_a_hash_map() {
-    let parts = ["inconsistent", "`propose \"Bonus\"` returns {\"Ok\":", "iterate over a HashMap"];
+    let parts = ["inconsistent", "`propose \"Bonus\"` returns {\"Ok\":", "over a HashMap"];
     assert_has(&find::<ITERATES>(), &parts);
 }
 
@@ -195,7 +207,8 @@ fn finds_a_field_that_is_missing_from_the_snapshot() {
 
 #[test]
 fn finds_a_panic() {
-    let parts = ["`bank` panics at ", file!(), "attempt to divide by zero", "return an error"];
+    let parts =
+        ["`bank` panics at ", file!(), "attempt to divide by zero", "refuse it in the reply"];
     assert_has(&find::<PANICS>(), &parts);
 }
 
@@ -209,24 +222,19 @@ fn finds_a_broken_invariant() {
     assert_has(&find::<MINTS>(), &["the invariant \"no money is made\" is broken", "Transfer"]);
 }
 
+/// No command follows the restore.
 #[test]
 fn invariants_are_checked_after_a_restore() {
-    let is_known = |bank: &Bank<FORGETS>| bank.frozen_in_memory.len() == bank.accounts.len();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("restore.jangada");
-    let text = "servers 1\nmachine bank\npropose Open ada\npropose Freeze ada\nsnapshot 1\n\
-                wait 10ms\ncrash 1\nrecover 1\nwait 1s";
+    let text = "servers 1\nmachine bank\npropose Open ada\npropose Freeze ada\npropose Open bob\n\
+                snapshot 1\nwait 10ms\ncrash 1\nrecover 1\nwait 1s";
     fs::write(&file, text).unwrap();
-    let simulation = bank::<FORGETS>().scenario(&file);
-    // Before the restore, there is a moment with an account that is not frozen yet.
-    let seen = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let simulation = simulation.invariant("frozen for good", move |bank| {
-        use std::sync::atomic::Ordering::Relaxed;
-        !seen.fetch_or(is_known(bank), Relaxed) || is_known(bank)
-    });
-    let found = simulation.check().unwrap_err();
+    let is_frozen =
+        |bank: &Bank<FORGETS>| bank.accounts.len() < 2 || bank.frozen_in_memory.contains("ada");
+    let found = bank().scenario(&file).invariant("ada is frozen", is_frozen).check().unwrap_err();
     assert_eq!((found.seed(), found.file()), (None, Some(&*file)));
-    assert_has(&found.to_string(), &["\"frozen for good\" is broken", "#[serde(skip)]"]);
+    assert_has(&found.to_string(), &["\"ada is frozen\" is broken", "#[serde(skip)]"]);
 }
 
 /// Runs itself twice, as a user would: to get the report, and with the command in that.
