@@ -93,8 +93,8 @@ impl Session {
         Self { last_used, acknowledged, replies: VecDeque::new(), kept, total }
     }
 
-    fn record(&mut self, serial: u64, reply: EncodedReply) {
-        let checksum = checksum::mix(serial, checksum::of(&reply));
+    fn record(&mut self, serial: u64, reply: EncodedReply, checksum: u64) {
+        let checksum = checksum::mix(serial, checksum);
         let kept = StoredReply { serial, reply, checksum };
         self.kept.add(kept.total());
         match self.place_of(serial) {
@@ -292,9 +292,15 @@ impl Sessions {
         Ok(known.map(|place| session.replies[place].reply.clone()))
     }
 
-    pub fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
+    pub(super) fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
+        let checksum = checksum::of(&reply);
+        self.record_with(id, serial, reply, checksum);
+    }
+
+    /// Keeps an answer, which has this checksum.
+    pub fn record_with(&mut self, id: u64, serial: u64, reply: EncodedReply, checksum: u64) {
         if let Some(session) = self.sessions.get_mut(&id).map(Rc::make_mut) {
-            session.record(serial, reply);
+            session.record(serial, reply, checksum);
             session.update_checksum(id, &mut self.total);
         }
     }
@@ -361,7 +367,7 @@ mod tests {
     fn acknowledged_answers_free_their_memory() {
         let mut session = Session::new(1, 0);
         for serial in 1..=256 {
-            session.record(serial, EncodedReply::new());
+            session.record(serial, EncodedReply::new(), 0);
         }
         session.acknowledge(256);
         assert_eq!(session.replies.len(), 1);

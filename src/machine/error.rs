@@ -35,7 +35,8 @@ pub enum Error {
     /// The server cannot read the command or query.
     #[error("not done: the server cannot read it: run the same version of the program there")]
     NotUnderstood,
-    /// The cluster replicates another machine.
+    /// The answers are those of another machine. Servers that tell the name of theirs beforehand
+    /// cause [`NotDone::OtherMachine`] instead.
     #[error("not done: the cluster does not run the machine `{expected}`: check its addresses")]
     #[non_exhaustive]
     WrongMachine {

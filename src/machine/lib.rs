@@ -56,6 +56,8 @@ mod machine;
 mod replicated;
 mod snapshot;
 mod table;
+#[cfg(test)]
+mod tests;
 mod value;
 #[doc(hidden)]
 pub mod wire;

@@ -15,7 +15,8 @@ use crate::value;
 ///
 /// **It must be deterministic.** Neither state nor replies may depend on a clock, a random number
 /// or the order of a `HashMap`: put such things into the command. Merely keeping a `HashMap` or a
-/// `HashSet` is fine. A server whose state differs from that of the majority stops.
+/// `HashSet` is fine; but sandboxes and simulations compare replies byte by byte, so return ordered
+/// collections. A server whose state differs from that of the majority stops.
 ///
 /// **It shares a thread with its server**, which sends no heartbeat meanwhile. So commands and
 /// queries should take microseconds. The whole state is written and read back for each snapshot,

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use jangada_files::session::{RequestId, Session, Sessions};
-use jangada_files::{Limits, Refusal, escape_control};
+use jangada_files::{Limits, Refusal, checksum, escape_control};
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ impl SessionTable {
                 break;
             }
         }
-        self.sessions.record(session, serial, self.outcome[..].into());
+        record(&mut self.sessions, session, serial, &self.outcome);
         self.sessions.expire_largest(session, &self.limits);
         self.last_executed = Some((session, serial));
         Ok(&self.outcome)
@@ -165,11 +165,18 @@ impl SessionTable {
                 table.sessions.insert(id, Session::new(last_used, acknowledged));
             }
             for (serial, outcome) in outcomes {
-                table.sessions.record(id, serial, outcome[..].into());
+                record(&mut table.sessions, id, serial, &outcome);
             }
         }
         table
     }
+}
+
+/// Keeps an outcome. Its checksum ignores the order of the bytes: a reply may hold a `HashMap`,
+/// which is no reason to stop a server.
+fn record(sessions: &mut Sessions, session: u64, serial: u64, outcome: &[u8]) {
+    let checksums = outcome.iter().map(|&byte| checksum::mix(0, byte.into()));
+    sessions.record_with(session, serial, outcome.into(), checksums.fold(0, u64::wrapping_add));
 }
 
 #[cold]

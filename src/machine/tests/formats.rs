@@ -1,0 +1,69 @@
+//! Logs and snapshots outlive the program, and servers of two releases compare their hashes.
+
+use std::fmt::Write;
+use std::{env, fs};
+
+use super::*;
+
+/// Compares bytes with a golden file, which `JANGADA_BLESS=1` creates, but never changes.
+fn assert_golden(name: &str, bytes: &[u8]) {
+    let path = format!("{}/../../tests/golden/machine/{name}", env!("CARGO_MANIFEST_DIR"));
+    if env::var_os("JANGADA_BLESS").is_some() && !fs::exists(&path).unwrap() {
+        fs::write(&path, bytes).unwrap();
+    }
+    assert!(fs::read(&path).unwrap() == bytes, "{name}: {}", bytes.escape_ascii());
+}
+
+#[test]
+fn format_1_is_as_in_its_golden_files() {
+    let hex = |bytes: &[u8]| bytes.iter().map(|it| format!("{it:02x}")).collect::<String>();
+    let mut copy = Replica::of::<Tally>();
+    let mut text = "# entry or query, outcome, state hash\n".to_owned();
+    // One word only: with more, the order in the snapshot would be an accident.
+    let last = request(2, 300, &[add("pad"), Command::Pad(130)]);
+    for entry in [
+        wire::open("tally"),
+        wire::open("other"),
+        request(1, 1, &[add("pad")]),
+        request(9, 1, &[add("pad")]),
+        wire::request(1, 2, [Item::Unreadable].into_iter()),
+        request(1, 3, &[Command::Pad(5 << 20)]),
+        Bytes::new(),
+        last.clone(),
+    ] {
+        let outcome = copy.apply(&entry);
+        let hash = copy.machine.state_hash().unwrap();
+        writeln!(text, "{} {} {hash:016x}", hex(&entry), hex(&outcome)).unwrap();
+    }
+    let query = wire::query("tally", Some(&value::encode("pad").unwrap()));
+    writeln!(text, "{} {}", hex(&query), hex(&copy.machine.query(&query))).unwrap();
+    assert_golden("entries-v1.txt", text.as_bytes());
+
+    let snapshot = copy.chunks().concat();
+    assert_golden("snapshot-v1.bin", &snapshot);
+    let mut restored = copy.restored(&[snapshot.into()]).unwrap();
+    assert_eq!(restored.machine.state_hash(), copy.machine.state_hash());
+    assert_eq!(counts(&restored.apply(&last)), [Some(3), Some(4)]);
+}
+
+#[test]
+fn a_snapshot_of_something_else_is_refused_with_the_reason() {
+    let (tally, loose) = (Replica::of::<Tally>(), Replica::of::<Loose>());
+    let reason = |copy: &Replica, chunks: &[Bytes]| copy.restored(chunks).err().unwrap();
+    let chunks = tally.chunks();
+    assert_eq!(reason(&loose, &chunks), "the snapshot is of the machine `tally`, not of `loose`");
+    assert_eq!(reason(&tally, &chunks[..1]), "the snapshot of `tally` has 0 bytes of 2");
+    assert!(reason(&tally, &["files".into()]).contains("of another machine than `tally`"));
+    assert!(reason(&tally, &["jangada machine\n\x02".into()]).contains("has format 2"));
+    let damaged = [chunks[0].clone(), Bytes::from_static(&[9, 9])];
+    assert!(reason(&tally, &damaged).contains("cannot read the state of `tally`"));
+}
+
+#[test]
+fn a_large_state_has_chunks_of_one_mebibyte() {
+    let mut copy = Replica::of::<Tally>();
+    copy.apply(&request(1, 1, &[add(&"a".repeat(1 << 20))]));
+    let chunks = copy.chunks();
+    assert_eq!(chunks.iter().map(|it| it.len() >> 20).collect::<Vec<_>>(), [0, 1, 1, 0]);
+    assert_eq!(copy.restored(&chunks).unwrap().machine.digest(), copy.machine.digest());
+}
