@@ -10,4 +10,4 @@ pub use report::{
     Args, Measured, Meter, Report, WARM_UP, cpu_seconds, exit_code, peak_bytes, print_json, report,
 };
 pub use studies::{ElectionsReport, LoadReport, Phase, RestartReport, SnapshotsReport, Spread};
-pub use tasks::{By, Cluster, Command, Peer, Threads, run};
+pub use tasks::{By, Cluster, Command, Peer, Threads, closed_loop, run};

@@ -155,9 +155,12 @@ async fn measure<P: Peer>(
 }
 
 /// Runs `ask` in a loop for each client. Returns the measurement, and the total number of answers.
-async fn closed_loop<P, F, A>(args: Args, leader: P, ask: F) -> Result<(Measured, u64), String>
+///
+/// # Errors
+/// The first of `ask`.
+pub async fn closed_loop<P, F, A>(args: Args, leader: P, ask: F) -> Result<(Measured, u64), String>
 where
-    P: Peer,
+    P: Clone + Send + 'static,
     F: Fn(P) -> A + Clone + Send + 'static,
     A: Future<Output = Result<(), String>> + Send,
 {

@@ -17,7 +17,7 @@ pub struct Contender {
 pub const JANGADA: &str = "jangada";
 
 /// All systems. If one has several arrangements, the tables show the best.
-pub const CONTENDERS: [Contender; 9] = [
+pub const CONTENDERS: [Contender; 10] = [
     Contender::new(JANGADA, "one thread", true, "jangada", &["writes"]),
     openraft("openraft 0.9", "peer-openraft09", ONE),
     openraft("openraft 0.9", "peer-openraft09", TWO),
@@ -27,7 +27,11 @@ pub const CONTENDERS: [Contender; 9] = [
     openraft(OPENRAFT, "peer-openraft010", SPLIT),
     raft("raft 0.7 batch", "one thread, batches", &["--arrangement", "batch"]),
     raft("raft 0.7 calls", "one thread, calls", &["--arrangement", "calls"]),
+    Contender::new(JANGADA, "clients apart", false, "jangada", &["--apart"]),
 ];
+
+/// The arrangement of jangada that only its typed client has, as an index in [`CONTENDERS`].
+const APART: usize = 9;
 
 /// The peer whose opaque writes are compared with jangada's appends to a file.
 pub const OPENRAFT: &str = "openraft 0.10";
@@ -67,6 +71,8 @@ const fn raft(
 pub enum Section {
     /// Opaque writes, appends to a file, a large file's load
     Writes,
+    /// Writes through the typed API
+    Typed,
     /// Linearizable reads
     Reads,
     /// Crashes of a leader, and hand-overs
@@ -82,6 +88,8 @@ pub enum Section {
 pub enum Work {
     /// Opaque commands, to this number of servers.
     Writes { servers: u64 },
+    /// Commands through jangada's typed API.
+    Typed,
     /// Appends to a file of jangada.
     Appends,
     /// Linearizable reads, by a round of heartbeats or by the leader's lease.
@@ -104,6 +112,9 @@ pub const SERVERS: u64 = 3;
 pub const BYTES: u32 = 16;
 /// The number of clients, where that is not varied.
 pub const CLIENTS: u32 = 64;
+
+/// The clients and the sizes of commands of the typed API.
+pub const TYPED: [(u32, u32); 4] = [(1, BYTES), (CLIENTS, BYTES), (1024, BYTES), (CLIENTS, 4096)];
 
 /// The shortest and the longest election timeout, and the heartbeat interval, in milliseconds.
 pub type Timing = [u64; 3];
@@ -205,6 +216,9 @@ impl Plan {
         if self.includes(Section::Writes) {
             self.add_writes();
         }
+        if self.includes(Section::Typed) {
+            self.add_typed();
+        }
         if self.includes(Section::Reads) {
             self.add_reads();
         }
@@ -217,7 +231,7 @@ impl Plan {
         let by_size = self.sizes.iter().map(|bytes| (CLIENTS, *bytes));
         for (clients, bytes) in by_clients.chain(by_size) {
             let run = |contender| Run { contender, work: writes, clients, bytes };
-            self.runs.extend((0..CONTENDERS.len()).map(run));
+            self.runs.extend((0..APART).map(run));
         }
         let by_jangada = |work, clients| Run { contender: 0, work, clients, bytes: BYTES };
         let others = self.servers.iter().filter(|servers| **servers != SERVERS);
@@ -227,6 +241,22 @@ impl Plan {
         self.runs.extend(appenders.map(|clients| by_jangada(Work::Appends, *clients)));
     }
 
+    fn add_typed(&mut self) {
+        for (clients, bytes) in TYPED {
+            for (contender, Contender { system, .. }) in CONTENDERS.iter().enumerate() {
+                let work = match *system {
+                    JANGADA => Work::Typed,
+                    peer if peer.starts_with("openraft") => Work::Writes { servers: SERVERS },
+                    _ => continue,
+                };
+                let run = Run { contender, work, clients, bytes };
+                if !self.runs.contains(&run) {
+                    self.runs.push(run);
+                }
+            }
+        }
+    }
+
     fn add_reads(&mut self) {
         for (clients, lease) in self.readers.iter().flat_map(|it| [(it, false), (it, true)]) {
             let work = Work::Reads { lease };
@@ -234,7 +264,7 @@ impl Plan {
                 it.system == JANGADA
                     || it.system.starts_with(if lease { OPENRAFT } else { "openraft" })
             };
-            let able = (0..CONTENDERS.len()).filter(|index| can(&CONTENDERS[*index]));
+            let able = (0..APART).filter(|index| can(&CONTENDERS[*index]));
             let run = |contender| Run { contender, work, clients: *clients, bytes: BYTES };
             self.runs.extend(able.map(run));
         }
@@ -259,6 +289,8 @@ impl Run {
         let mut add = |words: &[&str]| line.extend(words.iter().map(|word| (*word).to_owned()));
         match self.work {
             Work::Writes { .. } => add(arguments),
+            Work::Typed if self.contender == APART => add(&[&["typed"], *arguments].concat()),
+            Work::Typed => add(&["typed"]),
             Work::Appends => add(&["appends"]),
             Work::Reads { lease } => {
                 let by = if lease { "lease" } else { "index" };
@@ -276,8 +308,6 @@ impl Run {
         {
             add(&["--servers", &servers.to_string()]);
         }
-        // Jangada keeps its whole log in memory, which a second of large commands would fill.
-        let seconds = if self.bytes > 1024 { seconds.min(0.25) } else { seconds };
         add(&["--clients", &self.clients.to_string(), "--bytes", &self.bytes.to_string()]);
         add(&["--seconds", &seconds.to_string()]);
         line
@@ -298,13 +328,15 @@ mod tests {
         }
         let run = |contender, work| Run { contender, work, clients: 8, bytes: 4096 };
         let line = run(0, Work::Writes { servers: 5 }).command_line(1.0).join(" ");
-        let expected = "jangada writes --servers 5 --clients 8 --bytes 4096 --seconds 0.25";
+        let expected = "jangada writes --servers 5 --clients 8 --bytes 4096 --seconds 1";
         assert_eq!(line, expected);
         let line = run(8, Work::Writes { servers: 3 }).command_line(0.1).join(" ");
         let expected = "peer-raft07 --arrangement calls --clients 8 --bytes 4096 --seconds 0.1";
         assert_eq!(line, expected);
         let line = run(4, Work::Reads { lease: true }).command_line(1.0).join(" ");
         assert!(line.starts_with("peer-openraft010 --arrangement one --reads lease --c"), "{line}");
+        let line = run(APART, Work::Typed).command_line(1.0).join(" ");
+        assert!(line.starts_with("jangada typed --apart --clients 8"), "{line}");
         assert!(run(0, Work::Appends).command_line(1.0).join(" ").starts_with("jangada appends"));
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use crate::plan::{BYTES, CLIENTS, CONTENDERS, JANGADA, OPENRAFT, Plan, SERVERS, Work};
+use crate::plan::{BYTES, CLIENTS, CONTENDERS, JANGADA, OPENRAFT, Plan, SERVERS, TYPED, Work};
 use crate::results::{Quantity, Results, WHOLE, median};
 
 /// A figure of jangada compared with one of a peer.
@@ -41,6 +41,15 @@ pub fn rows(plan: &Plan, results: &Results) -> Vec<Row> {
     }
     for cell in by_clients().filter(|(_, clients, _)| [1, CLIENTS].contains(clients)) {
         rows.extend(beside_peers(results, "CPU time of a write", cell, Measure::CpuTime));
+    }
+    for (clients, bytes) in TYPED {
+        let cells = ((Work::Typed, clients, bytes), (WRITES, clients, bytes));
+        for (name, measure) in
+            [("typed writes", Measure::Rate), ("typed writes per CPU second", Measure::CpuRate)]
+        {
+            let row = |peer| beside(results, name, cells, peer, measure);
+            rows.extend(["openraft 0.9", OPENRAFT].into_iter().filter_map(row));
+        }
     }
     for clients in plan.appenders {
         let cells = ((Work::Appends, *clients, BYTES), (WRITES, *clients, BYTES));

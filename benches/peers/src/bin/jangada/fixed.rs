@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use jangada_actors::{ClockKind, run};
 use jangada_lab::sim::{self, World, WorldOptions};
+use jangada_peers::Args;
 use tokio::task::spawn_local;
 
 use crate::cluster::{Counter, SERVERS, applied_everywhere, digest_of, options, start};
+use crate::typed;
 
 /// Has each client write `each` commands of 16 bytes, one after the other. Returns how many that
 /// makes.
@@ -33,6 +35,28 @@ async fn write(clients: u32, each: u32) -> Result<u64, String> {
     let all = u64::from(clients) * u64::from(each);
     applied_everywhere(&sandbox, &format!("{all} writes"), digest_of(all)).await?;
     Ok(all)
+}
+
+/// The same through the typed API.
+pub fn typed_writes(args: Args, each: u32) -> Result<u64, String> {
+    let write = async {
+        let (sandbox, count) = typed::start_counting(&args).await?;
+        let client = |_| {
+            let (count, content) = (count.clone(), vec![7; args.bytes as usize]);
+            tokio::spawn(async move {
+                for _ in 0..each {
+                    typed::write(count.clone(), Bytes::copy_from_slice(&content)).await?;
+                }
+                Ok::<_, String>(())
+            })
+        };
+        for client in (0..args.clients).map(client).collect::<Vec<_>>() {
+            client.await.map_err(|error| format!("a client's task ended early: {error}"))??;
+        }
+        let all = u64::from(args.clients) * u64::from(each);
+        typed::check(&sandbox, &count, all).await.map(|()| all)
+    };
+    run(ClockKind::Virtual, write).map_err(|error| format!("no runtime: {error}"))?
 }
 
 /// Runs the worlds of five servers that the first seeds stand for. Returns their virtual seconds.

@@ -8,6 +8,7 @@ mod load;
 mod restart;
 mod snapshots;
 mod throughput;
+mod typed;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,6 +24,7 @@ use cluster::in_system;
 
 const SYSTEM: &str = "jangada";
 const ARRANGEMENT: &str = "actix, actors and a task a client on one thread";
+const APART: &str = "actix, servers on one thread, a task a client on another";
 /// The name of the file that is appended to, or loaded.
 const FILE: &str = "file";
 
@@ -36,6 +38,14 @@ enum Cli {
         /// Servers
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
         servers: u64,
+    },
+    /// The same through the typed API, with sessions and a `Send` client
+    Typed {
+        #[command(flatten)]
+        args: Args,
+        /// Runs the clients on another thread than the servers
+        #[arg(long)]
+        apart: bool,
     },
     /// Reads of a state machine that only counts
     Reads {
@@ -86,6 +96,14 @@ enum Cli {
         /// Clients, each waiting for its answer before its next write
         #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_536))]
         clients: u32,
+        /// Writes of each client
+        #[arg(long)]
+        each: u32,
+    },
+    /// Makes a fixed number of typed writes, and prints that number
+    FixedTyped {
+        #[command(flatten)]
+        args: Args,
         /// Writes of each client
         #[arg(long)]
         each: u32,
@@ -146,6 +164,10 @@ fn main() -> ExitCode {
         Cli::Writes { args, servers } => {
             in_system(throughput::writes(&args, servers)).map(|measured| print(&args, measured))
         }
+        Cli::Typed { args, apart } => {
+            let threads = if apart { APART } else { ARRANGEMENT };
+            in_system(typed::writes(args, apart)).map(|it| report(SYSTEM, threads, &args, &it))
+        }
         Cli::Reads { args, by } => {
             let consistency = match by {
                 By::Index => Consistency::Linearizable,
@@ -178,6 +200,9 @@ fn main() -> ExitCode {
         }
         Cli::FixedWrites { clients, each } => {
             fixed::writes(clients, each).map(|writes| print_json(&writes))
+        }
+        Cli::FixedTyped { args, each } => {
+            fixed::typed_writes(args, each).map(|writes| print_json(&writes))
         }
         Cli::FixedWorlds { seeds } => fixed::worlds(seeds).map(|seconds| print_json(&seconds)),
     })
