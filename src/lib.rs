@@ -58,7 +58,7 @@
 //! | replicate commands as bytes, without sessions | [`StateMachine`](actors::StateMachine) and [`StateMachineClient`](actors::StateMachineClient); `examples/own_machine.rs` |
 //! | run a file server with the HTTP API | [`daemon::Server`]; `examples/embedded_server.rs` |
 //! | build a server yourself, also for your own state machine | [`Replica`](actors::Replica); `examples/own_servers.rs` |
-//! | read and write files in a cluster | [`client::Client`] over HTTP, [`Connection`](actors::Connection) over the servers' own protocol |
+//! | read and write files in a cluster | [`client::Client`] or [`client::blocking::Client`] over HTTP, [`Connection`](actors::Connection) over the servers' own protocol |
 //!
 //! **Runtime.** Clients work in any tokio runtime, such as that of `#[tokio::main]`, and a
 //! [`daemon::Server`] has threads of its own. The servers of a [`Sandbox`](actors::Sandbox) or a
@@ -129,6 +129,13 @@ pub mod client {
         Progress, PutOptions, ReadOptions, Refusal, Renamed, RestoreSummary, Status, StoreLimits,
         Upload, Watch, for_each, read_token, run,
     };
+
+    /// The same for programs that are not async.
+    ///
+    /// [`jangada_client::blocking`] has an example.
+    pub mod blocking {
+        pub use jangada_client::blocking::{Client, Download, Lock, Watch};
+    }
 }
 
 /// The console: a prompt for a live cluster.

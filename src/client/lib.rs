@@ -18,6 +18,7 @@
 //! It works on any tokio runtime that has timers and I/O, such as that of `#[tokio::main]`, and on
 //! several of them; [`run`] makes one. A client is `Clone`, `Send` and `Sync`, and each of its futures
 //! is `Send` if the arguments are: they can go to `tokio::spawn`, and into the handlers of axum.
+//! Programs that are not async use [`blocking::Client`].
 //!
 //! ```no_run
 //! use jangada_client::{Client, Content, Error, Options, Precondition, ReadOptions, run};
@@ -52,6 +53,7 @@ mod answer;
 #[doc(hidden)]
 pub mod api;
 mod backup;
+pub mod blocking;
 mod body;
 mod call;
 mod cluster;

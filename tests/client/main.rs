@@ -13,6 +13,7 @@ mod process;
 
 mod archives;
 mod attributes;
+mod blocking;
 mod commands;
 mod downloads;
 mod failures;

@@ -27,7 +27,10 @@ fn the_commands_of_the_page_succeed() {
         blocks(PAGE).into_iter().partition(|(kind, _)| *kind == "sh");
     assert!(commands.len() >= 6, "the page has lost its commands");
     // Other tests run these.
-    assert!(matches!(rest[..], [("nginx", _), ("rust", _)]), "no test runs one of these: {rest:?}");
+    assert!(
+        matches!(rest[..], [("nginx", _), ("rust", _), ("rust", _)]),
+        "no test runs one of these: {rest:?}"
+    );
     for (_, block) in commands {
         let mut command = shell(block, folder.path());
         command.env("JANGADA_ENDPOINTS", all_endpoints(&cluster));
