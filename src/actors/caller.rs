@@ -1,8 +1,8 @@
 //! What the thread of a caller allows. Tokio panics if a task that is not `Send` has no `LocalSet`,
 //! or if a runtime is started within another, and has no function that tells either beforehand.
 
-use std::io;
 use std::task::{Context, Poll, Waker};
+use std::{io, thread};
 
 use actix_rt::Arbiter;
 use tokio::runtime::Handle;
@@ -37,8 +37,10 @@ pub(crate) fn has_own_clock() -> bool {
 #[doc(hidden)]
 pub fn is_in_runtime() -> bool {
     Handle::try_current().is_ok_and(|runtime| {
-        // The attempt fails only for a task that has opted out of its budget.
-        has_budget() || try_quietly(|| runtime.block_on(async {})).is_none()
+        // The attempt fails only for a task that has opted out of its budget. A guard that is
+        // dropped during a panic must not make it: the panic hook cannot be set then.
+        let attempt = || try_quietly(|| runtime.block_on(async {}));
+        has_budget() || thread::panicking() || attempt().is_none()
     })
 }
 

@@ -11,9 +11,11 @@ use jangada::actors::{
     self, Client, ClockKind, Connection, Consistency, Order, Replica, ReplicaOptions, Sandbox,
     SandboxOptions, Servers, StateMachineClient,
 };
+use jangada::client::{self, Content, Precondition};
 use jangada::daemon::config::Settings;
 use jangada::daemon::{self, Server};
 use jangada::files::{Answer, CHUNK_BYTES, PendingUploads, Query};
+use jangada::machine::{self, Machine};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::{Configuration, PersistentState, ServerId};
 use jangada::script::{Runner, Scenario};
@@ -21,6 +23,7 @@ use jangada::storage::{Identity, MemoryDisk};
 use jangada::{console, sim};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
+use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -65,6 +68,21 @@ impl Embedded {
     }
 }
 
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Nothing;
+
+impl Machine for Nothing {
+    const NAME: &str = "nothing";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
 async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
     let waiting = async {
         while !holds().await {
@@ -94,6 +112,14 @@ async fn use_native_clients(client: Client, opaque: StateMachineClient) {
     client.upload(None, &mut large.clone()).await.unwrap().discard().await;
     let listed = opaque.query(Query::Uploads.encode(), Consistency::Linearizable).await.unwrap();
     assert_eq!(Answer::decode_shared(&listed.answer).unwrap(), Answer::Uploads(Vec::new()));
+    let begun = Notify::new();
+    let load =
+        client.load("half", large.len() as u64, large.clone(), false, |_| begun.notify_one());
+    tokio::select! {
+        biased;
+        () = begun.notified() => {}
+        done = load => panic!("it was to be dropped halfway: {done:?}"),
+    }
     drop(client.upload(None, &mut large.clone()).await.unwrap());
 
     let lock = client.lock("job", "ada", Duration::from_secs(9), PATIENCE).await.unwrap();
@@ -167,6 +193,7 @@ fn servers_say_that_they_need_a_local_set_and_run_in_one() {
         let client = sandbox.client();
         client.set_timeout(Duration::from_millis(10));
         assert!(client.load_bytes("large", vec![0; 2 * CHUNK_BYTES]).await.is_err());
+        assert!(machine::Client::<Nothing>::of_sandbox(&sandbox).query(()).await.is_err());
         let screen = Rc::new(console::PlainScreen::new(Vec::new(), false));
         let mut runner = Runner::new(sandbox, screen, ClockKind::Real);
         let refused = runner.run_line("& append notes.txt today").await.err().unwrap();
@@ -188,9 +215,31 @@ fn calls_with_a_runtime_of_their_own_say_where_to_make_them() {
         for error in errors {
             assert!(error.contains("`spawn_blocking`"), "{error}");
         }
-        let options = console::SessionOptions { keep_going: false, color: Default::default() };
+        let options =
+            console::SessionOptions { keep_going: false, color: console::ColorChoice::Never };
         assert_ne!(console::replay(&scenario, Path::new(""), options), ExitCode::SUCCESS);
         spawn_blocking(move || sim::run_scenario(&scenario).map(drop)).await.unwrap().unwrap();
+        cluster.server.stop().unwrap();
+    });
+}
+
+#[test]
+fn the_http_client_is_run_wherever_it_is_asked_for() {
+    in_both_runtimes(async || {
+        let cluster = Embedded::start();
+        let endpoints = vec![cluster.server.http_address().parse().unwrap()];
+        let put = async move {
+            client::run(async {
+                let options = client::Options { endpoints, ..client::Options::default() };
+                // Its hash yields, and a runtime that is blocked wakes nobody who has yielded.
+                let content = Content::from_bytes(vec![7; CHUNK_BYTES]);
+                let hash = content.hash().await.unwrap();
+                let client = client::Client::new(options).unwrap();
+                let stored = client.put("a", &content, Precondition::Absent, |_| {}).await.unwrap();
+                assert_eq!(stored.hash, Some(hash.to_string()));
+            });
+        };
+        tokio::spawn(put).await.unwrap();
         cluster.server.stop().unwrap();
     });
 }

@@ -49,10 +49,13 @@ impl<M: AnyMachine> Client<M> {
     }
 
     /// Returns a client of a sandbox. Other threads can use it, too, if the clock is real.
+    /// Call this where the sandbox runs: outside its `LocalSet`, it counts as ended.
     pub fn of_sandbox(sandbox: &Sandbox) -> Self {
         let (client, inbox) = Self::new();
         let session = SessionClient::new(sandbox.state_machine_client(), M::NAME);
-        spawn_local(inbox.drive(session, sandbox.end_probe()));
+        if jangada_actors::has_local_set() {
+            spawn_local(inbox.drive(session, sandbox.end_probe()));
+        }
         client
     }
 
