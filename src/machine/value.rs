@@ -20,6 +20,7 @@ pub(crate) fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> R
 }
 
 /// Decodes a value, which must take all of the bytes: the rest would be a field that it lacks.
+#[inline]
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes).map_err(explain)? {
         (value, []) => Ok(value),
@@ -27,12 +28,15 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     }
 }
 
-/// Encodes a command or a query, if servers can read it.
-pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
+/// Encodes a command or a query, unless it is too large.
+pub(crate) fn encode_request<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
     let bytes = encode(value).map_err(Error::Unsupported)?;
-    check_size(&bytes)?;
-    decode::<T>(&bytes).map_err(Error::Unsupported)?;
-    Ok(bytes)
+    check_size(&bytes).map(|()| bytes)
+}
+
+/// Checks that this program can read a command or a query that it has encoded.
+pub(crate) fn check_readable<T: DeserializeOwned>(bytes: &[u8]) -> Result<(), Error> {
+    decode::<T>(bytes).map(|_| ()).map_err(Error::Unsupported)
 }
 
 pub(crate) fn check_size(value: &[u8]) -> Result<(), Error> {
@@ -58,7 +62,8 @@ fn explain(error: postcard::Error) -> String {
 /// Encodes the value that the JSON stands for.
 pub(crate) fn from_json<T: Serialize + DeserializeOwned>(json: &str) -> Result<Bytes, String> {
     let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    encode_checked(&value).map(Bytes::from).map_err(|error| error.to_string())
+    let bytes = encode_request(&value).and_then(|it| check_readable::<T>(&it).map(|()| it));
+    bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Shows an encoded value as JSON, or by its size if it has no such form.

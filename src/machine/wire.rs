@@ -228,5 +228,8 @@ fn put_number(mut number: u64, bytes: &mut Vec<u8>) {
 
 #[inline]
 fn take_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    postcard::take_from_bytes(bytes).ok()
+    match bytes {
+        [small @ ..0x80, rest @ ..] => Some((u64::from(*small), rest)),
+        _ => postcard::take_from_bytes(bytes).ok(),
+    }
 }

@@ -30,8 +30,9 @@ const CALL_BYTES: usize = 2048;
 const MAX_ENTRIES: usize = 16;
 /// The most commands of an entry: they are applied without a pause.
 const MAX_BATCH: usize = 256;
-/// The most bytes of an entry's commands, unless it has only one.
-const MAX_BATCH_BYTES: usize = 256 << 10;
+/// The most bytes of an entry's commands, unless it has only one. Each server decodes them
+/// while they are still in the processor's cache.
+const MAX_BATCH_BYTES: usize = 64 << 10;
 /// How much too late a call may be given up: unsent commands are looked at this often, and those of
 /// an entry share the last of their deadlines.
 const PRECISION: Duration = Duration::from_millis(25);
@@ -41,6 +42,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 /// A command, or a query if it has a consistency.
 pub(super) struct Call {
     pub(super) value: Vec<u8>,
+    /// Tells whether it is the fault of its type if the server cannot read the value.
+    pub(super) check: fn(&[u8]) -> Result<(), Error>,
     pub(super) read: Option<Consistency>,
     pub(super) timeout: Duration,
     pub(super) result: oneshot::Sender<Result<Bytes, Error>>,
@@ -82,7 +85,10 @@ impl Call {
         CALL_BYTES + self.value.len()
     }
 
-    fn finish(self, result: Result<Bytes, Error>) {
+    fn finish(self, mut result: Result<Bytes, Error>) {
+        if matches!(result, Err(Error::NotUnderstood)) {
+            result = (self.check)(&self.value).and(result);
+        }
         // The caller may have given up.
         let _ = self.result.send(result);
     }

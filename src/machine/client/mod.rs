@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_actors::{Consistency, Sandbox};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
@@ -21,7 +22,7 @@ pub use session::SessionClient;
 
 use crate::error::Error;
 use crate::machine::AnyMachine;
-use crate::value::{decode, encode_checked};
+use crate::value::{check_readable, decode, encode_request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -99,7 +100,7 @@ impl<M: AnyMachine> Client<M> {
     /// # Errors
     /// As [`Error`] says. If the machine refuses the command, that is a reply.
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
-        self.call(encode_checked(&command)?, None).await
+        self.call(command, None).await
     }
 
     /// Returns the answer to a query. It sees every command whose reply arrived before it began.
@@ -119,7 +120,7 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         consistency: Consistency,
     ) -> Result<M::Answer, Error> {
-        self.call(encode_checked(&query)?, Some(consistency)).await
+        self.call(query, Some(consistency)).await
     }
 
     /// Returns a clone whose calls keep trying for this long.
@@ -133,21 +134,26 @@ impl<M: AnyMachine> Client<M> {
         BlockingClient(self.clone())
     }
 
-    async fn call<T: DeserializeOwned>(
+    async fn call<R: Serialize + DeserializeOwned, T: DeserializeOwned>(
         &self,
-        value: Vec<u8>,
+        request: R,
         read: Option<Consistency>,
     ) -> Result<T, Error> {
+        let (value, check) = (encode_request(&request)?, check_readable::<R>);
+        drop(request);
         let (result, received) = oneshot::channel();
         let calls = &self.driver.calls;
-        match calls.try_send(Call { value, read, timeout: self.timeout, result }) {
+        match calls.try_send(Call { value, check, read, timeout: self.timeout, result }) {
             Ok(()) => {}
-            Err(TrySendError::Full(call)) => calls.send(call).await.map_err(|_| Error::Stopped)?,
+            Err(TrySendError::Full(call)) => {
+                // Boxed, because it is rare, and most of the size of this future.
+                Box::pin(calls.send(call)).await.map_err(|_| Error::Stopped)?;
+            }
             Err(TrySendError::Closed(_)) => return Err(Error::Stopped),
         }
         // The driver was dropped with its thread, perhaps after it had sent the command.
-        let dropped = if read.is_some() { Error::Stopped } else { Error::Unknown };
-        decode(&received.await.map_err(|_| dropped)??)
+        let dropped = move |_| if read.is_some() { Error::Stopped } else { Error::Unknown };
+        decode(&received.await.map_err(dropped)??)
             .map_err(|reason| Error::ResultLost(format!("this program cannot read it: {reason}")))
     }
 }

@@ -195,7 +195,7 @@ impl Plan {
             runs: Vec::new(),
             mebibytes: 64,
             clients: &[1, 64, 1024],
-            sizes: &[],
+            sizes: &[4096],
             servers: &[1, 3, 9],
             appenders: &[1, 64],
             readers: &[1, 64],
