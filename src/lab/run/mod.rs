@@ -464,8 +464,6 @@ impl<C: Cluster> Runner<C> {
                 };
                 done.unwrap_or_else(|failure| self.screen.info(&failure.to_string()));
             }
-            // The line was checked against the machine.
-            Statement::Machine(_) => {}
             Statement::Level(level) => self.set_level(*level).await?,
             Statement::Stall(holder) => self.set_stalled(holder, true)?,
             Statement::Wake(holder) => self.set_stalled(holder, false)?,
@@ -496,7 +494,8 @@ impl<C: Cluster> Runner<C> {
                 self.save_with(path, |folder| self.recorded_scenario(folder))?;
             }
             Statement::History(path) if self.host_writes.get() => self.write_history(path)?,
-            Statement::Save(_) | Statement::History(_) => {}
+            // The line `machine` has been checked before it came here.
+            Statement::Save(_) | Statement::History(_) | Statement::Machine(_) => {}
             Statement::Quit => return Ok(Flow::Quit),
             Statement::TimeTravel(travel) => {
                 return Err(Failure::Other(format!(

@@ -166,7 +166,7 @@ impl fmt::Display for Counterexample {
         let orders = pluralize(self.orders(), "order");
         match world {
             Some((seed, all)) => {
-                writeln!(f, "\nSeed {seed} has {all} orders; shrunk to {orders}:")?
+                writeln!(f, "\nSeed {seed} has {all} orders; shrunk to {orders}:")?;
             }
             None => writeln!(f, "\nThe scenario has {orders}:")?,
         }

@@ -68,10 +68,10 @@ impl<const BUG: u8> Bank<BUG> {
         if self.frozen().contains(name) { Err("frozen".to_owned()) } else { Ok(balance) }
     }
 
-    fn deposit(&mut self, name: String, amount: u64) -> Result<String, String> {
-        let balance = self.balance(&name)? + amount;
+    fn deposit(&mut self, name: &str, amount: u64) -> Result<String, String> {
+        let balance = self.balance(name)? + amount;
         self.total += amount;
-        self.accounts.insert(name.clone(), balance);
+        self.accounts.insert(name.to_owned(), balance);
         Ok(format!("{name} has {balance}"))
     }
 
@@ -99,7 +99,7 @@ impl<const BUG: u8> Machine for Bank<BUG> {
     fn apply(&mut self, command: Command) -> Self::Reply {
         match command {
             Command::Open(name) => Ok(self.accounts.entry(name).or_default().to_string()),
-            Command::Deposit(name, amount) => self.deposit(name, amount),
+            Command::Deposit(name, amount) => self.deposit(&name, amount),
             Command::Transfer(from, to, amount) => {
                 let left = self.balance(&from)?.checked_sub(amount).ok_or("overdrawn")?;
                 let received = self.balance(&to)? + amount;
