@@ -268,10 +268,8 @@ fn a_panic_in_apply_is_reported_and_frees_the_ports() {
     assert_eq!(client(&node).propose(1), Ok(1));
     assert!(client(&node).propose(u64::MAX).unwrap_err().may_have_applied());
     let failure = wait(node.failed());
-    assert!(
-        matches!(&failure, NodeError::Failed(why) if why.contains("the vault bursts")),
-        "{failure}"
-    );
+    let is_reason = |why: &str| why.starts_with("S1 panicked") && why.contains("the vault bursts");
+    assert!(matches!(&failure, NodeError::Failed(why) if is_reason(why)), "{failure}");
     assert_eq!((node.stop_blocking(), wait(node.status())), (Err(failure.clone()), Err(failure)));
     assert!(TcpStream::connect(node.admin_address()).is_err());
 }

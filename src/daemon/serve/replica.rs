@@ -109,7 +109,7 @@ pub(super) fn watch_failures(
                 let (data, error) = (data.clone(), Box::new(error.clone()));
                 ServerError::Storage { data, identity, error }
             }
-            EventKind::Violated(violation) => ServerError::Assertion(violation.to_string()),
+            EventKind::Violated(violation) => ServerError::Assertion(violation.text.clone()),
             _ => return,
         };
         if let Some(fail) = fail.take() {
