@@ -52,7 +52,7 @@ fn explain(error: postcard::Error) -> String {
     match error {
         WontImplement | SerializeSeqLengthUnknown => {
             "it needs a self-describing format, as `#[serde(flatten)]`, `untagged`, `tag` and \
-             `serde_json::Value` do"
+             `serde_json::Value` do; use plain structs and enums, or keep JSON in a `String`"
                 .to_owned()
         }
         other => other.to_string(),
