@@ -18,7 +18,8 @@ fn table(folder: &str, extensions: &[&str]) -> io::Result<String> {
     while let Some(inner) = folders.pop() {
         for entry in fs::read_dir(inner)? {
             let path = entry?.path();
-            if path.is_dir() {
+            // The scenarios of an example program are for its own state machine.
+            if path.is_dir() && !path.join("main.rs").exists() {
                 folders.push(path);
             } else if path.extension().is_some_and(|it| extensions.iter().any(|known| it == *known))
             {
