@@ -69,7 +69,7 @@ def wait_until_ready() -> None:
 
 def leader() -> int | None:
     for number in IDS:
-        status = attempt(f"curl -f 127.0.0.1:300{number}/v1/status").stdout
+        status = attempt(f"curl -f 127.0.0.1:300{number}/v1/cluster").stdout
         if status and json.loads(status)["role"] == "leader":
             return number
     return None
