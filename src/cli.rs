@@ -141,8 +141,8 @@ pub(crate) struct Failure {
 /// Runs the command. Exits with 0 on success, 1 on failure, and 2 if the arguments or a scenario
 /// are invalid.
 pub(crate) fn main() -> ExitCode {
-    if std::env::args_os().next().is_some_and(|name| name == watchdog::NAME) {
-        return watchdog::main();
+    if let Some(code) = watchdog::run_if_asked() {
+        return code;
     }
     memory::configure_allocator();
     let matches = without_empty_variables(Cli::command()).get_matches();

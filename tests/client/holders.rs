@@ -14,16 +14,25 @@ pub(crate) struct Holder {
     folder: TempDir,
 }
 
-/// A command that starts a grandchild, which ignores SIGTERM, and prints the ids of both.
-pub(crate) const FAMILY: &str = r#"sh -c 'trap "" TERM; sleep 600 & echo $$ $!; wait'"#;
+/// A command that starts a child in its process group and a daemon in another session, which both
+/// ignore SIGTERM, and a step in a process group of its own. It prints the ids of all four.
+pub(crate) const FAMILY: &str = r#"sh -c 'trap "" TERM; sleep 600 & child=$!
+    daemon=$(setsid sh -c "sleep 600 >/dev/null & echo \$!")
+    timeout 600 sleep 600 & echo $$ $child $daemon $!; wait'"#;
 
 impl Holder {
     /// Starts `jangada` with these arguments, as a shell reads them.
     pub(crate) fn start(endpoints: &str, arguments: &str) -> Self {
+        Self::start_by("exec", endpoints, arguments)
+    }
+
+    /// Starts `jangada` behind `prefix`, which is the beginning of a shell script and ends in an
+    /// `exec`.
+    pub(crate) fn start_by(prefix: &str, endpoints: &str, arguments: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = |name| File::create(folder.path().join(name)).unwrap();
         // Whoever runs the tests may ignore some signals, which would stay ignored.
-        let script = format!("exec env --default-signal jangada {arguments}");
+        let script = format!("{prefix} env --default-signal jangada {arguments}");
         let mut command = shell(&script, folder.path());
         command.env("JANGADA_ENDPOINTS", endpoints).stdout(file("out")).stderr(file("error"));
         Self { child: command.spawn().unwrap(), folder }
@@ -41,6 +50,11 @@ impl Holder {
     /// Waits for a line of its output.
     pub(crate) fn line(&self, number: usize) -> String {
         until("it prints a line", || self.lines().into_iter().nth(number))
+    }
+
+    /// Waits until its error output has this text.
+    pub(crate) fn until_it_says(&self, text: &str) {
+        until(text, || self.read("error").contains(text).then_some(()));
     }
 
     pub(crate) fn signal(&self, name: &str) {

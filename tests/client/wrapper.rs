@@ -8,7 +8,7 @@ use crate::fake_servers::nobody;
 use crate::holders::{
     FAMILY, Holder, answered, assert_succeeded_by_another, jangada, until_waiting,
 };
-use crate::process::{Cluster, shell, until};
+use crate::process::{Cluster, send_signal, shell, until};
 use crate::support::{all_endpoints, http, run_anywhere};
 
 #[test]
@@ -47,7 +47,8 @@ fn invalid_arguments_are_explained() {
         ("announce /a b", 2, "name is not valid"),
         (&format!("announce a {}", "x".repeat(4097)), 2, "may have 4096"),
         ("rm a --if-lock=", 2, "a lock's token is"),
-        ("lock a -- true", 125, "refused"),
+        ("lock a --wait 0s -- true", 125, "refused"),
+        ("lock a --wait 1s -- true", 125, "refused"),
     ] {
         let done = jangada(&nobody(), arguments);
         assert!(done.code == code && done.error.contains(message), "{arguments}: {done:?}");
@@ -86,6 +87,75 @@ fn what_the_command_leaves_behind_ends_before_the_release() {
     wrapper.signal("TERM");
     wrapper.assert_exits(0, "");
     assert_succeeded_by_another(&endpoints, &processes);
+}
+
+#[test]
+fn the_job_does_not_outlive_its_watchdog() {
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    let command = FAMILY.replace("echo $$", "echo $PPID; cat /proc/$PPID/comm; echo $$");
+    let mut wrapper = Holder::start(&endpoints, &format!("lock a --ttl 1h -- {command}"));
+    let processes = wrapper.line(2);
+    assert!(!wrapper.line(1).contains("jangada"), "`pkill jangada` would kill the watchdog, too");
+    send_signal(wrapper.line(0).parse().unwrap(), "KILL");
+    assert_succeeded_by_another(&endpoints, &processes);
+    wrapper.assert_exits(128 + 9, "");
+}
+
+#[test]
+fn a_daemon_of_the_job_may_end_cleanly_and_an_earlier_child_of_the_wrapper_is_spared() {
+    let cluster = Cluster::insecure(1);
+    let daemon = r#"sleep 600 & trap \"echo cleanly >&3; exit\" TERM; echo; wait"#;
+    let command = format!(r#"sh -c 'exec 3>&1; (setsid sh -c "{daemon}" &) | read ready'"#);
+    let arguments = format!("lock a --ttl 1h -- {command}");
+    let earlier = "sleep 600 & echo $!; exec";
+    let mut wrapper = Holder::start_by(earlier, &all_endpoints(&cluster), &arguments);
+    wrapper.assert_exits(0, "");
+    assert_eq!(wrapper.lines()[1..], ["cleanly"]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", wrapper.line(0))).unwrap();
+    send_signal(wrapper.line(0).parse().unwrap(), "KILL");
+    assert!(!status.contains("zombie"), "{status}");
+}
+
+/// As under `sudo`, a step belongs to a user whom the wrapper may not signal.
+#[test]
+fn the_lock_is_kept_for_a_process_that_cannot_be_killed() {
+    if !rustix::process::geteuid().is_root() {
+        return eprintln!("skipped: only root can start a process as another user");
+    }
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    let step = r#"setpriv --reuid 65534 sh -c "echo \$\$; exec sleep 600""#;
+    let arguments = format!("lock a --ttl 3s -- sh -c '({step} &) | head -1'");
+    let powerless = "exec setpriv --bounding-set -kill --inh-caps -kill";
+    let mut wrapper = Holder::start_by(powerless, &endpoints, &arguments);
+    let step = wrapper.line(0);
+    wrapper.until_it_says(&format!("process {step} (`sleep`) of the job has survived"));
+    assert_eq!(jangada(&endpoints, "lock a --wait 0s -- true").code, 124);
+    send_signal(step.parse().unwrap(), "KILL");
+    wrapper.assert_exits(0, "");
+}
+
+#[test]
+fn all_commands_wait_for_a_cluster_that_is_down() {
+    let mut cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    cluster.kill(1);
+    let waiters = [
+        ("lock a -- echo locked", "locked"),
+        ("lock b --wait 1h -- echo locked", "locked"),
+        ("elect master ada --ttl 1h -o json", "\"token\""),
+        ("elect master --observe", "ada"),
+        ("announce here I --ttl 1h -o json", "\"token\""),
+    ]
+    .map(|(arguments, output)| (Holder::start(&endpoints, arguments), output));
+    for (waiter, _) in &waiters {
+        waiter.until_it_says("waiting for the cluster");
+    }
+    cluster.serve(1, &[]);
+    for (waiter, output) in &waiters {
+        assert!(waiter.line(0).contains(output), "{:?}", waiter.lines());
+    }
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! `jangada lock`, `elect` and `announce`.
 
+mod channel;
 mod job;
+mod processes;
 mod signals;
 pub(in crate::cli) mod watchdog;
 
 use std::ffi::OsString;
 use std::io;
-use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
@@ -14,13 +15,13 @@ use jangada::actors::Loss;
 use jangada::client::{Client, Error, Lock};
 use jangada::files::{MAX_TTL, MIN_TTL, Refusal, escape_control};
 use jangada::script::parse_duration;
-use rustix::process::{Signal, WaitStatus};
+use rustix::process::Signal;
 use serde_json::json;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use self::job::Job;
+use self::channel::Exit;
+use self::job::{Job, StartError, Watchdog};
 use self::signals::Signals;
-use self::watchdog::Watchdog;
 use super::failure::{USAGE, code_of};
 use super::options::exit_by_signal;
 use super::{ClientCommand, Failure, Screen, print_error, print_result};
@@ -36,10 +37,11 @@ const NOT_TAKEN: u8 = 125;
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// The variable in which a command gets its fencing token.
-const TOKEN_VARIABLE: &str = "JANGADA_LOCK";
-/// The pause before `announce` tries a cluster again that was not available.
-const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a cluster that was not available is tried again.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
+/// The time after which killed processes that still exist are reported. Such a process may be
+/// inside a slow write, or belong to another user.
+const KILLED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(crate) struct Run {
@@ -84,7 +86,8 @@ pub(crate) struct Announce {
 struct Terms {
     #[command(flatten)]
     life: Life,
-    /// How long to wait while another holds it; `0s` is one try [default: for ever]
+    /// How long to wait while another holds it or the cluster is down; `0s` is one try [default:
+    /// for ever]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     wait: Option<Duration>,
 }
@@ -130,22 +133,15 @@ impl ClientCommand for Announce {
     /// Announces again whenever the file is lost, but does not take it back from another program.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let (Self { name, value, life: Life { ttl } }, mut signals) = (self, catch_signals()?);
-        let mut lock = unless_signalled(&mut signals, client.announce(name, value, *ttl)).await?;
+        let first = despite_outage(screen, Duration::MAX, |_| client.announce(name, value, *ttl));
+        let mut lock = unless_signalled(&mut signals, first).await?;
         loop {
             let announced = json!({ "name": name, "value": value, "token": lock.token() });
             screen.show(&announced, format!("announced {name}"))?;
             let loss = stay(lock, screen, &mut signals).await;
             screen.say(format_args!("jangada: `{name}` is lost: {loss}; announcing it again"));
-            let again = async {
-                loop {
-                    match client.lock(name, value, *ttl, Duration::MAX).await {
-                        Err(Error::Unavailable(_) | Error::Unknown(_) | Error::Timeout { .. }) => {
-                            sleep(ANNOUNCE_PAUSE).await;
-                        }
-                        outcome => return outcome,
-                    }
-                }
-            };
+            let again = |left| client.lock(name, value, *ttl, left);
+            let again = despite_outage(screen, Duration::MAX, again);
             lock = unless_signalled(&mut signals, again).await?;
         }
     }
@@ -167,8 +163,9 @@ impl Terms {
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
         let (ttl, wait) = (self.life.ttl, self.wait.unwrap_or(Duration::MAX));
+        let lock = despite_outage(screen, wait, |left| client.lock(name, value, ttl, left));
         let lock = tokio::select! {
-            lock = unless_signalled(&mut signals, client.lock(name, value, ttl, wait)) => lock,
+            lock = unless_signalled(&mut signals, lock) => lock,
             never = screen.report_holder(client, name) => never,
         };
         let lock = lock.map_err(|error| match (error.code(), code_of(&error)) {
@@ -182,14 +179,23 @@ impl Terms {
             print_line(screen, &elected, &lock.token().to_string())?;
             return Err(lost(stay(lock, screen, &mut signals).await));
         };
-        let mut program = Command::new(&command[0]);
-        program.args(&command[1..]).env(TOKEN_VARIABLE, lock.token().to_string());
-        let outcome = match Job::start(program, watchdog, lock.deadline()) {
-            Ok(job) => supervise(job, &lock, ttl / 10, &mut signals).await.map_err(lost),
-            Err(error) => {
-                let is_missing = error.kind() == io::ErrorKind::NotFound;
+        let outcome = match watchdog.run(command, lock.token(), lock.deadline()).await {
+            Ok(mut job) => {
+                let outcome = supervise(&mut job, &lock, ttl / 10, &mut signals).await;
+                if !has_ended(&mut job, &lock, screen, &mut signals).await {
+                    lock.abandon();
+                    let reason = format!("the job still runs, but `{name}` is no longer renewed");
+                    return Err(fail(LOST, reason));
+                }
+                outcome.map_err(lost)
+            }
+            Err(_) if !lock.is_held() => Err(lost(lock.lost().await)),
+            Err(StartError::WatchdogEnded) => {
+                Err(fail(NOT_TAKEN, "the watchdog was killed before it could run the command"))
+            }
+            Err(StartError::Command { is_missing, reason }) => {
                 let code = if is_missing { NOT_FOUND } else { CANNOT_RUN };
-                Err(fail(code, format!("`{}` cannot be run: {error}", command[0].display())))
+                Err(fail(code, format!("`{}` cannot be run: {reason}", command[0].display())))
             }
         };
         release(lock, screen, &mut signals).await;
@@ -197,15 +203,39 @@ impl Terms {
     }
 }
 
-/// Keeps a job running as long as the lock is held, and returns when all its processes are gone.
-/// Before they are killed, they have `grace` to end, unless the lock may have passed on already,
-/// or a signal asks for haste.
+/// Repeats a request for at most `wait` while the cluster is down, and says so once. The request
+/// is given the time that is left.
+async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
+    screen: &Screen,
+    wait: Duration,
+    request: impl Fn(Duration) -> F,
+) -> Result<T, Error> {
+    let (began, mut has_said) = (Instant::now(), false);
+    let left = || wait.saturating_sub(began.elapsed());
+    loop {
+        match request(left()).await {
+            Err(error @ (Error::Unavailable(_) | Error::Unknown(_) | Error::Timeout { .. }))
+                if !left().is_zero() =>
+            {
+                if !std::mem::replace(&mut has_said, true) {
+                    screen.say(format_args!("jangada: {error}; waiting for the cluster"));
+                }
+                sleep(OUTAGE_PAUSE.min(left())).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Keeps a job running as long as the lock is held and its command has not ended, and then kills
+/// its processes. Before that, they have `grace` to end, unless the lock may have passed on
+/// already, or a signal asks for haste.
 async fn supervise(
-    mut job: Job,
+    job: &mut Job,
     lock: &Lock,
     grace: Duration,
     signals: &mut Signals,
-) -> Result<WaitStatus, Loss> {
+) -> Result<Exit, Loss> {
     let outcome = loop {
         let deadline = job.deadline();
         tokio::select! {
@@ -226,10 +256,29 @@ async fn supervise(
         biased;
         _ = lock.lost() => {}
         _ = signals.fatal() => {}
-        () = job.end(grace) => {}
+        () = job.terminate(grace) => {}
     }
-    job.kill().await;
+    job.kill();
     outcome
+}
+
+/// Waits until the killed processes of a job are gone. For those that survive, the lock is kept.
+/// Returns `false` if that ends first, because the lock is lost or a signal has come.
+async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Signals) -> bool {
+    if timeout(KILLED_WITHIN, job.ended()).await.is_ok() {
+        return true;
+    }
+    for process in job.survivors() {
+        let (id, name) = (process.id, process.name);
+        screen
+            .say(format_args!("jangada: process {id} (`{name}`) of the job has survived SIGKILL"));
+    }
+    tokio::select! {
+        biased;
+        () = job.ended() => true,
+        _ = lock.lost() => false,
+        _ = signals.fatal() => false,
+    }
 }
 
 /// Holds a lock until it is lost. A signal releases it, and ends the program.
@@ -258,7 +307,8 @@ async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
 async fn observe(client: &Client, screen: &Screen, name: &str) -> Result<(), Failure> {
     let mut known = None;
     loop {
-        let master = client.next_holder(name, known).await?;
+        let master = despite_outage(screen, Duration::MAX, |_| client.next_holder(name, known));
+        let master = master.await?;
         print_line(screen, &master, &escape_control(&master.value).replace('\n', "\\n"))?;
         known = Some(master.token);
     }
@@ -284,12 +334,12 @@ fn catch_signals() -> Result<Signals, Failure> {
 }
 
 /// Ends as the command has.
-fn exit_like(status: WaitStatus) -> Result<(), Failure> {
-    match (status.exit_status(), status.terminating_signal()) {
-        (Some(0), _) => Ok(()),
-        (_, Some(signal)) if signal == Signal::INT.as_raw() => exit_by_signal(signal),
-        (_, Some(signal)) => Err(Failure::AlreadyReported(128 + signal as u8)),
-        (code, None) => Err(Failure::AlreadyReported(code.unwrap_or(1) as u8)),
+fn exit_like(exit: Exit) -> Result<(), Failure> {
+    match exit {
+        Exit::Code(0) => Ok(()),
+        Exit::Code(code) => Err(Failure::AlreadyReported(code as u8)),
+        Exit::Signal(signal) if signal == Signal::INT.as_raw() => exit_by_signal(signal),
+        Exit::Signal(signal) => Err(Failure::AlreadyReported(128 + signal as u8)),
     }
 }
 

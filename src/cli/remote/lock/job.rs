@@ -1,149 +1,201 @@
-//! The command of a lock, and all that it starts: a process group that does not outlive the lock.
+//! The command of a lock and all that it starts, as the wrapper sees them through its watchdog.
 //!
-//! The terminal stays with the wrapper's job until the command needs it, which shows in a stop by
-//! SIGTTIN or SIGTTOU. So Ctrl+C still reaches the script around the wrapper, and a pager behind
-//! it can still read its keys.
+//! The terminal stays with the wrapper's process group until the command needs it, which shows in
+//! a stop by SIGTTIN or SIGTTOU. So Ctrl+C still reaches the script around the wrapper, and a pager
+//! behind it can still read its keys.
 
+use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::Duration;
 
+use jangada::files::LockToken;
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpgrp, getpid, kill_process, kill_process_group,
-    test_kill_process_group, wait,
+    Pid, Signal, WaitOptions, getpgrp, getpid, kill_process, kill_process_group, wait,
 };
-use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::channel::{Channel, Exit, Order, Report};
+use super::processes::{self, Process};
 use super::signals::{self, Signals};
-use super::watchdog::Watchdog;
+use super::watchdog;
 
+/// How often a wrapper that has lost its watchdog kills what is left of the job.
+const KILL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A watchdog that waits for its command. It ends when this is dropped.
+pub(super) struct Watchdog {
+    process: Child,
+    channel: Channel,
+    /// The descendants that the wrapper had before, such as the `tee` of a shell's `> >(tee log)`.
+    /// They are no part of the job.
+    earlier: Vec<Pid>,
+    /// It may have started the command, and then has to outlive the job.
+    has_job: bool,
+}
+
+/// Why a command was not started.
+pub(super) enum StartError {
+    Command { is_missing: bool, reason: String },
+    WatchdogEnded,
+}
+
+/// A command that has been started. Its watchdog kills it when this is dropped.
 pub(super) struct Job {
-    /// The command, which leads the group.
+    /// The command, which leads a process group.
     group: Pid,
-    /// How the command has ended.
-    status: Option<WaitStatus>,
-    /// The signal by which the command was stopped, until that has been dealt with.
-    stopped_by: Option<Signal>,
-    /// When it is killed, by the watchdog if need be.
+    /// When the watchdog kills the job.
     deadline: Instant,
-    children: unix::Signal,
     watchdog: Watchdog,
 }
 
-/// How often it is checked whether a group that is to end has done so.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How long killed processes are waited for. They run no more code, but may be inside a write.
-const KILLED_WITHIN: Duration = Duration::from_secs(1);
-
-impl Job {
-    /// Starts the command, to be killed at `deadline`.
-    #[expect(unsafe_code, reason = "the new process must be watched before it runs the command")]
-    pub(super) fn start(
-        mut command: Command,
-        watchdog: Watchdog,
-        deadline: Instant,
-    ) -> io::Result<Self> {
-        let children = unix::signal(SignalKind::child())?;
-        // Otherwise ended grandchildren stay in the group wherever `init` is slow to reap them.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        watchdog.set_deadline(deadline)?;
-        let enrol = watchdog.enrolment()?;
-        let prepare = move || {
-            // For `killall -9 jangada`, which hits the watchdog, too.
-            #[cfg(target_os = "linux")]
-            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            enrol()
-        };
-        // SAFETY: it makes system calls that are allowed after `fork`, and allocates nothing.
-        let child = unsafe { command.process_group(0).pre_exec(prepare) }.spawn()?;
-        let group = Pid::from_child(&child);
-        Ok(Self { group, status: None, stopped_by: None, deadline, children, watchdog })
+impl Watchdog {
+    pub(super) fn start() -> io::Result<Self> {
+        let earlier = processes::descendants(&[]).into_iter().flatten().map(|it| it.id).collect();
+        // If the watchdog is killed, the processes of the job pass to the wrapper.
+        processes::adopt_orphans();
+        let (ours, theirs) = UnixStream::pair()?;
+        fcntl_setfd(&theirs, FdFlags::empty())?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg0(OsStr::from_bytes(watchdog::NAME.to_bytes()));
+        // In a group of its own, it is not reached by what stops or kills the wrapper's group.
+        command.arg(theirs.as_raw_fd().to_string()).process_group(0);
+        let channel = Channel::new(ours)?;
+        Ok(Self { process: command.spawn()?, channel, earlier, has_job: false })
     }
 
+    /// Starts the command, to be killed at `deadline`.
+    pub(super) async fn run(
+        mut self,
+        command: &[OsString],
+        token: LockToken,
+        deadline: Instant,
+    ) -> Result<Job, StartError> {
+        let (command, token) = (command.to_vec(), token.to_string());
+        self.has_job = true;
+        self.resume();
+        self.channel.send(&Order::Start { command, token, deadline: deadline.into() }).await;
+        match self.channel.receive().await {
+            Some(Report::Started { process }) => {
+                let group = Pid::from_raw(process).ok_or(StartError::WatchdogEnded)?;
+                Ok(Job { group, deadline, watchdog: self })
+            }
+            Some(Report::NotStarted { is_missing, reason }) => {
+                self.has_job = false;
+                Err(StartError::Command { is_missing, reason })
+            }
+            _ => Err(StartError::WatchdogEnded),
+        }
+    }
+
+    fn order(&mut self, order: &Order) {
+        self.channel.post(order);
+        self.resume();
+    }
+
+    /// Continues the watchdog, in case that somebody has stopped it.
+    fn resume(&mut self) {
+        if matches!(self.process.try_wait(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
+        }
+    }
+}
+
+impl Drop for Watchdog {
+    /// Leaves no zombie to an `init` that reaps none, as in many containers.
+    fn drop(&mut self) {
+        if !self.has_job {
+            let _ = self.process.kill().and_then(|()| self.process.wait());
+        }
+    }
+}
+
+impl Job {
     pub(super) fn deadline(&self) -> Instant {
         self.deadline
     }
 
     pub(super) fn extend(&mut self, deadline: Instant) {
         self.deadline = deadline;
-        // Without a watchdog, the wrapper still ends the command in time.
-        let _ = self.watchdog.set_deadline(deadline);
+        self.watchdog.order(&Order::Extend(deadline.into()));
     }
 
-    /// Passes signals on until the command has ended. The future may be dropped.
-    pub(super) async fn wait(&mut self, signals: &mut Signals) -> WaitStatus {
+    /// Passes signals on to the command's process group until the command has ended. The future may
+    /// be dropped.
+    pub(super) async fn wait(&mut self, signals: &mut Signals) -> Exit {
         loop {
-            self.reap();
-            if let Some(status) = self.status {
-                return status;
-            }
-            if let Some(signal) = self.stopped_by.take() {
-                self.follow_stop(signal);
-            }
             tokio::select! {
-                _ = self.children.recv() => {}
+                biased;
+                report = self.watchdog.channel.receive() => match report {
+                    Some(Report::Ended(exit)) => return exit,
+                    Some(Report::Stopped { signal }) => self.follow_stop(signal),
+                    Some(Report::Started { .. } | Report::NotStarted { .. }) => {}
+                    // The watchdog was killed, and the command does not survive that.
+                    None => return Exit::Signal(Signal::KILL.as_raw()),
+                },
                 signal = signals.next() => self.signal(signal),
             }
         }
     }
 
-    /// Ends what is left of the group: it gets SIGTERM, and SIGKILL after `grace` or at the
-    /// deadline.
-    pub(super) async fn end(&mut self, grace: Duration) {
-        self.signal(Signal::TERM);
-        self.resume();
-        self.until_empty(self.deadline.min(Instant::now() + grace)).await;
+    /// Sends SIGTERM to what is left of the job, and waits for its end, at most for `grace`.
+    pub(super) async fn terminate(&mut self, grace: Duration) {
+        self.watchdog.order(&Order::Terminate);
+        let _ = timeout_at(self.deadline.min(Instant::now() + grace), self.ended()).await;
     }
 
-    /// Kills what is left of the group.
-    pub(super) async fn kill(mut self) {
-        self.signal(Signal::KILL);
+    /// Kills what is left of the job, and takes the terminal back.
+    pub(super) fn kill(&mut self) {
+        self.watchdog.order(&Order::Kill);
         signals::take_terminal(self.group);
-        self.until_empty(Instant::now() + KILLED_WITHIN).await;
     }
 
-    async fn until_empty(&mut self, at_most: Instant) {
-        self.reap();
-        while test_kill_process_group(self.group).is_ok() && Instant::now() < at_most {
-            sleep(POLL_INTERVAL).await;
-            self.reap();
+    /// Waits until no process of the job is left. The future may be dropped.
+    pub(super) async fn ended(&mut self) {
+        while self.watchdog.channel.receive::<Report>().await.is_some() {}
+        if self.watchdog.process.wait().is_ok_and(|status| status.success()) {
+            return;
         }
+        // The watchdog was killed, so the wrapper does its work.
+        loop {
+            processes::signal_all(self.group, &self.watchdog.earlier, Signal::KILL);
+            sleep(KILL_INTERVAL).await;
+            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            if self.survivors().is_empty() && !processes::is_group_left(self.group) {
+                return;
+            }
+        }
+    }
+
+    /// Lists the processes of the job that have not ended.
+    pub(super) fn survivors(&self) -> Vec<Process> {
+        let watchdog = Pid::from_child(&self.watchdog.process);
+        let all = processes::descendants(&self.watchdog.earlier).into_iter().flatten();
+        all.filter(|process| process.id != watchdog && !process.is_zombie).collect()
     }
 
     /// Gives a stopped command the terminal, or stops the wrapper, too, so that its shell notices.
-    fn follow_stop(&self, signal: Signal) {
+    fn follow_stop(&self, signal: i32) {
         match signal {
-            Signal::TSTP => signals::suspend(signals::take_terminal(self.group)),
-            Signal::TTIN | Signal::TTOU if signals::pass_terminal(getpgrp(), self.group) => {}
+            libc::SIGTSTP => signals::suspend(signals::take_terminal(self.group)),
+            libc::SIGTTIN | libc::SIGTTOU if signals::pass_terminal(getpgrp(), self.group) => {}
             // The wrapper is in the background.
-            Signal::TTIN | Signal::TTOU => kill_process(getpid(), Signal::STOP).unwrap_or(()),
-            // Whoever has sent SIGSTOP, such as a debugger, will continue it.
+            libc::SIGTTIN | libc::SIGTTOU => kill_process(getpid(), Signal::STOP).unwrap_or(()),
+            // Whoever has sent SIGSTOP, such as a debugger, will continue the command.
             _ => return,
         }
-        self.resume();
-    }
-
-    fn resume(&self) {
         if Instant::now() < self.deadline {
             self.signal(Signal::CONT);
         }
     }
 
     fn signal(&self, signal: Signal) {
-        // Fails if the group is empty.
+        // This fails if the group is empty.
         let _ = kill_process_group(self.group, signal);
-    }
-
-    fn reap(&mut self) {
-        while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-            match status.stopping_signal() {
-                _ if child != self.group => {}
-                Some(signal) => self.stopped_by = Signal::from_named_raw(signal),
-                None => self.status = Some(status),
-            }
-        }
     }
 }

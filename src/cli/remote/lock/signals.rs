@@ -53,13 +53,6 @@ impl Signals {
     }
 }
 
-pub(super) fn ignore(signals: &[Signal]) {
-    for signal in signals {
-        // SAFETY: with `SIG_IGN`, no handler of this program runs.
-        unsafe { libc::signal(signal.as_raw(), libc::SIG_IGN) };
-    }
-}
-
 /// Stops this process, or its whole job, as Ctrl+Z does. Returns when it is continued, or at once
 /// if no shell could do that.
 pub(super) fn suspend(whole_job: bool) {

@@ -1,103 +1,160 @@
-//! A second process, which kills the command of a lock if the wrapper cannot: because it was
-//! killed itself, or is stopped and renews nothing.
+//! The watchdog: a second process, which runs the command of a lock as its child.
+//!
+//! It kills the job also if the wrapper cannot ask for that, because the wrapper was killed, or is
+//! stopped and renews nothing. It exits when the last process of the job has ended, and so tells
+//! the wrapper that the lock may pass on.
 
-use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::ffi::{CStr, OsString};
+use std::io;
+use std::os::fd::{FromRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, kill_process_group};
-use tokio::time::Instant;
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
+use rustix::process::{Pid, Signal, WaitOptions, wait};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, sleep_until};
 
-use super::signals;
+use super::channel::{Channel, Exit, Order, Report};
+use super::processes;
+use super::signals::Signals;
 
-/// The name under which this program is the watchdog.
-pub(crate) const NAME: &str = "jangada-watchdog";
-/// Linux rounds the timeout of a socket up by as much as an eighth, so long waits are made of
-/// short ones.
-const MAX_WAIT: Duration = Duration::from_millis(200);
+/// The name under which this program is the watchdog. `pkill jangada` must not match it.
+pub(super) const NAME: &CStr = c"lock-watchdog";
+/// The variable in which a command gets its fencing token.
+const TOKEN_VARIABLE: &str = "JANGADA_LOCK";
+/// The pause before a job is killed again, which doubles up to the longest one. A process may have
+/// been started just when its parent was killed.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The wrapper's end. It sends numbers: the first deadline, the process group, and then each later
-/// deadline. If it is dropped, except by a panic, the watchdog ends and kills nothing.
-pub(super) struct Watchdog {
-    process: Child,
-    socket: UnixStream,
+/// Runs the watchdog if this process was started as one. Its argument is the number of its socket.
+pub(crate) fn run_if_asked() -> Option<ExitCode> {
+    let mut arguments = std::env::args_os();
+    (arguments.next()?.as_encoded_bytes() == NAME.to_bytes()).then_some(())?;
+    let socket = arguments.next()?.to_str()?.parse().ok()?;
+    let watched = jangada::client::run(watch(socket));
+    Some(if watched.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-impl Watchdog {
-    pub(super) fn start() -> io::Result<Self> {
-        let (socket, theirs) = UnixStream::pair()?;
-        // A watchdog that is stopped must not stop the renewals.
-        socket.set_nonblocking(true)?;
-        let mut command = Command::new(std::env::current_exe()?);
-        // In a group of its own: what stops or kills the wrapper's job must not reach it.
-        command.arg0(NAME).process_group(0);
-        command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Self { process: command.spawn()?, socket })
-    }
-
-    /// Sets when the command is killed.
-    pub(super) fn set_deadline(&self, deadline: Instant) -> io::Result<()> {
-        // In this order, a pause between the two clocks makes the deadline earlier.
-        let at = system_clock() + deadline.saturating_duration_since(Instant::now());
-        (&self.socket).write_all(&(at.as_nanos() as u64).to_ne_bytes())
-    }
-
-    /// Returns what a new process calls to be watched, with its group, before it runs the command.
-    /// If the wrapper did that, it could be killed in between.
-    pub(super) fn enrolment(&self) -> io::Result<impl Fn() -> io::Result<()> + use<>> {
-        let socket = self.socket.try_clone()?;
-        Ok(move || (&socket).write_all(&(getpid().as_raw_pid() as u64).to_ne_bytes()))
-    }
-}
-
-impl Drop for Watchdog {
-    fn drop(&mut self) {
-        // It may have ended, and been reaped with the command. Then its id is no longer ours.
-        if !std::thread::panicking() && matches!(self.process.try_wait(), Ok(None)) {
-            let _ = self.process.kill().and_then(|()| self.process.wait());
+async fn watch(socket: RawFd) -> io::Result<()> {
+    let mut wrapper = connect(socket)?;
+    // A service manager signals all processes, and the command may take its time to end. Signals
+    // that are caught, unlike ignored ones, have their usual effect on the command.
+    let _caught = Signals::catch()?;
+    let children = unix::signal(SignalKind::child())?;
+    processes::adopt_orphans();
+    let Some(Order::Start { command, token, deadline }) = wrapper.receive().await else {
+        return Ok(());
+    };
+    match start(&command, &token, deadline.into()) {
+        Ok(group) => {
+            wrapper.post(&Report::Started { process: group.as_raw_pid() });
+            let mut job = Watched { group, wrapper, children };
+            job.run_until(deadline.into()).await;
+            job.kill().await;
+        }
+        Err(error) => {
+            let is_missing = error.kind() == io::ErrorKind::NotFound;
+            wrapper.post(&Report::NotStarted { is_missing, reason: error.to_string() });
         }
     }
+    Ok(())
 }
 
-/// The watchdog's end.
-pub(crate) fn main() -> ExitCode {
-    // A service manager sends these to all processes, and the command may take its time to end.
-    signals::ignore(&[Signal::HUP, Signal::INT, Signal::TERM]);
-    if watch().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+/// Takes the socket that the wrapper has passed on, and the name by which `ps` shows a watchdog.
+#[expect(unsafe_code, reason = "a descriptor is inherited by its number")]
+fn connect(socket: RawFd) -> io::Result<Channel> {
+    // SAFETY: it reads a string that ends with a zero.
+    #[cfg(target_os = "linux")]
+    unsafe {
+        libc::prctl(libc::PR_SET_NAME, NAME.as_ptr());
+    }
+    // SAFETY: the wrapper has left this descriptor open, and nothing else here knows of it.
+    let socket = unsafe { UnixStream::from_raw_fd(socket) };
+    fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+    Channel::new(socket)
 }
 
-fn watch() -> io::Result<()> {
-    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let receive = || {
-        let mut number = [0; 8];
-        (&socket).read_exact(&mut number).map(|()| u64::from_ne_bytes(number))
-    };
-    let mut deadline = receive()?;
-    let group = i32::try_from(receive()?).ok().filter(|id| *id > 1).and_then(Pid::from_raw);
-    let group = group.ok_or(io::ErrorKind::InvalidData)?;
-    loop {
-        // Even if it is late, it reads what has been sent meanwhile.
-        let left = Duration::from_nanos(deadline).saturating_sub(system_clock());
-        let wait = left.clamp(Duration::from_millis(1), MAX_WAIT);
-        match socket.set_read_timeout(Some(wait)).and_then(|()| receive()) {
-            Ok(later) => deadline = later,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock && wait < left => {}
-            Err(_) => return Ok(kill_process_group(group, Signal::KILL)?),
+/// Starts the command in a process group of its own.
+fn start(command: &[OsString], token: &str, deadline: Instant) -> io::Result<Pid> {
+    if Instant::now() >= deadline {
+        return Err(io::ErrorKind::TimedOut.into());
+    }
+    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let mut command = Command::new(program);
+    command.args(arguments).env(TOKEN_VARIABLE, token).process_group(0);
+    // If the wrapper and the watchdog are both killed, the kernel kills at least the command.
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "a process can ask for this signal only itself")]
+    // SAFETY: it makes one system call, which is allowed after `fork`.
+    unsafe {
+        use rustix::process::set_parent_process_death_signal;
+        command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
+    }
+    Ok(Pid::from_child(&command.spawn()?))
+}
+
+/// A job that has been started.
+struct Watched {
+    /// The command, which leads a process group.
+    group: Pid,
+    wrapper: Channel,
+    children: unix::Signal,
+}
+
+impl Watched {
+    /// Follows the wrapper's orders until the job has ended, or has to be killed.
+    async fn run_until(&mut self, mut deadline: Instant) {
+        while self.reap() {
+            tokio::select! {
+                // A watchdog that wakes up late first reads the renewals that have come meanwhile.
+                biased;
+                order = self.wrapper.receive() => match order {
+                    Some(Order::Extend(later)) => deadline = later.into(),
+                    Some(Order::Terminate) => {
+                        processes::signal_all(self.group, &[], Signal::TERM);
+                        processes::signal_all(self.group, &[], Signal::CONT);
+                    }
+                    Some(Order::Kill | Order::Start { .. }) | None => return,
+                },
+                () = sleep_until(deadline) => return,
+                _ = self.children.recv() => {}
+                // Without a subreaper, no signal tells of the end of a grandchild.
+                () = tokio::time::sleep(Duration::from_millis(50)), if !cfg!(target_os = "linux") => {}
+            }
         }
     }
-}
 
-/// Reads the monotonic clock. Unlike an [`Instant`], the result means the same to another process.
-#[expect(unsafe_code, reason = "std does not show the value of this clock")]
-fn system_clock() -> Duration {
-    // SAFETY: a `timespec` is plain numbers, and the pointer is valid for the call.
-    let now = unsafe {
-        let mut now: libc::timespec = std::mem::zeroed();
-        libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now);
-        now
-    };
-    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+    /// Kills the job, and waits until all of its processes have ended.
+    async fn kill(&mut self) {
+        let mut pause = SHORTEST_PAUSE;
+        while self.reap() {
+            processes::signal_all(self.group, &[], Signal::KILL);
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// Collects the children that have ended, and reports what has happened to the command. Returns
+    /// whether any process of the job is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                Ok(Some((child, status))) if child == self.group => {
+                    let report = match (status.stopping_signal(), status.terminating_signal()) {
+                        (Some(signal), _) => Report::Stopped { signal },
+                        (_, Some(signal)) => Report::Ended(Exit::Signal(signal)),
+                        _ => Report::Ended(Exit::Code(status.exit_status().unwrap_or(1))),
+                    };
+                    self.wrapper.post(&report);
+                }
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Ok(None) => return true,
+                Err(_) => return processes::is_group_left(self.group),
+            }
+        }
+    }
 }

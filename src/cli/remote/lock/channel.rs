@@ -1,0 +1,105 @@
+//! The messages between the wrapper and its watchdog, as lines of JSON on a pair of sockets.
+
+use std::ffi::OsString;
+use std::io;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::UnixStream;
+use tokio::time::Instant;
+
+/// What the wrapper tells the watchdog.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Order {
+    /// Run this command with this fencing token. The command is not among the watchdog's
+    /// arguments, because `pkill -f COMMAND` would then kill the watchdog, too.
+    Start { command: Vec<OsString>, token: String, deadline: Deadline },
+    /// The lock has been renewed.
+    Extend(Deadline),
+    /// Send SIGTERM to all processes of the job.
+    Terminate,
+    /// Kill all processes of the job.
+    Kill,
+}
+
+/// What the watchdog tells the wrapper about the command.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Report {
+    Started { process: i32 },
+    NotStarted { is_missing: bool, reason: String },
+    Stopped { signal: i32 },
+    Ended(Exit),
+}
+
+/// How a command has ended.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Exit {
+    Code(i32),
+    Signal(i32),
+}
+
+/// When a job is killed, by the system's monotonic clock. Unlike an [`Instant`], it means the same
+/// to another process.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Deadline(Duration);
+
+// Both conversions read the clocks in such an order that a pause between the two readings makes
+// the deadline earlier.
+impl From<Instant> for Deadline {
+    fn from(instant: Instant) -> Self {
+        Self(system_clock() + instant.saturating_duration_since(Instant::now()))
+    }
+}
+
+impl From<Deadline> for Instant {
+    fn from(deadline: Deadline) -> Self {
+        Self::now() + deadline.0.saturating_sub(system_clock())
+    }
+}
+
+/// One end of the connection. A message to a process that has ended is dropped; the sender learns
+/// of that end when it receives.
+pub(super) struct Channel(Lines<BufReader<UnixStream>>);
+
+impl Channel {
+    pub(super) fn new(socket: std::os::unix::net::UnixStream) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        Ok(Self(BufReader::new(UnixStream::from_std(socket)?).lines()))
+    }
+
+    /// Sends a message of any length.
+    pub(super) async fn send(&mut self, message: &impl Serialize) {
+        let _ = self.0.get_mut().write_all(&line(message)).await;
+    }
+
+    /// Sends a short message, or drops it if the socket is full. Neither process may wait for the
+    /// other one, which could be stopped.
+    pub(super) fn post(&mut self, message: &impl Serialize) {
+        let _ = rustix::io::write(self.0.get_ref().get_ref(), &line(message));
+    }
+
+    /// Returns the next message, or `None` if the other process has ended. The future may be
+    /// dropped.
+    pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
+        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
+    }
+}
+
+fn line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("invariant: the messages contain no maps");
+    line.push(b'\n');
+    line
+}
+
+#[expect(unsafe_code, reason = "std does not show the value of this clock")]
+fn system_clock() -> Duration {
+    // SAFETY: a `timespec` is plain numbers, and the pointer is valid for the call.
+    let now = unsafe {
+        let mut now: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now);
+        now
+    };
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+}

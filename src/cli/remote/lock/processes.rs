@@ -1,0 +1,97 @@
+//! Finds and signals the processes of a job.
+//!
+//! A step of a job may have a process group or a session of its own, as `timeout` and daemons do.
+//! But it cannot leave the descendants of a *subreaper*: a process to which Linux gives the
+//! orphans below it. Other systems have no subreapers, and there a job is its process group.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use rustix::process::{
+    Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process_group,
+};
+
+/// A process, as `/proc` describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Process {
+    pub(super) id: Pid,
+    pub(super) name: String,
+    /// It has ended, and its parent has not collected its status yet.
+    pub(super) is_zombie: bool,
+    parent: i32,
+    group: i32,
+}
+
+/// Makes this process a subreaper.
+pub(super) fn adopt_orphans() {
+    // Every kernel that Rust supports can do this.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(getpid()));
+}
+
+/// Lists the descendants of this process, parents first, except for the `spared` processes and
+/// their descendants. Returns `None` if the system does not list its processes.
+pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
+    let this = getpid().as_raw_pid();
+    // The `/proc` of another PID namespace has the same numbers for other processes.
+    (fs::read_link("/proc/self").ok()?.to_str()?.parse() == Ok(this)).then_some(())?;
+    let mut children = BTreeMap::<i32, Vec<Process>>::new();
+    for entry in fs::read_dir("/proc").ok()?.flatten() {
+        let id = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
+        let Some(id) = id.filter(|id| !spared.contains(id)) else { continue };
+        // The file is gone if the process has ended meanwhile.
+        let stat = fs::read(entry.path().join("stat")).unwrap_or_default();
+        if let Some(process) = parse(id, &String::from_utf8_lossy(&stat)) {
+            children.entry(process.parent).or_default().push(process);
+        }
+    }
+    let (mut found, mut visited) = (children.remove(&this).unwrap_or_default(), 0);
+    while let Some(parent) = found.get(visited) {
+        found.extend(children.remove(&parent.id.as_raw_pid()).unwrap_or_default());
+        visited += 1;
+    }
+    Some(found)
+}
+
+/// Sends a signal once to each process of the job whose command leads `group`.
+pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
+    let is_in_group = |process: &Process| process.group == group.as_raw_pid();
+    let job = descendants(spared);
+    // A signal to a group also reaches a process that has been started since the listing. But the
+    // number of an empty group may have passed to a stranger.
+    if job.as_ref().is_none_or(|job| job.iter().any(is_in_group)) {
+        let _ = kill_process_group(group, signal);
+    }
+    for process in job.iter().flatten().filter(|process| !is_in_group(process)) {
+        // This fails if the process has ended, or belongs to another user.
+        let _ = kill_process(process.id, signal);
+    }
+}
+
+/// Whether a process group has processes that are not descendants of this process, which has no
+/// children any more. That happens only without a subreaper.
+pub(super) fn is_group_left(group: Pid) -> bool {
+    !cfg!(target_os = "linux") && test_kill_process_group(group).is_ok()
+}
+
+/// Parses `ID (NAME) STATE PARENT GROUP ...`. The name may contain blanks and parentheses.
+fn parse(id: Pid, stat: &str) -> Option<Process> {
+    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
+    let mut fields = rest.split_ascii_whitespace();
+    let is_zombie = fields.next()? == "Z";
+    let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    Some(Process { id, name: name.to_owned(), is_zombie, parent, group })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_pose_as_the_fields_behind_it() {
+        let (id, name) = (Pid::from_raw(70).unwrap(), "a) Z 1 1 (b".to_owned());
+        let process = parse(id, &format!("70 ({name}) S 68 69 5 0 -1"));
+        assert_eq!(process, Some(Process { id, name, is_zombie: false, parent: 68, group: 69 }));
+        assert_eq!(parse(id, ""), None);
+    }
+}
