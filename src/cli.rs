@@ -144,7 +144,6 @@ pub(crate) fn main() -> ExitCode {
     if let Some(code) = watchdog::run_if_asked() {
         return code;
     }
-    memory::configure_allocator();
     let matches = without_empty_variables(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // `args_conflicts_with_subcommands` would refuse `--log`, too.
@@ -152,6 +151,11 @@ pub(crate) fn main() -> ExitCode {
         let complaint = "only `--log` may come before a command: the other options are for the \
                          prompt";
         Cli::command().error(ErrorKind::ArgumentConflict, complaint).exit();
+    }
+    #[expect(unsafe_code, reason = "the allocator's options are not thread safe")]
+    // SAFETY: so far, only the arguments were parsed, and no thread was started.
+    unsafe {
+        memory::configure_allocator(matches!(cli.command, Some(Command::Serve(_))));
     }
     run(cli).unwrap_or_else(|Failure { code, why }| {
         print_error(&why);

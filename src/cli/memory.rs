@@ -5,21 +5,17 @@ use std::ffi::c_long;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use libmimalloc_sys::{
-    mi_collect, mi_option_get, mi_option_set, mi_option_set_default, mi_option_t, mi_thread_init,
-};
+use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t, mi_thread_init};
 use mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay`, which the crate does not define.
 const PURGE_DELAY: mi_option_t = 15;
 /// The allocator's default of 1000 ms takes up to a fifth more memory, and is not faster.
 const PURGE_DELAY_MS: c_long = 100;
-/// The delay while large contents pass through a server.
-const STREAMING_DELAY_MS: c_long = 10_000;
-/// How often a server chooses its delay.
+/// The delay of a server. It takes effect only while the server is streaming large contents.
+const SERVER_DELAY_MS: c_long = 10_000;
+/// How often a server that is not streaming returns its freed memory.
 const TICK: Duration = Duration::from_millis(100);
-/// For how many ticks a server counts as starting.
-const STARTING_TICKS: u32 = 300;
 /// A server is streaming if it frees so many chunks in a tick, and for so many ticks after that.
 /// Chunks in the log are freed only with each snapshot, but their copies for the disk at once.
 const STREAMING_CHUNKS: usize = 8;
@@ -58,56 +54,50 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Configures the allocator. Must be called before there are other threads.
-pub(super) fn configure_allocator() {
-    // SAFETY: it writes a number among the allocator's options, which no other thread reads yet.
-    #[expect(unsafe_code, reason = "the allocator has its options in C")]
-    unsafe {
-        mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS);
+/// Sets how long the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` does. A server
+/// also gets a thread that returns it sooner.
+///
+/// # Safety
+/// The process must have no other thread: mimalloc reads its options without a lock.
+#[expect(unsafe_code, reason = "the allocator has its options in C")]
+pub(super) unsafe fn configure_allocator(is_server: bool) {
+    let delay = if is_server { SERVER_DELAY_MS } else { PURGE_DELAY_MS };
+    // SAFETY: the caller guarantees that no other thread reads the option.
+    unsafe { mi_option_set_default(PURGE_DELAY, delay) };
+    if is_server {
+        #[expect(clippy::disallowed_methods, reason = "it has no part in what servers do")]
+        std::thread::spawn(purge_unless_streaming);
     }
 }
 
-/// Chooses from now on how soon a server returns freed memory to the system.
+/// Returns freed memory to the system at each tick, except while the server is streaming.
 ///
-/// - At once while it starts, when it frees a lot: the allocator purges only when it is used, so an
-///   idle server would keep that. Later, this would cost up to a tenth of the write throughput.
-/// - Hardly ever while it is streaming. Each snapshot frees what the next chunks need again, and
-///   getting that back from the system, page by page, took a fifth of the time of an upload.
-#[expect(clippy::disallowed_methods, reason = "what it does has no part in what servers do")]
-#[expect(unsafe_code, reason = "the allocator has its options in C")]
-pub(super) fn adapt_purging() {
-    // SAFETY: it reads a number among the allocator's options, which any thread may do.
-    let usual = unsafe { mi_option_get(PURGE_DELAY) };
-    // SAFETY: it writes one, which any thread may do, too.
-    let set_delay = |delay| unsafe { mi_option_set(PURGE_DELAY, delay) };
-    set_delay(0);
-    std::thread::spawn(move || {
-        // SAFETY: it has no preconditions. Without it, `mi_collect` does nothing on this thread.
-        unsafe { mi_thread_init() };
-        let (mut starting, mut streaming) = (STARTING_TICKS, 0);
-        loop {
-            std::thread::sleep(TICK);
-            if FREED_CHUNKS.swap(0, Ordering::Relaxed) >= STREAMING_CHUNKS {
-                streaming = STREAMING_TICKS;
-            } else if streaming > 0 {
-                streaming -= 1;
-                if streaming == 0 {
-                    // SAFETY: any thread may return what no thread uses.
-                    unsafe { mi_collect(true) };
-                }
-            }
-            starting = starting.saturating_sub(1);
-            set_delay(match (streaming, starting) {
-                (1.., _) => STREAMING_DELAY_MS,
-                (0, 1..) => 0,
-                (0, 0) => usual,
-            });
+/// The allocator itself purges only when it is used, so an idle server would keep what it has
+/// freed. A streaming server should keep it: each snapshot frees what the next chunks need again,
+/// and getting that back from the system, page by page, takes a fifth of the time of an upload.
+#[expect(clippy::disallowed_methods, reason = "it has no part in what servers do")]
+#[expect(unsafe_code, reason = "the allocator is written in C")]
+fn purge_unless_streaming() {
+    // SAFETY: it has no preconditions. Without it, `mi_collect` does nothing on this thread.
+    unsafe { mi_thread_init() };
+    let mut streaming = 0_u32;
+    loop {
+        std::thread::sleep(TICK);
+        streaming = match FREED_CHUNKS.swap(0, Ordering::Relaxed) {
+            STREAMING_CHUNKS.. => STREAMING_TICKS,
+            _ => streaming.saturating_sub(1),
+        };
+        if streaming == 0 {
+            // SAFETY: any thread may return what no thread uses.
+            unsafe { mi_collect(true) };
         }
-    });
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use libmimalloc_sys::mi_option_get;
+
     use super::*;
 
     /// The numbers of the options may change with the allocator's version. Only this one has this

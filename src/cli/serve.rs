@@ -116,7 +116,6 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         if check {
             return config.check();
         }
-        super::memory::adapt_purging();
         let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
         config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
     });
