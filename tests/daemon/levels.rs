@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -13,14 +12,12 @@ use jangada::raft::ServerId;
 use serde_json::json;
 
 use crate::load::{connect, patient, with_runtime};
-use crate::process::{Cluster, ClusterOptions, PATIENCE, output_of, run, until};
+use crate::process::{Cluster, ClusterOptions, PATIENCE, run, until};
+use crate::released::Release;
 
-/// Returns the released program, which is built if necessary.
+/// Returns the program of the first release, which understands only the first level.
 pub(crate) fn released() -> &'static Path {
-    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-        let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/released"));
-        output_of(script).trim_end().into()
-    });
+    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| Release::First.program());
     &PROGRAM
 }
 

@@ -32,6 +32,8 @@ mod nodes;
 mod platforms;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod process;
+#[path = "../support/released.rs"]
+mod released;
 mod runtimes;
 mod s3;
 mod script;
