@@ -1,4 +1,5 @@
-//! A program written against release 0.1.0 (commit a9fd7c1e) that uses each of its public items.
+//! A program that uses each public item of the releases. The files here are for commit a9fd7c1e,
+//! and the folder `cfe76432` has what that commit added.
 //!
 //! It passes by compiling. **It is never edited to make it compile**: where it breaks, the programs
 //! of users break, too. A file lists the items of one module; `uses.rs` turns the lists into code.
@@ -9,6 +10,7 @@ mod uses;
 
 mod actors;
 mod blackbox;
+mod cfe76432;
 mod client;
 mod console;
 mod daemon;

@@ -141,3 +141,38 @@ macro_rules! call {
         };
     };
 }
+
+/// Imports names from the first module. Each module after a `=` must have the same items under the
+/// same names.
+macro_rules! names {
+    ($($($first:ident)::+ $(= $($other:ident)::+)*: $names:tt)*) => {$(
+        use $($first)::+::$names;
+        same_items!([$($first)::+] $([$($other)::+])*: $names);
+    )*};
+}
+
+/// A name that two wildcards import is ambiguous, unless it is the same item in both.
+macro_rules! same_items {
+    ($first:tt $([$($other:tt)*])*: $names:tt) => {
+        $(same_items!(@$first [$($other)*] $names);)*
+    };
+    (@[$($first:tt)*] [$($other:tt)*] $names:tt) => {
+        const _: () = {
+            mod first { pub(crate) use $($first)*::$names; }
+            mod other { pub(crate) use $($other)*::$names; }
+            use {first::*, other::*};
+            { use $names; }
+        };
+    };
+}
+
+/// The fields of variants that may get more.
+macro_rules! open_variants {
+    ($($name:ident::$variant:ident { $($field:ident: $type:ty),* $(,)? };)*) => {$(
+        const _: fn(&$name) = |it| {
+            if let $name::$variant { $($field,)* .. } = it {
+                $(has_type!(*$field, $type);)*
+            }
+        };
+    )*};
+}
