@@ -66,6 +66,7 @@ mod cleanup;
 mod command;
 mod condition;
 mod content;
+mod declined;
 mod escape;
 mod execute;
 mod file;

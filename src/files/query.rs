@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::access_keys::Access;
+use super::command::IdempotencyKey;
 use super::listing::{Selection, Span};
 use super::multipart::Multipart;
 use super::nested;
@@ -185,6 +186,16 @@ pub enum Query {
         /// The query.
         #[serde(deserialize_with = "nested::deserialize")]
         query: Box<Query>,
+    },
+    /// The answer that a request with this key would get without being executed, or `Unanswered`.
+    /// Unlike a retry, this needs no room in the log.
+    RecallKey(IdempotencyKey),
+    /// The same for a request in a session.
+    RecallSerial {
+        /// The session.
+        session: u64,
+        /// The serial number of the request.
+        serial: u64,
     },
 }
 

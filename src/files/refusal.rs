@@ -454,9 +454,34 @@ pub enum Refusal {
         /// The bucket.
         bucket: String,
     },
+    /// The server that took the request from its client refused it before it sent a command, and
+    /// had the store remember that.
+    #[error("{detail}")]
+    Declined {
+        /// The code of the error, in the protocol of that client.
+        code: String,
+        /// What the client was told.
+        detail: String,
+    },
 }
 
 impl Refusal {
+    /// Returns whether a change that is refused for this reason stays refused: every attempt with
+    /// the same [key](super::IdempotencyKey) gets this answer. Otherwise the attempt has failed for
+    /// want of a session or an upload, and the change can be sent again with the same key.
+    pub fn is_final(&self) -> bool {
+        let is_passing = matches!(
+            self,
+            Self::SessionExpired { .. }
+                | Self::AlreadyAcknowledged { .. }
+                | Self::TooManyUnacknowledged { .. }
+                | Self::TooManyUploads { .. }
+                | Self::TooFarAhead { .. }
+                | Self::UnknownAnswer { .. }
+        );
+        !is_passing && !self.lacks_upload()
+    }
+
     /// Returns whether the only reason is that an upload is missing or incomplete: the same request
     /// may succeed when it is staged again.
     pub(super) fn lacks_upload(&self) -> bool {

@@ -209,6 +209,8 @@ pub enum Answer {
     Layout(Vec<JoinedPart>),
     /// Access keys, by ID.
     AccessKeys(Vec<AccessKey>),
+    /// No answer to the request is remembered.
+    Unanswered,
 }
 
 /// The uploads of a session that were not used yet.
@@ -232,7 +234,7 @@ impl Answer {
     /// The refusal, if it was one; [`Refusal::UnknownAnswer`] for anything else.
     pub fn decode(reply: &[u8]) -> Reply {
         match postcard::take_from_bytes::<Reply>(reply) {
-            Ok((reply, [])) => reply,
+            Ok((reply, [])) => reply.map_err(Refusal::or_declined),
             _ => Err(Refusal::UnknownAnswer { bytes: reply.len() as u64 }),
         }
     }

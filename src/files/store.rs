@@ -576,6 +576,14 @@ impl FileStore {
             Query::AccessKeys { id } => {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }
+            Query::RecallKey(key) => {
+                self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
+            }
+            Query::RecallSerial { session, serial } => {
+                let mut kept = self.sessions.get(session).into_iter().flat_map(|it| it.replies());
+                let kept = kept.find(|it| it.serial == serial);
+                kept.map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it.reply))
+            }
         }
     }
 

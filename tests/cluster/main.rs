@@ -11,6 +11,7 @@
 //! | `clocks` | servers whose clocks run at a wrong rate, or jump |
 //! | `disks` | slow, stalled and failing disks, and stalled state machines |
 //! | `clients` | exactly-once changes, unknown outcomes, refusals, sessions, full queues |
+//! | `answers` | a retry gets the first answer, whatever has changed since |
 //! | `objects` | attributes, buckets and uploads in parts; deletions on full disks |
 //! | `guards` | holders of locks that pause, are cut off, reconnect or die |
 //! | `reads` | linearizable reads from every server |
@@ -25,6 +26,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
+mod answers;
 mod audit;
 mod clients;
 mod clocks;

@@ -1,6 +1,7 @@
 //! The client of the replicated file store, which has every change applied exactly once.
 
 mod acquire;
+mod answers;
 mod guard;
 mod holders;
 mod locks;
@@ -221,7 +222,9 @@ impl Client {
     }
 
     /// Returns the same client, for one change with this key. Whoever repeats the change with the
-    /// same key, through any client and server, gets the same answer, and it is made once.
+    /// same key, through any client and server, gets the same answer, and it is made once. A
+    /// [final](jangada_files::Refusal::is_final) refusal is such an answer, too.
+    /// [`ClientError::NotDone`] is none: it says nothing about other attempts with the key.
     pub fn with_key(&self, key: IdempotencyKey) -> Client {
         Client { key: Some(key), ..self.clone() }
     }
@@ -281,7 +284,11 @@ impl Client {
             Some(token) => command.if_lock(token),
             None => command,
         };
-        self.request(command, data, self.key).await
+        match self.request(command, data, self.key).await {
+            // Boxed, because it is rare, and would enlarge the future of every change.
+            Err(error) if self.key.is_some() => Box::pin(self.recall_or(error)).await,
+            done => done,
+        }
     }
 
     /// Asks about the files. The answer includes every change that was answered before, to anybody,

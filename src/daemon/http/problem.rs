@@ -447,6 +447,9 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::NoSuchPart { .. } => Code::NoSuchPart,
         Files::BadRange { .. } => Code::RangeNotSatisfiable,
         Files::NotGranted { .. } => Code::Forbidden,
+        Files::Declined { code, .. } => {
+            serde_json::from_value(code.as_str().into()).unwrap_or(Code::Refused)
+        }
         Files::BucketNotEmpty { .. } | Files::AccessKeyExists { .. } => Code::Refused,
         Files::TooManyVersions { .. } => Code::BadHeader,
         Files::HistoryGone { .. } => Code::HistoryGone,

@@ -34,7 +34,7 @@ pub(crate) use self::state::{File, State, Upload};
 pub(crate) const PREFIX: &str = "model-";
 /// The most states that are kept. An answer that needs an older one is not checked.
 const MAX_STATES: usize = 4096;
-/// The only refusal that a session does not remember.
+/// The only refusal that a session does not remember, unless its client sends a stand-in.
 const NEEDS_LEVEL: &str = "NeedsLevel";
 
 /// How often something has happened, by its name.
@@ -79,8 +79,25 @@ struct Session {
 #[derive(Default)]
 struct Keys {
     highest: u64,
-    /// With their fingerprints, by serial number.
+    /// With their fingerprints, by serial number. Those that the store has forgotten are kept: a
+    /// client may have recalled one just before.
     answers: BTreeMap<u64, (u64, Verdict)>,
+}
+
+impl Keys {
+    /// Returns what a request with this key gets without being executed.
+    fn answer(&self, key: IdempotencyKey) -> Option<Verdict> {
+        if key.serial + KEY_WINDOW <= self.highest {
+            return Some(Err("KeyForgotten".to_owned()));
+        }
+        self.kept(key)
+    }
+
+    /// The same, before the answer was forgotten.
+    fn kept(&self, key: IdempotencyKey) -> Option<Verdict> {
+        let (fingerprint, answer) = self.answers.get(&key.serial)?;
+        Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
+    }
 }
 
 impl Model {
@@ -140,13 +157,25 @@ impl Model {
             }
             return;
         };
-        if !session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
-            let applied = std::mem::take(&mut session.applied);
-            self.fail(format!("{call:?} is answered {told:?}; meanwhile the log had {applied:?}"));
-        } else if told != Err(NEEDS_LEVEL.to_owned()) {
-            // This request has acknowledged those that were given up.
-            session.open.clear();
+        if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
+            match told == Err(NEEDS_LEVEL.to_owned()) {
+                // It must not be applied once the level is raised.
+                true => drop(session.open.pop_if(|open| open == call)),
+                // This request has acknowledged those that were given up.
+                false => session.open.clear(),
+            }
+            return;
         }
+        let applied = std::mem::take(&mut session.applied);
+        if !call.key.is_some_and(|key| self.can_recall(key, &told)) {
+            self.fail(format!("{call:?} is answered {told:?}; meanwhile the log had {applied:?}"));
+        }
+    }
+
+    /// Returns whether a query for the answer to a key can have said this.
+    fn can_recall(&self, key: IdempotencyKey, told: &Verdict) -> bool {
+        let Some(keys) = self.keys.get(&key.client) else { return false };
+        [keys.answer(key), keys.kept(key)].iter().flatten().any(|answer| answer == told)
     }
 
     /// Follows a command that a server has applied, with its answer and the store after it. Other
@@ -203,6 +232,9 @@ impl Model {
         if let Some(answer) = session.answers.get(&serial) {
             return answer.clone();
         }
+        if matches!(&call.command, Command::Append { file } if file.starts_with("//")) {
+            return self.stand_in(id, serial, key);
+        }
         match session.open.iter().position(|open| *open == call) {
             Some(place) => drop(session.open.remove(place)),
             None => self.fail(format!("the log has {call:?}, which no client waits for")),
@@ -212,6 +244,21 @@ impl Model {
         let session = self.sessions.entry(id).or_default();
         session.answers.insert(serial, answer.clone());
         session.applied.push((call, answer.clone()));
+        answer
+    }
+
+    /// Remembers a refusal for the feature level, in the session and under the key, unless the key
+    /// has an answer. These clients send a stand-in for no other reason.
+    fn stand_in(&mut self, id: u64, serial: u64, key: Option<IdempotencyKey>) -> Verdict {
+        let answer = key.and_then(|key| self.look_up(key)).unwrap_or_else(|| {
+            let refused = Err(NEEDS_LEVEL.to_owned());
+            key.inspect(|key| self.remember(*key, refused.clone()));
+            refused
+        });
+        let session = self.sessions.entry(id).or_default();
+        session.answers.insert(serial, answer.clone());
+        let refused = session.open.iter().filter(|open| open.key == key);
+        session.applied.extend(refused.map(|call| (call.clone(), answer.clone())));
         answer
     }
 
@@ -234,21 +281,20 @@ impl Model {
             refusal.ends_with("NoSuchUpload") || refusal.ends_with("UploadIncomplete")
         });
         if let Some(key) = call.key.filter(|_| !lacks_upload) {
-            let answers = &mut self.keys.entry(key.client).or_default().answers;
-            answers.insert(key.serial, (key.fingerprint, answer.clone()));
+            self.remember(key, answer.clone());
         }
         answer
+    }
+
+    fn remember(&mut self, key: IdempotencyKey, answer: Verdict) {
+        let answers = &mut self.keys.entry(key.client).or_default().answers;
+        answers.insert(key.serial, (key.fingerprint, answer));
     }
 
     fn look_up(&mut self, key: IdempotencyKey) -> Option<Verdict> {
         let keys = self.keys.entry(key.client).or_default();
         keys.highest = keys.highest.max(key.serial);
-        keys.answers.retain(|serial, _| serial + KEY_WINDOW > keys.highest);
-        if key.serial + KEY_WINDOW <= keys.highest {
-            return Some(Err("KeyForgotten".to_owned()));
-        }
-        let (fingerprint, answer) = keys.answers.get(&key.serial)?;
-        Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
+        keys.answer(key)
     }
 
     fn expire(&mut self, now: Timestamp) -> Verdict {

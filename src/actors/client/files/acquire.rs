@@ -96,6 +96,7 @@ impl Client {
             match keyed.send_acquire(request).await {
                 Err(ClientError::Unknown) => may_be_held = true,
                 Err(ClientError::NotDone(_)) if may_be_held => {}
+                Err(ClientError::Refused(refusal)) if may_be_held && !refusal.is_final() => {}
                 done => break done?,
             }
             if wait.has_expired() {

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Mutex;
 
-use jangada_files::{Answer, Command, IdempotencyKey};
+use jangada_files::{Answer, Command, IdempotencyKey, Query, Refusal};
 use jangada_net::{Request, lock};
 use tokio::sync::MutexGuard;
 
+use super::answers::is_disk_full;
 use super::{Client, ClientError, ClientResponse, decode};
 use crate::client::{ATTEMPT_TIMEOUT, NotDone};
 
@@ -35,7 +36,13 @@ const MAX_OPEN_REQUESTS: u64 = 192;
 const NO_SESSION: u64 = 0;
 
 impl Client {
-    pub(super) async fn request(
+    /// Sends a command as it is, without this client's conditions and key. An answer comes from the
+    /// log, or from an earlier attempt of this very call.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    #[doc(hidden)]
+    pub async fn request(
         &self,
         command: Command,
         data: impl AsRef<[u8]>,
@@ -50,30 +57,47 @@ impl Client {
             }
             _ => None,
         };
+        let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials);
-        let Serial { number, acknowledged, .. } = serial;
-        let request = jangada_files::Request { session, serial: number, acknowledged, command };
-        let payload = match key {
-            Some(key) => request.encode_keyed(key, data.as_ref()),
-            None => request.encode(data.as_ref()),
-        };
+        let payload = serial.encode(session, command, key, data.as_ref());
         // The payload has a copy.
         drop(data);
-        let outcome = self.call(Request::Write(payload), permit).await;
+        let outcome = self.call(payload, permit).await;
         if let Some(lost) = &self.chunk_lost {
             lost.set(outcome.answered.as_ref().err().copied());
         }
         let maybe_applied = outcome.maybe_applied;
-        let result = outcome.into_response();
+        let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
+        // The rare cases are boxed, because they would enlarge the future of every change.
+        let result = match outcome.into_response() {
+            Err(ClientError::Unknown) if is_full && !is_chunk => {
+                let recall = Query::RecallSerial { session, serial: serial.number };
+                Box::pin(self.recall_by(recall)).await.unwrap_or(Err(ClientError::Unknown))
+            }
+            // The store remembers neither, so another attempt could be applied once the level is
+            // raised. The stand-in takes the place of all attempts.
+            Err(ClientError::Refused(
+                refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
+            )) if maybe_applied || key.is_some() => {
+                let stand_in = serial.encode(session, refusal.stand_in(), key, &[]);
+                match Box::pin(self.call(stand_in, None)).await.into_response() {
+                    Err(ClientError::NotDone(_) | ClientError::Unknown) if maybe_applied => {
+                        Err(ClientError::Unknown)
+                    }
+                    result => result.map_err(|error| self.never_sent(error)),
+                }
+            }
+            result => result,
+        };
         let Err(ClientError::Refused(refusal)) = &result else { return result };
-        let expired = matches!(refusal, jangada_files::Refusal::SessionExpired { .. });
+        let expired = matches!(refusal, Refusal::SessionExpired { .. });
         if expired {
             // The next command opens a new one.
             self.shared.session.id.lock().await.take_if(|open| *open == session);
         }
         // The lost attempt may have been applied before the session expired, or may still be when
         // the session has space for its answer.
-        let full = matches!(refusal, jangada_files::Refusal::TooManyUnacknowledged { .. });
+        let full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
         if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
     }
 
@@ -107,7 +131,7 @@ impl Client {
         let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
         let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
         let Answer::SessionOpened { session: id } = done.answer else {
-            return Err(jangada_files::Refusal::UnknownAnswer { bytes: 0 }.into());
+            return Err(Refusal::UnknownAnswer { bytes: 0 }.into());
         };
         *session = Some(id);
         Ok(id)
@@ -129,7 +153,7 @@ impl Client {
     /// As [`ClientError`] says.
     pub async fn check_writable(&self) -> Result<(), ClientError> {
         match self.close_session(NO_SESSION).await {
-            Err(ClientError::Refused(jangada_files::Refusal::SessionExpired { .. })) => Ok(()),
+            Err(ClientError::Refused(Refusal::SessionExpired { .. })) => Ok(()),
             touched => touched.map(|_| ()),
         }
     }
@@ -152,6 +176,22 @@ impl<'a> Serial<'a> {
         open.push_back(*last);
         let acknowledged = open.front().copied().unwrap_or(*last);
         Self { serials, number: *last, acknowledged }
+    }
+
+    /// Returns the request that has this number.
+    fn encode(
+        &self,
+        session: u64,
+        command: Command,
+        key: Option<IdempotencyKey>,
+        data: &[u8],
+    ) -> Request {
+        let Self { number: serial, acknowledged, .. } = *self;
+        let request = jangada_files::Request { session, serial, acknowledged, command };
+        Request::Write(match key {
+            Some(key) => request.encode_keyed(key, data),
+            None => request.encode(data),
+        })
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Staged {
     /// All of it, if it fits into one command; otherwise it is an upload.
     data: Bytes,
     upload: Option<Uuid>,
+    /// If it could not be uploaded, but the change with its client's key was made before: the answer.
+    first_answer: Option<Box<ClientResponse>>,
 }
 
 crate::impl_debug!(Staged);
@@ -116,6 +118,9 @@ impl Client {
         mut content: Staged,
         command: impl FnOnce(u64, Option<Uuid>) -> Command,
     ) -> Result<ClientResponse, ClientError> {
+        if let Some(answer) = content.first_answer.take() {
+            return Ok(*answer);
+        }
         let command = command(content.size, content.upload);
         match content.upload.take() {
             Some(upload) => self.use_upload(upload, command).await,
@@ -135,6 +140,7 @@ impl Client {
             Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
         let data = chunks.cut_next().await.map_err(ClientError::Source)?;
         let second = chunks.cut_next().await.map_err(ClientError::Source)?;
+        let mut first_answer = None;
         let (size, data, upload) = if second.is_empty() {
             let found = data.len() as u64;
             if let Some(expected) = size.filter(|size| *size != found) {
@@ -143,10 +149,15 @@ impl Client {
             (found, data, None)
         } else {
             chunks.cut.extend([data, second]);
-            let (upload, size) = self.stage_by(size, commands().await?, chunks, |_| {}).await?;
-            (size, Bytes::new(), Some(upload))
+            match self.stage_by(size, commands().await?, chunks, |_| {}).await {
+                Ok((upload, size)) => (size, Bytes::new(), Some(upload)),
+                Err(error) => {
+                    first_answer = Some(Box::new(Box::pin(self.after_failed_upload(error)).await?));
+                    (size.unwrap_or(0), Bytes::new(), None)
+                }
+            }
         };
-        Ok(Staged { client: self.clone(), size, at: 0, data, upload })
+        Ok(Staged { client: self.clone(), size, at: 0, data, upload, first_answer })
     }
 }
 

@@ -44,7 +44,10 @@ impl Client {
             let command = Command::Create { uuid, name, size, upload: None, replace };
             return self.change(command, &data).await;
         }
-        let (upload, _) = self.stage(Some(size), None, source, progress).await?;
+        let upload = match self.stage(Some(size), None, source, progress).await {
+            Ok((upload, _)) => upload,
+            Err(error) => return self.after_failed_upload(error).await,
+        };
         let command = Command::Create { uuid, name, size, upload: Some(upload), replace };
         self.use_upload(upload, command).await
     }
@@ -80,7 +83,10 @@ impl Client {
             return self.change(Command::Append { file }, &data).await;
         }
         let onto = self.append_target(&file, self.key.is_some()).await?;
-        let (upload, _) = self.stage(Some(size), onto, source, progress).await?;
+        let upload = match self.stage(Some(size), onto, source, progress).await {
+            Ok((upload, _)) => upload,
+            Err(error) => return self.after_failed_upload(error).await,
+        };
         self.use_upload(upload, Command::AppendStaged { file, upload, size }).await
     }
 
