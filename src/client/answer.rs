@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use http::{Response, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
+use super::api::blocks;
 use super::call::Media;
 use super::connection::ResponseBody;
 use super::endpoint::Endpoint;
@@ -79,6 +80,7 @@ impl Answer {
         };
         match self.header("content-type").and_then(|it| it.split(';').next()).map(str::trim) {
             Some(found) if found.eq_ignore_ascii_case(expected) => Ok(()),
+            Some(blocks::MEDIA_TYPE) if wanted == Media::Content => Ok(()),
             None if may_be_missing => Ok(()),
             found => {
                 let found = found.unwrap_or("of no type");

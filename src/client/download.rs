@@ -1,11 +1,15 @@
 //! Downloads.
+//!
+//! A whole file is verified at its end, by the hash that the store keeps. Anything else comes in
+//! [blocks](crate::api::blocks), each of which is verified before it is returned. An older server
+//! sends the hash of such a body in a header instead, after it has read all of it.
 
 use std::marker::PhantomData;
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use http::StatusCode;
-use http::header::{IF_MATCH, RANGE};
+use http::header::{ACCEPT, IF_MATCH, RANGE};
 use jangada_actors::Consistency;
 use jangada_files::Timestamp;
 use uuid::Uuid;
@@ -15,6 +19,7 @@ use super::call::{Client, Media, Request};
 use super::error::{Error, Refusal};
 use super::files::{consistency_parameter, target, with_query};
 use crate::api::attributes::{MODE, MODIFIED, PARTS, parse_mode, parse_time};
+use crate::api::blocks::{self, BLOCK_BYTES, Blocks, HASH_BYTES};
 use crate::api::etag;
 
 /// What to read of a file.
@@ -41,14 +46,15 @@ pub struct Download<'a> {
     name: String,
     options: ReadOptions,
     answer: Answer,
+    /// How the body of that answer is verified.
+    proof: Proof,
     /// The ETag of the version that is being read.
     tag: String,
     /// A log index at which the file had this version.
     index: u64,
     /// The range that has not been received yet.
     left: Range<u64>,
-    /// The hash of all bytes of the download. Only a server that does not know `Prefer: hash` leaves
-    /// it out, for a range or an earlier version; and a file from parts may have none.
+    /// The hash of all bytes of the download, if the first answer has told it.
     expected: Option<String>,
     hasher: blake3::Hasher,
     length: u64,
@@ -56,6 +62,29 @@ pub struct Download<'a> {
     broken: u32,
 }
 
+/// What a response has to verify its own body.
+enum Proof {
+    Nothing,
+    /// The hash of all of it, and the hasher of what has arrived.
+    Hash(String, blake3::Hasher),
+    /// A hash behind each block: what has arrived of the next block, and the hasher of those before.
+    Blocks(BytesMut, blake3::Hasher),
+}
+
+/// Why the next bytes of a response cannot be returned.
+enum Fault {
+    /// The connection broke, or the server hangs.
+    Broken(String),
+    /// The body is not as long as was announced.
+    Length(&'static str),
+    /// They are not those that the server has sent.
+    Hash,
+}
+
+/// The hash of a whole file.
+const HASH: &str = "x-jangada-hash";
+/// The hash of the body of a response.
+const BODY_HASH: &str = "x-jangada-body-hash";
 /// The most failures in a row without a byte received.
 const MAX_BROKEN: u32 = 5;
 /// How many bytes are returned at a time, if they have arrived.
@@ -76,14 +105,13 @@ impl Client {
         let missing =
             |header| answer.invalid(format!("there is no {header}; does a proxy remove it?"));
         let index = answer.number("x-jangada-index").ok_or_else(|| missing("X-Jangada-Index"))?;
-        let (of_file, of_body) =
-            (answer.header("x-jangada-hash"), answer.header("x-jangada-body-hash"));
-        let is_joined = answer.header(PARTS).is_some();
-        if options.at.is_none() && of_file.is_none() && !is_joined {
+        let is_unhashed = options.at.is_none() && answer.header(HASH).is_none();
+        if is_unhashed && !self.has_no_hash(name, &answer, options.consistency).await? {
             return Err(missing("X-Jangada-Hash"));
         }
-        let expected = if is_part { of_body } else { of_file };
-        if expected.is_none() && !is_joined {
+        let expected = answer.header(if is_part { BODY_HASH } else { HASH });
+        let proof = Proof::of(&answer, expected.is_some());
+        if expected.is_none() && !is_unhashed && matches!(proof, Proof::Nothing) {
             log::warn!(
                 "{name}: {} sends no hash of this part or version; upgrade it",
                 answer.endpoint
@@ -102,7 +130,32 @@ impl Client {
             broken: 0,
             options,
             answer,
+            proof,
         })
+    }
+
+    /// Whether an answer lacks the hash of the file because that has none, and not because a proxy
+    /// has removed it.
+    async fn has_no_hash(
+        &self,
+        name: &str,
+        answer: &Answer,
+        consistency: Consistency,
+    ) -> Result<bool, Error> {
+        // An older server leaves that header out once the file has been appended to.
+        Ok(answer.header(PARTS).is_some()
+            || self.stat(name, None, consistency).await?.hash.is_none())
+    }
+}
+
+impl Proof {
+    /// What an answer has. A hash in a header adds nothing if all of the download has one.
+    fn of(answer: &Answer, is_download_hashed: bool) -> Self {
+        match answer.header(BODY_HASH).filter(|_| !is_download_hashed) {
+            _ if blocks_of(answer).is_some() => Self::Blocks(BytesMut::new(), Default::default()),
+            Some(hash) => Self::Hash(hash.to_owned(), Default::default()),
+            None => Self::Nothing,
+        }
     }
 }
 
@@ -135,20 +188,22 @@ impl Download<'_> {
     /// hash is wrong.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while !self.left.is_empty() {
-            let enough = (self.left.end - self.left.start).min(PIECE_BYTES) as usize;
-            let reason = match self.answer.chunks(self.client.silence(), enough).await {
-                Ok(Some(bytes)) if bytes.len() as u64 <= self.left.end - self.left.start => {
-                    if bytes.is_empty() {
-                        continue;
-                    }
+            let reason = match self.receive().await {
+                Ok(bytes) if bytes.is_empty() => continue,
+                Ok(bytes) => {
                     self.left.start += bytes.len() as u64;
                     self.hasher.update(&bytes);
                     self.broken = 0;
                     return Ok(Some(bytes));
                 }
-                Ok(Some(_)) => "more data came than announced".to_owned(),
-                Ok(None) => "it ended early".to_owned(),
-                Err(reason) => {
+                Err(Fault::Hash) => {
+                    return Err(Error::Damaged(format!(
+                        "{}: what has arrived from {} does not have the hash that was sent with it",
+                        self.name, self.answer.endpoint
+                    )));
+                }
+                Err(Fault::Length(reason)) => reason.to_owned(),
+                Err(Fault::Broken(reason)) => {
                     // If it hangs, a caller that waits for short times would never get past it.
                     self.client.skip_server();
                     reason
@@ -159,17 +214,8 @@ impl Download<'_> {
                 return Err(Error::Unavailable(format!("{}: {reason}", self.answer.endpoint)));
             }
             log::debug!("{}: {reason}; continuing at {}", self.name, self.left.start);
-            self.answer = match self.resume().await {
-                Err(error)
-                    if self.options.at.is_none()
-                        && ["precondition_failed", "no_such_file"].contains(&error.code()) =>
-                {
-                    // The file has changed. Its old version may still be in the history.
-                    self.options.at = Some(self.index);
-                    self.resume().await.map_err(|error| self.explain(error))?
-                }
-                answer => answer?,
-            };
+            self.answer = self.resume().await?;
+            self.proof = Proof::of(&self.answer, self.expected.is_some());
         }
         match &self.expected {
             Some(expected) if *expected != self.hash().to_string() => {
@@ -181,28 +227,82 @@ impl Download<'_> {
         }
     }
 
-    /// Explains an error about a lost history in terms of the file: the server's text is about
-    /// indices.
-    fn explain(&self, error: Error) -> Error {
-        if !error.is_history_gone() {
-            return error;
+    /// Returns the next bytes of the current response, which may be none yet.
+    async fn receive(&mut self) -> Result<Bytes, Fault> {
+        let (left, silence) = (self.left.end - self.left.start, self.client.silence());
+        let mut read = async |enough| match self.answer.chunks(silence, enough).await {
+            Ok(bytes) => bytes.ok_or(Fault::Length("it ended early")),
+            Err(reason) => Err(Fault::Broken(reason)),
+        };
+        if let Proof::Blocks(arrived, hasher) = &mut self.proof {
+            let length = left.min(BLOCK_BYTES) as usize;
+            while arrived.len() < length + HASH_BYTES {
+                let bytes = read(length + HASH_BYTES - arrived.len()).await?;
+                arrived.extend_from_slice(&bytes);
+            }
+            if hasher.update(&arrived[..length]).finalize() != arrived[length..][..HASH_BYTES] {
+                return Err(Fault::Hash);
+            }
+            let block = arrived.split_to(length).freeze();
+            arrived.advance(HASH_BYTES);
+            return Ok(block);
+        }
+        let bytes = read(left.min(PIECE_BYTES) as usize).await?;
+        if bytes.len() as u64 > left {
+            return Err(Fault::Length("more data came than announced"));
+        }
+        if let Proof::Hash(expected, hasher) = &mut self.proof {
+            hasher.update(&bytes);
+            if bytes.len() as u64 == left && hasher.finalize().to_string() != *expected {
+                return Err(Fault::Hash);
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Asks for the rest, wherever the servers still have it.
+    async fn resume(&mut self) -> Result<Answer, Error> {
+        let has_changed = |it: &Error| ["precondition_failed", "no_such_file"].contains(&it.code());
+        let mut rest = self.request_rest(self.options.at, Some(&self.tag)).await;
+        if self.options.at.is_none() && rest.as_ref().is_err_and(has_changed) {
+            // The old version may still be in the history.
+            self.options.at = Some(self.index);
+            rest = self.request_rest(self.options.at, Some(&self.tag)).await;
+        }
+        if !rest.as_ref().is_err_and(Error::is_history_gone) {
+            return rest;
+        }
+        // A file only grows as long as it has its uuid, so a later revision has these bytes, too.
+        let uuid = |tag: &str| Some(tag.trim_start_matches("W/").split_once('.')?.0.to_owned());
+        if let Ok(later) = self.request_rest(None, None).await
+            && later.header("etag").and_then(uuid) == uuid(&self.tag)
+        {
+            return Ok(later);
         }
         let (name, position) = (&self.name, self.left.start);
         let detail = format!(
             "`{name}` was changed, replaced or deleted while it was read; the connection broke at \
              byte {position}, and the servers no longer have the old version: read it again"
         );
-        Refusal::foreseen(409, "changed", detail)
+        Err(Refusal::foreseen(409, "changed", detail))
     }
 
-    /// Asks for the rest.
-    async fn resume(&self) -> Result<Answer, Error> {
-        let (left, tag) = (Some(&self.left), Some(self.tag.as_str()));
-        let request = request(&self.name, &self.options, left, tag)?;
-        let answer = self.client.call(request.continuing(true)).await?;
-        check(&answer, left, tag)?;
-        Ok(answer)
+    async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {
+        let options = ReadOptions { at, ..self.options.clone() };
+        let request = request(&self.name, &options, Some(&self.left), tag)?.continuing(true);
+        let needs_hash = self.expected.is_none() && !matches!(self.proof, Proof::Nothing);
+        let request = if needs_hash { request.with_hash() } else { request };
+        let answer = self.client.call(request).await?;
+        match check(&answer, Some(&self.left), tag)? {
+            (_, sent) if sent == self.left => Ok(answer),
+            _ => Err(answer.invalid("the file is shorter than it was")),
+        }
     }
+}
+
+/// Which bytes an answer has, if they come in blocks.
+fn blocks_of(answer: &Answer) -> Option<Blocks> {
+    Blocks::parse(answer.header("content-type")?)
 }
 
 /// Checks that an answer has this range of a file, or all of it, in the version `tag`. Returns its
@@ -224,8 +324,15 @@ fn check(
         return Err(answer.invalid("it is longer than a file can be"));
     }
     let first = range.map_or(0, |range| range.start);
-    let sent = first..first.saturating_add(length);
+    let mut sent = first..first.saturating_add(length);
+    let is_in_blocks =
+        answer.header("content-type").is_some_and(|it| it.starts_with(blocks::MEDIA_TYPE));
     let fits = match (range, answer.status) {
+        (_, StatusCode::OK) if is_in_blocks => blocks_of(answer).is_some_and(|blocks| {
+            sent = first..range.map_or(u64::MAX, |range| range.end).min(blocks.size);
+            blocks.range == sent && blocks.body_length() == length
+        }),
+        _ if is_in_blocks => false,
         (None, StatusCode::OK) => true,
         (Some(range), StatusCode::PARTIAL_CONTENT) => {
             let said = answer.header("content-range").and_then(|it| it.rsplit_once('/'));
@@ -254,6 +361,7 @@ fn request(
     let at = options.at.map(|at| at.to_string());
     let parameters = [("at", at), consistency_parameter(options.consistency)];
     let mut request = Request::read(Media::Content, with_query(&target(name, "")?, &parameters));
+    request = request.header(ACCEPT, format!("{}, */*", blocks::MEDIA_TYPE));
     if let Some(tag) = tag {
         request = request.header(IF_MATCH, tag);
     }

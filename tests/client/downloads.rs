@@ -2,8 +2,9 @@
 
 use std::io::Write;
 
-use crate::fake_servers::{REST, TAG, answering, headers_of, server};
-use crate::support::{run, run_anywhere};
+use crate::fake_servers::{REST, TAG, answer_of, answering, headers_of, refuse, server};
+use crate::process::Cluster;
+use crate::support::{http, run, run_anywhere};
 
 /// A download that breaks off resumes where it stopped.
 #[test]
@@ -113,6 +114,66 @@ fn ranges_and_earlier_versions_are_verified_too() {
             assert_eq!(ran.code, code, "{option:?}: {}", ran.error);
         }
     }
+}
+
+/// Returns a server with the file `a` of several blocks, and its content.
+fn with_blocks() -> (Cluster, Vec<u8>) {
+    let content: Vec<u8> = (0..200_000).map(|at| (at % 251) as u8).collect();
+    let cluster = Cluster::alone(&[]);
+    run_anywhere(&http(&cluster, 1), &["put", "-", "a"], &content).good();
+    (cluster, content)
+}
+
+#[test]
+fn a_range_is_printed_as_far_as_its_blocks_are_sound() {
+    let (cluster, content) = with_blocks();
+    let behind = http(&cluster, 1);
+    let index =
+        run_anywhere(&behind, &["stat", "a", "-o", "json"], b"").json()["index"].to_string();
+    let proxy = server(move |client, request| {
+        let mut answer = answer_of(&behind, request);
+        answer[140_000] ^= 1;
+        let _ = client.write_all(&answer);
+    });
+    for (option, first) in [(["--range", "7.."], 7), (["--at", &index], 0)] {
+        let cat = [&["cat", "a"][..], &option].concat();
+        assert!(run_anywhere(&http(&cluster, 1), &cat, b"").good().out == content[first..]);
+        let ran = run_anywhere(&proxy, &cat, b"");
+        assert_eq!((ran.code, ran.error.contains("hash")), (1, true), "{}", ran.error);
+        assert!(ran.out == content[first..][..128 << 10], "{option:?}: {}", ran.out.len());
+    }
+}
+
+/// A busy cluster forgets the old version long before a large log has been read.
+#[test]
+fn a_download_of_a_file_that_has_grown_goes_on_without_the_history() {
+    let (cluster, content) = with_blocks();
+    for (change, code) in [("append", 0), ("put", 5)] {
+        let (behind, mut is_first) = (http(&cluster, 1), true);
+        let proxy = server(move |client, request| {
+            if String::from_utf8_lossy(request).contains("?at=") {
+                return refuse(client, 410, "history_gone");
+            }
+            let mut answer = answer_of(&behind, request);
+            if std::mem::take(&mut is_first) {
+                answer.truncate(100_000);
+                run_anywhere(&behind, &[change, "-", "a"], &vec![7; 300_000]).good();
+            }
+            let _ = client.write_all(&answer);
+        });
+        let ran = run_anywhere(&proxy, &["cat", "a", "--range", "7.."], b"");
+        assert_eq!((ran.code, ran.out == content[7..]), (code, code == 0), "{}", ran.error);
+    }
+}
+
+/// Such a server says nothing of parts once a file without a hash has been appended to.
+#[test]
+fn a_file_without_a_hash_is_read_from_an_older_server() {
+    let stat = r#"{"uuid":"4f4c0f3a-0000-4000-8000-000000000001","name":"a","size":1,
+                   "revision":1,"index":1}"#;
+    let answers = [("200 OK", 1, "x"), ("200 OK", stat.len(), stat)];
+    let (endpoint, _) = answering("X-Jangada-Index: 1".to_owned(), answers);
+    assert_eq!(run_anywhere(&endpoint, &["cat", "a"], b"").good().text(), "x");
 }
 
 /// The wrong bytes would be printed before the hash is known to be wrong.

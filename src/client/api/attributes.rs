@@ -1,12 +1,16 @@
 //! The attributes of a file, as JSON and as query parameters.
 //!
 //! Requests have them as parameters, because a server from before attributes refuses those, and
-//! would ignore headers.
+//! would ignore headers. The parameters can express all attributes that the store accepts.
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jangada_files::{Attributes, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use super::encode;
 
 /// The time of a file in a response, with its fraction of a second.
 pub const MODIFIED: &str = "x-jangada-modified";
@@ -14,8 +18,12 @@ pub const MODIFIED: &str = "x-jangada-modified";
 pub const MODE: &str = "x-jangada-mode";
 /// Begins the name of each header with user metadata.
 pub const META: &str = "x-jangada-meta-";
-/// The number of parts of a file that was uploaded in parts. Only such a file may lack a hash.
+/// The number of parts of a file that was uploaded in parts. A file without a hash always has this
+/// header, by which clients know that no proxy has removed the hash; after an append, it is 0.
 pub const PARTS: &str = "x-jangada-parts";
+/// The longest query with one parameter for each attribute. With the longest names and the headers,
+/// a request then stays below the 32 KiB that a server reads.
+const MAX_QUERY: usize = 24 << 10;
 
 /// What a file has besides its name and its content.
 #[derive(Serialize, Deserialize)]
@@ -76,10 +84,40 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Attributes, D::
 
 /// The query parameters that give a file these attributes, not yet encoded.
 pub fn to_parameters(attributes: &Attributes) -> Vec<(String, String)> {
+    let separate = separate_parameters(attributes);
+    if fit_into_a_url(&separate) {
+        return separate;
+    }
+    let packed = postcard::to_stdvec(attributes).expect("invariant: attributes serialize");
+    vec![("packed".to_owned(), BASE64.encode(packed))]
+}
+
+/// What is left of attributes for a server that knows neither `raw_type` nor `packed`.
+pub(crate) fn for_older_server(attributes: &Attributes) -> Attributes {
+    let mut left = attributes.clone();
+    left.content_type = left.content_type.filter(|kind| is_well_formed(kind));
+    if !fit_into_a_url(&separate_parameters(&left)) {
+        left.headers.clear();
+    }
+    left
+}
+
+fn fit_into_a_url(parameters: &[(String, String)]) -> bool {
+    let length = |(name, value): &(String, String)| encode(name).len() + encode(value).len() + 2;
+    parameters.iter().map(length).sum::<usize>() <= MAX_QUERY
+}
+
+/// Whether the parameter `type` takes this type as it is. S3 and native clients can store any text.
+fn is_well_formed(kind: &str) -> bool {
+    parse_type(kind).is_ok_and(|parsed| parsed == kind)
+}
+
+fn separate_parameters(attributes: &Attributes) -> Vec<(String, String)> {
+    let is_checked = attributes.content_type.as_deref().is_none_or(is_well_formed);
     let single = [
         ("modified", attributes.modified.map(format_time)),
         ("mode", attributes.mode.map(format_mode)),
-        ("type", attributes.content_type.clone()),
+        (if is_checked { "type" } else { "raw_type" }, attributes.content_type.clone()),
         ("s3_etag", attributes.etag.clone()),
         ("s3_checksum", attributes.checksum.clone()),
     ];
@@ -101,6 +139,8 @@ pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<boo
         ("modified", _) => to.modified.replace(parse_time(value)?).is_some(),
         ("mode", _) => to.mode.replace(parse_mode(value)?).is_some(),
         ("type", _) => to.content_type.replace(parse_type(value)?).is_some(),
+        ("raw_type", _) => to.content_type.replace(text).is_some(),
+        ("packed", _) => std::mem::replace(to, unpack(value)?) != Attributes::default(),
         ("s3_etag", _) => to.etag.replace(text).is_some(),
         ("s3_checksum", _) => to.checksum.replace(text).is_some(),
         (_, Some(("meta", key))) => to.metadata.insert(key.to_ascii_lowercase(), text).is_some(),
@@ -108,6 +148,14 @@ pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<boo
         _ => return Ok(false),
     };
     if is_repeated { Err("it is given twice".to_owned()) } else { Ok(true) }
+}
+
+fn unpack(text: &str) -> Result<Attributes, String> {
+    let bytes = BASE64.decode(text).unwrap_or_default();
+    match postcard::take_from_bytes(&bytes) {
+        Ok((attributes, [])) => Ok(attributes),
+        _ => Err("these are not attributes as jangada's client packs them".to_owned()),
+    }
 }
 
 /// Formats a time by RFC 3339, in UTC, with as many digits as it needs.
@@ -170,10 +218,11 @@ mod tests {
             nanos in any::<i64>(),
             mode in 0..=0o7777_u32,
             text in "\\PC{0,20}",
+            kind in "text/plain; charset=utf-8| a/b |\\PC{0,8}",
         ) {
             let mut given = Attributes::default();
             (given.modified, given.mode) = (Some(Timestamp::from_nanos(nanos)), Some(mode));
-            given.content_type = Some("text/plain; charset=utf-8".to_owned());
+            given.content_type = Some(kind);
             given.metadata.insert("a.b".to_owned(), text.clone());
             given.headers.insert("expires".to_owned(), text.clone());
             (given.etag, given.checksum) = (Some(text.clone()), Some(text + "!"));
@@ -185,5 +234,23 @@ mod tests {
             }
             prop_assert_eq!(found, given);
         }
+    }
+
+    #[test]
+    fn the_largest_attributes_fit_into_a_url() {
+        let signs =
+            || ('!'..='~').filter(|it| !it.is_uppercase() && !"\"(),/:;<=>?@[\\]{}".contains(*it));
+        let names = || signs().flat_map(|one| signs().map(move |two| format!("{one}{two}")));
+        let mut given = Attributes::default();
+        given.metadata = names().take(1024).map(|name| (name, String::new())).collect();
+        given.headers = names().take(2048).map(|name| (name, String::new())).collect();
+        given.check().unwrap();
+        let (parameters, mut found) = (to_parameters(&given), Attributes::default());
+        assert!(fit_into_a_url(&parameters));
+        for (name, value) in parameters {
+            assert_eq!(add_parameter(&mut found, &name, &value), Ok(true));
+        }
+        assert_eq!(found, given);
+        assert!(add_parameter(&mut Attributes::default(), "packed", "AAAA").is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada_files::{Attributes, Change, ChangeKind, FileDetails, FileInfo};
+use jangada_files::{Attributes, Change, ChangeKind, FileDetails, FileInfo, JoinedPart};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -44,6 +44,24 @@ pub struct Stat {
     /// Its time, type, mode and user metadata, as far as it has them.
     #[serde(flatten, with = "attributes")]
     pub attributes: Attributes,
+    /// The number of parts that it was joined from; 0 if it was not, or the server does not say.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub parts: u32,
+}
+
+/// One of the parts that a file was joined from.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct FilePart {
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its checksum at the S3 port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3_checksum: Option<String>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The files to be deleted.
@@ -135,13 +153,20 @@ impl From<FileInfo> for File {
 impl Stat {
     #[doc(hidden)]
     pub fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
-        Self { file, ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64), attributes }
+        Self { file, ttl_ms: ttl.map(|ttl| ttl.as_millis() as u64), attributes, parts: 0 }
     }
 }
 
 impl From<FileDetails> for Stat {
     fn from(file: FileDetails) -> Self {
-        Self::new(file.info.into(), file.lock.map(|lock| lock.ttl), file.attributes)
+        let ttl = file.lock.map(|lock| lock.ttl);
+        Self { parts: file.parts, ..Self::new(file.info.into(), ttl, file.attributes) }
+    }
+}
+
+impl From<JoinedPart> for FilePart {
+    fn from(part: JoinedPart) -> Self {
+        Self { size: part.size, s3_checksum: part.checksum }
     }
 }
 

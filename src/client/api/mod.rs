@@ -1,6 +1,7 @@
 //! What the HTTP client and the HTTP server agree on: the JSON types, ETags and paths.
 
 pub mod attributes;
+pub mod blocks;
 mod cluster;
 mod files;
 mod keys;
@@ -11,8 +12,9 @@ mod uploads;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
 pub use files::{
-    ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, Names, Page, Renamed,
-    Stat, Version, encode, encode_path, etag, file_location, file_target, without_verbatim,
+    ATTRIBUTES, Appended, COPY, ChangeEvent, DELETE, Deleted, FILES, File, FilePart, Names, Page,
+    Renamed, Stat, Version, encode, encode_path, etag, file_location, file_target,
+    without_verbatim,
 };
 pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};

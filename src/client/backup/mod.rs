@@ -212,7 +212,7 @@ impl Client {
         version: &Version,
         then: ReadOptions,
     ) -> Result<Option<(BackupEntry, Attributes)>, Error> {
-        let FileDetails { file, ttl_ms, attributes } = match &version.listed {
+        let FileDetails { file, ttl_ms, attributes, .. } = match &version.listed {
             Some(listed) => listed.clone(),
             None => self.details_of(name, version, &then).await?,
         };

@@ -9,6 +9,7 @@ use actix_web::{HttpRequest, HttpResponseBuilder};
 use jangada_client::api::attributes::{
     META, MODE, MODIFIED, add_parameter, format_mode, format_time, parse_type,
 };
+use jangada_client::api::blocks;
 use jangada_files::Attributes;
 use serde::de::DeserializeOwned;
 
@@ -95,6 +96,8 @@ pub(super) fn insert_headers(
 fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: Option<&str>) {
     // Browsers have shown the parts of a multipart response without its policy.
     let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains("multipart/"));
+    // A client would look for hashes in the content.
+    let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains(blocks::MEDIA_TYPE));
     let Some(stored) = stored.and_then(|kind| HeaderValue::from_str(kind).ok()) else {
         response.insert_header((CONTENT_TYPE, BYTES));
         return;

@@ -7,10 +7,11 @@ use std::task::{Context, Poll, ready};
 
 use actix_web::HttpResponse;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
-use actix_web::http::header::{CONTENT_LENGTH, HeaderValue};
+use actix_web::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, VARY};
 use actix_web::rt::task::JoinHandle;
 use bytes::Bytes;
 use jangada_actors::{Client, ClientResponse};
+use jangada_client::api::blocks::{BLOCK_BYTES, Blocks};
 use jangada_files::{Answer, CHUNK_BYTES, Query};
 use uuid::Uuid;
 
@@ -58,6 +59,17 @@ pub(super) struct BufferedBody {
     pub(super) _memory: Option<MemoryPermits>,
 }
 
+/// Another body, with a hash behind each of its [blocks](Blocks).
+struct BlockBody {
+    content: BoxBody,
+    /// The length of `content`, and that of this body.
+    lengths: (u64, u64),
+    /// What was taken from `content`, and is not sent yet.
+    taken: Bytes,
+    hasher: blake3::Hasher,
+    is_hash_due: bool,
+}
+
 /// The size of a body that is not sent.
 pub(super) struct HeadBody(pub(super) BodySize);
 
@@ -71,6 +83,24 @@ pub(super) fn without_body(response: HttpResponse) -> HttpResponse {
             BoxBody::new(HeadBody(BodySize::Stream))
         }
         _ => body,
+    })
+}
+
+/// Turns a response with these bytes of a file into one with blocks and hashes.
+pub(super) fn in_blocks(response: HttpResponse, blocks: &Blocks) -> HttpResponse {
+    response.map_body(|head, content| {
+        let kind = HeaderValue::try_from(blocks.to_string()).expect("invariant: it is ASCII");
+        head.headers_mut().insert(CONTENT_TYPE, kind);
+        // A cache would give it to others under the ETag of the file.
+        head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        head.headers_mut().append(VARY, HeaderValue::from_static("accept"));
+        BoxBody::new(BlockBody {
+            content,
+            lengths: (blocks.range.end - blocks.range.start, blocks.body_length()),
+            taken: Bytes::new(),
+            hasher: blake3::Hasher::new(),
+            is_hash_due: false,
+        })
     })
 }
 
@@ -182,6 +212,35 @@ impl MessageBody for PagedBody {
     }
 }
 
+impl MessageBody for BlockBody {
+    type Error = <BoxBody as MessageBody>::Error;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.lengths.1)
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Self::Error>>> {
+        let Self { content, lengths: (length, _), taken, hasher, is_hash_due } = self.get_mut();
+        if std::mem::take(is_hash_due) {
+            return Poll::Ready(Some(Ok(Bytes::copy_from_slice(hasher.finalize().as_bytes()))));
+        }
+        while taken.is_empty() {
+            match ready!(Pin::new(&mut *content).poll_next(context)) {
+                Some(Ok(bytes)) => *taken = bytes,
+                end => return Poll::Ready(end),
+            }
+        }
+        let room = BLOCK_BYTES - hasher.count() % BLOCK_BYTES;
+        let piece = taken.split_to(taken.len().min(room as usize));
+        hasher.update(&piece);
+        *is_hash_due = piece.len() as u64 == room || hasher.count() == *length;
+        Poll::Ready(Some(Ok(piece)))
+    }
+}
+
 impl MessageBody for BufferedBody {
     type Error = Infallible;
 
@@ -218,11 +277,13 @@ impl MessageBody for HeadBody {
 #[cfg(test)]
 mod tests {
     use actix_web::body::{MessageBody, to_bytes};
-    use actix_web::http::header::RANGE;
+    use actix_web::http::header::{ACCEPT, RANGE};
     use actix_web::test::TestRequest;
+    use bytes::Bytes;
 
     use super::super::testing;
     use jangada_actors::{ClockKind, Sandbox, SandboxOptions, run};
+    use jangada_client::api::blocks::MEDIA_TYPE;
     use jangada_files::{FileName, FileStore, HistoryLimits};
 
     /// A busy cluster discards old versions of a file within seconds.
@@ -247,6 +308,44 @@ mod tests {
             to_bytes(answer.into_body()).await.unwrap()
         });
         assert!(received.unwrap() == sent);
+    }
+
+    /// A hash in a header would keep the client waiting until all of the range has been read.
+    #[test]
+    fn a_range_in_blocks_is_read_once_and_has_a_hash_behind_each_block() {
+        let sent: Vec<u8> = (0..3_u32 << 20).map(|at| (at % 251) as u8).collect();
+        let received = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let client = sandbox.client();
+            client.load_bytes("a", sent.clone()).await.unwrap();
+            let worker = testing::worker(client.clone());
+            let request = TestRequest::get().uri("/v1/files/a").insert_header((RANGE, "bytes=1-"));
+            let request = request.insert_header((ACCEPT, MEDIA_TYPE));
+            let request = request.insert_header(("prefer", "hash")).to_http_request();
+            let answer = worker.get(&request, None, &FileName::new("a").unwrap()).await.unwrap();
+            assert!(!answer.headers().contains_key("x-jangada-body-hash"));
+            to_bytes(answer.into_body()).await.unwrap()
+        });
+        let (mut expected, mut hasher) = (Vec::new(), blake3::Hasher::new());
+        for block in sent[1..].chunks(64 << 10) {
+            expected.extend(block.iter().chain(hasher.update(block).finalize().as_bytes()));
+        }
+        assert!(received.unwrap() == expected);
+    }
+
+    #[test]
+    fn the_end_of_an_empty_file_is_all_of_it() {
+        let test = async {
+            let sandbox = testing::sandbox();
+            sandbox.client().load_bytes("a", "").await.unwrap();
+            let worker = testing::worker(sandbox.client());
+            for (range, status) in [("bytes=-100", 200), ("bytes=-0", 416), ("bytes=0-", 416)] {
+                let request = TestRequest::get().uri("/v1/files/a").insert_header((RANGE, range));
+                let answer = worker.clone().answer(request.to_http_request(), Bytes::new().into());
+                assert_eq!(answer.await.status(), status, "{range}");
+            }
+        };
+        run(ClockKind::Virtual, test).unwrap();
     }
 
     /// Otherwise a few bytes would take as long as 256 KiB, and as much memory until they are sent.

@@ -50,7 +50,21 @@ pub(super) struct Change {
     _verbatim: bool,
 }
 
-/// Parameters of `GET` and `stat`.
+/// Parameters of `stat`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Describe {
+    pub(super) at: Option<u64>,
+    pub(super) consistency: Consistency,
+    pub(super) by: By,
+    pub(super) layout: bool,
+    pub(super) redirect: bool,
+    /// The route has acted on it.
+    #[serde(rename = "verbatim")]
+    _verbatim: bool,
+}
+
+/// Parameters of `GET`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Get {
@@ -117,6 +131,7 @@ pub(super) struct Begin {
 pub(super) struct PartPlace {
     pub(super) part: u32,
     pub(super) at: Option<u64>,
+    pub(super) s3_checksum: Option<String>,
     #[serde(default)]
     pub(super) fenced: bool,
 }

@@ -6,14 +6,15 @@ use std::rc::Rc;
 
 use actix_web::body::BodySize;
 use actix_web::http::header::{
-    ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, RANGE, Range,
+    ACCEPT, ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, RANGE, Range,
 };
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
 use jangada_client::api::attributes::PARTS;
-use jangada_client::api::{File, Page, Stat};
+use jangada_client::api::blocks::{self, Blocks};
+use jangada_client::api::{File, FilePart, Page, Stat};
 use jangada_files::{
     Answer, Attributes, FileName, LockInfo, MAX_PAGE, Query, Refusal, Selection, Span, VersionInfo,
 };
@@ -21,11 +22,11 @@ use serde::Serialize;
 
 use super::attributes;
 use super::connection::RequestTracker;
-use super::content::{ContentSource, DOWNLOAD_MEMORY, HeadBody, PagedBody};
+use super::content::{ContentSource, DOWNLOAD_MEMORY, HeadBody, PagedBody, in_blocks};
 use super::dates::LastModified;
 use super::files::{file_reference, insert_version_headers, json, to_json, unexpected};
 use super::locks::query_with_locks;
-use super::parameters::{self, Get, List};
+use super::parameters::{self, Describe, Get, List};
 use super::preconditions::{Preconditions, if_range_matches};
 use super::prefer::{wants_hash, with_wait};
 use super::problem::{Code, Problem};
@@ -35,13 +36,19 @@ use super::worker::Worker;
 /// A version of a file, and some of its bytes.
 struct Found {
     stat: Stat,
-    /// How many parts it was uploaded in, if any.
-    parts: u32,
     /// Where `loaded` begins.
     offset: u64,
     loaded: Bytes,
     /// The log index that this reflects.
     index: u64,
+}
+
+/// The answer to `stat` with `layout=true`.
+#[derive(Serialize)]
+struct Described {
+    #[serde(flatten)]
+    stat: Stat,
+    layout: Vec<FilePart>,
 }
 
 /// The number of entries in a page, if the request has no `limit`.
@@ -79,9 +86,9 @@ impl Worker {
         let (client, file) = (self.reader(consistency), file_reference(name, by));
         // The rest of the content is read when the client no longer waits for the response.
         let first = with_wait(client.clone(), request);
-        let Found { stat, parts, offset, loaded, index } = match at {
-            Some(index) => find_earlier(&first, file, index).await?,
-            None => find(&first, file, offset, limit).await?,
+        let Found { stat, offset, loaded, index } = match at {
+            Some(index) => find_earlier(&first, file.clone(), index).await?,
+            None => find(&first, file.clone(), offset, limit).await?,
         };
         let File { uuid, revision, size, hash, .. } = stat.file;
         let (version, date) = ((uuid, revision), LastModified::of(stat.attributes.modified));
@@ -90,31 +97,52 @@ impl Worker {
         if conditions.evaluate(version, date)? {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
-        let range = match wanted.filter(|_| if_range_matches(request.headers(), version, date)) {
+        let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
+        // The last bytes of an empty file are all of it (RFC 9110, section 14.1.2), which no
+        // `Content-Range` can say.
+        let wanted = wanted.filter(|it| size > 0 || !matches!(it, ByteRangeSpec::Last(1..)));
+        let range = match &wanted {
             None => 0..size,
             Some(wanted) => {
-                response.status(StatusCode::PARTIAL_CONTENT);
                 let range = wanted.to_satisfiable_range(size);
                 let (first, last) = range.ok_or_else(|| Problem::range_not_satisfiable(size))?;
-                response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
                 first..last + 1
             }
         };
+        let is_hashed = wanted.is_none() && hash.is_some();
+        let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
+            .then(|| Blocks { range: range.clone(), size });
+        if wanted.is_some() && blocks.is_none() {
+            let (first, last) = (range.start, range.end - 1);
+            response.status(StatusCode::PARTIAL_CONTENT);
+            response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
+        }
         attributes::insert_headers(&mut response, request.headers(), &stat.attributes);
         response.insert_header((ACCEPT_RANGES, "bytes"));
         if let Some(hash) = &hash {
             response.insert_header((HASH, hash.as_str()));
         }
-        if parts > 0 {
-            response.insert_header((PARTS, parts));
+        if stat.parts > 0 || (hash.is_none() && at.is_none()) {
+            response.insert_header((PARTS, stat.parts));
         }
         let length = range.end - range.start;
         if !with_body {
             return Ok(response.body(HeadBody(BodySize::Sized(length))));
         }
         self.shared.metrics.sent.inc_by(length);
-        // The page was fetched for the requested range, which may not apply (`If-Range`).
-        let loaded = if offset == range.start { loaded } else { Bytes::new() };
+        let loaded = match at {
+            // The history may have the version without its content. Only the status can say so.
+            Some(index) if length > 0 => {
+                let (offset, limit) = (range.start, length.min(self.shared.first_page_bytes()));
+                match first.query(Query::ReadAt { file, index, offset, limit }).await?.answer {
+                    Answer::Content { bytes, .. } => bytes,
+                    _ => return Err(unexpected()),
+                }
+            }
+            // The page was fetched for the requested range, which may not apply (`If-Range`).
+            _ if offset == range.start => loaded,
+            _ => Bytes::new(),
+        };
         let loaded =
             loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
         let memory = length.min(DOWNLOAD_MEMORY as u64) as usize;
@@ -123,7 +151,7 @@ impl Worker {
             is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
         let source = ContentSource { local, client, uuid: version.0 };
-        if wants_hash(request) {
+        if wants_hash(request) && blocks.is_none() {
             let hash = match hash.filter(|_| length == size) {
                 Some(known) => known,
                 None => {
@@ -133,28 +161,41 @@ impl Worker {
             };
             response.insert_header((BODY_HASH, hash));
         }
-        let Some(memory) = memory else {
-            return self.shared.buffered_response(token, response, loaded);
+        let response = match memory {
+            None => self.shared.buffered_response(token, response, loaded)?,
+            Some(memory) => {
+                let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
+                let in_flight = tracker.map(RequestTracker::begin);
+                response.body(PagedBody::new(source, range, loaded, memory, in_flight))
+            }
         };
-        let in_flight =
-            request.conn_data::<Rc<RequestTracker>>().cloned().map(RequestTracker::begin);
-        Ok(response.body(PagedBody::new(source, range, loaded, memory, in_flight)))
+        Ok(match blocks {
+            Some(blocks) => in_blocks(response, &blocks),
+            None => response,
+        })
     }
 
     pub(super) async fn stat(
         &self,
         request: &HttpRequest,
+        token: Option<&Token>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let Get { at, consistency, by, redirect, .. } = parameters::from_request(request)?;
+        let Describe { at, consistency, by, layout: wants_layout, redirect, .. } =
+            parameters::from_request(request)?;
         self.check_redirect(request, redirect)?;
         let conditions = Preconditions::from_headers(request.headers())?;
         let (client, file) =
             (with_wait(self.reader(consistency), request), file_reference(name, by));
-        let Found { stat, index, .. } = match at {
-            Some(index) => find_earlier(&client, file, index).await?,
-            None => find(&client, file, 0, 0).await?,
+        let Found { mut stat, index, .. } = match at {
+            Some(index) => find_earlier(&client, file.clone(), index).await?,
+            None => find(&client, file.clone(), 0, 0).await?,
         };
+        let layout = match at {
+            None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
+            _ => Vec::new(),
+        };
+        stat.parts = stat.parts.max(layout.len() as u32);
         let version = (stat.file.uuid, stat.file.revision);
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
@@ -166,7 +207,12 @@ impl Worker {
         if let Some(hash) = &stat.file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
-        Ok(json(response, &stat))
+        if !wants_layout {
+            return Ok(json(response, &stat));
+        }
+        response.insert_header((CONTENT_TYPE, "application/json"));
+        let described = to_json(&Described { stat, layout });
+        self.shared.buffered_response(token, response, described.into())
     }
 
     pub(super) async fn list(
@@ -217,7 +263,6 @@ impl Worker {
 async fn find(client: &Client, file: String, offset: u64, limit: u64) -> Result<Found, Problem> {
     match client.query(Query::Get { file: file.clone(), span: Span::From(offset), limit }).await {
         Ok(ClientResponse { answer: Answer::Excerpt(excerpt), index }) => Ok(Found {
-            parts: excerpt.file.parts,
             stat: excerpt.file.into(),
             offset: excerpt.span.start,
             loaded: excerpt.bytes,
@@ -252,9 +297,23 @@ async fn find_earlier(client: &Client, file: String, index: u64) -> Result<Found
     Ok(Found::without_bytes(stat, done.index.0))
 }
 
+/// The parts of a file that was just found.
+async fn current_layout(client: &Client, found: &Stat) -> Result<Vec<FilePart>, Problem> {
+    match client.layout(found.file.uuid).await {
+        Ok(layout) if layout.len() == found.parts as usize => {
+            Ok(layout.into_iter().map(FilePart::from).collect())
+        }
+        // An append keeps the uuid, and forgets the parts.
+        Ok(_) | Err(ClientError::Refused(Refusal::Gone { .. })) => {
+            Err(Problem::new(Code::Unavailable, "the file has changed while it was read"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
 impl Found {
     fn without_bytes(stat: Stat, index: u64) -> Self {
-        Self { stat, parts: 0, offset: 0, loaded: Bytes::new(), index }
+        Self { stat, offset: 0, loaded: Bytes::new(), index }
     }
 }
 
@@ -272,6 +331,12 @@ pub(super) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
         return Err(Problem::new(Code::BadParameter, detail));
     }
     Ok(limit)
+}
+
+/// Whether the client names the type of blocks with hashes, without a weight.
+fn accepts_blocks(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(ACCEPT).filter_map(|it| it.to_str().ok());
+    lists.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(blocks::MEDIA_TYPE))
 }
 
 /// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110

@@ -56,7 +56,8 @@ impl Worker {
         auth: &AuthContext,
         upload: Multipart,
     ) -> Result<HttpResponse, Problem> {
-        let PartPlace { part: number, at, fenced } = parameters::from_request(request)?;
+        let PartPlace { part: number, at, s3_checksum, fenced } =
+            parameters::from_request(request)?;
         if !(1..=MAX_PARTS).contains(&(number as usize)) {
             let detail = format!("`part` is {number}, and must be from 1 to {MAX_PARTS}");
             return Err(Problem::new(Code::BadParameter, detail));
@@ -83,7 +84,8 @@ impl Worker {
             if let Some(request_id) = sender.request_id {
                 client = client.with_key(request_id.key_for_request(&request, hash.as_bytes()));
             }
-            let label = PartLabel::new(number, hash.to_string());
+            let mut label = PartLabel::new(number, hash.to_string());
+            label.checksum = s3_checksum;
             let put =
                 |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
             Ok(client.commit(staged, put).await?)

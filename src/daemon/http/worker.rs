@@ -111,7 +111,7 @@ impl Worker {
             Route::Delete(name) => self.delete(request, auth, &name).await,
             Route::Append(name) => self.append(request, payload, auth, &name).await,
             Route::Rename(name) => self.rename(request, payload, auth, &name).await,
-            Route::Stat(name) => self.stat(request, &name).await,
+            Route::Stat(name) => self.stat(request, token, &name).await,
             Route::Copy(name) => self.copy(request, auth, &name).await,
             Route::SetAttributes(name) => self.set_attributes(request, auth, &name).await,
             Route::DeleteEach => self.delete_each(request, payload, auth).await,

@@ -6,8 +6,8 @@ use actix_web::http::{Method, StatusCode};
 use jangada_client::api::attributes::AttributeFields;
 use jangada_client::api::{
     AccessKey, AccessKeys, Appended, ChangeEvent, ChangeMembers, ClusterLevel, Deleted, File,
-    Holder, KeyRequest, Names, NewLevel, NewLimits, Page, Parts, Renamed, Status, StoreLimits,
-    UploadPage,
+    FilePart, Holder, KeyRequest, Names, NewLevel, NewLimits, Page, Parts, Renamed, Status,
+    StoreLimits, UploadPage,
 };
 use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
@@ -15,8 +15,9 @@ use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::schema::{KnownFormat, SchemaFormat, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{
-    ComponentsBuilder, ContentBuilder, HeaderBuilder, HttpMethod, InfoBuilder, LicenseBuilder,
-    ObjectBuilder, OpenApi, OpenApiBuilder, Paths, Ref, RefOr, Required, ResponseBuilder, Schema,
+    ArrayBuilder, ComponentsBuilder, ContentBuilder, HeaderBuilder, HttpMethod, InfoBuilder,
+    LicenseBuilder, ObjectBuilder, OpenApi, OpenApiBuilder, Paths, Ref, RefOr, Required,
+    ResponseBuilder, Schema,
 };
 use utoipa::{PartialSchema, ToSchema};
 use uuid::Uuid;
@@ -127,6 +128,12 @@ fn file_with_attributes() -> RefOr<Schema> {
         let ttl = ObjectBuilder::new().schema_type(Type::Integer);
         let ttl = ttl.description(Some("Its time to live in milliseconds, if it has one."));
         file.properties.insert("ttl_ms".to_owned(), ttl.into());
+        let parts = ObjectBuilder::new().schema_type(Type::Integer);
+        let parts = parts.description(Some("The number of parts that it was joined from, if any."));
+        file.properties.insert("parts".to_owned(), parts.into());
+        let layout = ArrayBuilder::new().items(FilePart::schema());
+        let layout = layout.description(Some("Those parts, for `stat` with `layout=true`."));
+        file.properties.insert("layout".to_owned(), layout.into());
         if let RefOr::T(Schema::Object(attributes)) = AttributeFields::schema() {
             file.properties.extend(attributes.properties);
         }

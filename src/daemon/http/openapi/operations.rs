@@ -160,7 +160,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/files/{name}/stat",
         summary: "Returns the metadata of a file",
-        parameters: &[&NAME, &AT, &CONSISTENCY, &BY, &REDIRECT, &IF_MATCH, &IF_NONE_MATCH],
+        parameters: &[&NAME, &AT, &CONSISTENCY, &BY, &LAYOUT, &REDIRECT, &IF_MATCH, &IF_NONE_MATCH],
         answers: &[
             ("200", "The file exists", Some(Media::Json("FileMetadata"))),
             ("304", "Not modified: the client has this version", None),
@@ -235,7 +235,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
         method: HttpMethod::Put,
         path: UPLOAD,
         summary: "Stores the body as a part, in place of one that has its number",
-        parameters: &[&ID, &NAME, &PART, &OFFSET, &KEY],
+        parameters: &[&ID, &NAME, &PART, &OFFSET, &PART_CHECKSUM, &KEY],
         body: Some(Media::Bytes),
         answers: &[("200", "The part was stored", Some(Media::Json("Part")))],
         codes: &[Code::NoSuchUpload],

@@ -74,6 +74,13 @@ pub(super) const OFFSET: Parameter = query(
     "Where the part will begin; by default, as if all before it had its size.",
     Kind::Number,
 );
+pub(super) const PART_CHECKSUM: Parameter = query(
+    "s3_checksum",
+    "The checksum that the S3 port is to report for the part, as `layout` has it.",
+    Kind::Text,
+);
+pub(super) const LAYOUT: Parameter =
+    query("layout", "Whether to list the parts that the file was joined from.", Kind::Flag);
 pub(super) const BEGINNING: Parameter =
     query("prefix", "Only names that begin with this.", Kind::Text);
 pub(super) const DELIMITER: Parameter = query(
@@ -214,7 +221,11 @@ pub(super) const RESPONSE_HEADERS: &[Parameter] = &[
     header("Last-Modified", "The time of the file, if it has one.", Kind::Text),
     header("X-Jangada-Modified", "The same in full (RFC 3339).", Kind::Text),
     header("X-Jangada-Mode", "The Unix permissions of the file, in octal.", Kind::Text),
-    header("X-Jangada-Parts", "The number of parts that the file was uploaded in.", Kind::Number),
+    header(
+        "X-Jangada-Parts",
+        "The number of parts that the file was uploaded in; 0 if it has neither parts nor a hash.",
+        Kind::Number,
+    ),
     header("Content-Range", "Which bytes of the file these are, and its size.", Kind::Text),
     header(
         "Location",

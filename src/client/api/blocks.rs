@@ -1,0 +1,51 @@
+//! A content as blocks with hashes, which a client verifies as they arrive.
+//!
+//! A server knows the hash of a whole file, but not that of a range, of an earlier version, or of
+//! some files from parts. To send it in a header, it would have to read all of the bytes first.
+//! Instead, each block of the body is followed by the BLAKE3 hash of all of its blocks so far.
+
+use std::fmt;
+use std::ops::Range;
+
+/// The media type of such a body. A client asks for it with `Accept`.
+pub const MEDIA_TYPE: &str = "application/vnd.jangada.blocks";
+/// The size of every block but the last, which is not empty.
+pub const BLOCK_BYTES: u64 = 64 << 10;
+/// The size of the hash behind each block.
+pub const HASH_BYTES: usize = blake3::OUT_LEN;
+
+/// Which bytes of a file a body has. It is written as its `Content-Type`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Blocks {
+    /// Their offsets in the file.
+    pub range: Range<u64>,
+    /// The size of the file.
+    pub size: u64,
+}
+
+impl Blocks {
+    /// Parses a `Content-Type`. Returns `None` if it is another one, or is malformed.
+    pub fn parse(content_type: &str) -> Option<Self> {
+        let parameters = content_type.strip_prefix(MEDIA_TYPE)?;
+        let number = |name: &str| -> Option<u64> {
+            let mut all = parameters.split(';').filter_map(|it| it.trim().split_once('='));
+            all.find(|(found, _)| *found == name)?.1.parse().ok()
+        };
+        let (offset, length, size) = (number("offset")?, number("length")?, number("size")?);
+        let end = offset.checked_add(length).filter(|end| *end <= size)?;
+        Some(Self { range: offset..end, size })
+    }
+
+    /// The length of the body, with its hashes.
+    pub fn body_length(&self) -> u64 {
+        let length = self.range.end - self.range.start;
+        length.saturating_add(length.div_ceil(BLOCK_BYTES) * HASH_BYTES as u64)
+    }
+}
+
+impl fmt::Display for Blocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { range: Range { start, end }, size } = self;
+        write!(f, "{MEDIA_TYPE}; offset={start}; length={}; size={size}", end - start)
+    }
+}
