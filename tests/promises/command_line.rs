@@ -1,5 +1,6 @@
 //! Every command, argument and flag, as the help describes it: with its short form, its variable,
-//! its default and its possible values. No command or flag is hidden.
+//! its default and its possible values; and the exit codes of each command. No command or flag is
+//! hidden.
 
 use crate::facts::Facts;
 use crate::process::{Cluster, jangada, output_of, run};
@@ -36,6 +37,7 @@ fn describe(command: &[&str], facts: &mut Facts) {
     assert_eq!(code, 0, "{error}");
     let name = [&["jangada"], command].concat().join(" ");
     facts.add(&name, [format!("requires={}", required(&help))]);
+    facts.add(&name, exit_codes(&help).map(|code| format!("exit={code}")));
     let mut arguments = 0;
     for (heading, entry) in entries(&help) {
         let (syntax, text) = entry.split_once("  ").unwrap_or((&entry, ""));
@@ -74,6 +76,13 @@ fn required(help: &str) -> String {
     }
     required.sort_unstable();
     required.join(",")
+}
+
+/// The numbers in the paragraph `Exit codes: 0 done; 1 failed`.
+fn exit_codes(help: &str) -> impl Iterator<Item = u8> {
+    let rest = help.split_once("Exit codes:").map_or("", |(_, rest)| rest);
+    let entries = rest.split("\n\n").take(1).flat_map(|paragraph| paragraph.split(';'));
+    entries.filter_map(|entry| entry.split_whitespace().next()?.parse().ok())
 }
 
 /// The indented entries of a help text, each in one line and with the heading above it.

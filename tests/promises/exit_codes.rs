@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use crate::process::{Cluster, jangada, run, until};
+use crate::process::{Cluster, jangada, run, shell, until};
 
 #[test]
 fn exit_codes_of_the_tools_stay() {
@@ -23,9 +23,46 @@ fn exit_codes_of_the_tools_stay() {
         ("log dump missing", 2),
         ("man calm.jangada/pages", 1),
         ("config show", 2),
+        ("lesson list", 0),
+        ("lesson no-such-lesson", 2),
+        ("grade new-leader missing", 1),
+        ("grade no-such-lesson calm.jangada", 2),
+        ("adopt missing --machine bank", 3),
+        ("cluster create a,b,c --dir calm.jangada", 1),
     ] {
         let arguments: Vec<_> = command.split(' ').collect();
         let output = jangada(&arguments).current_dir(&folder).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{command}: {output:?}");
+    }
+}
+
+#[test]
+fn exit_codes_of_copies_locks_and_keys_stay() {
+    let cluster = Cluster::alone(&[]);
+    std::fs::write(cluster.path("text"), "text").unwrap();
+    for (command, code) in [
+        ("put text a", 0),
+        ("cp a b", 0),
+        ("cp missing b", 3),
+        ("cp a b --no-replace", 5),
+        ("sync missing stored", 2),
+        ("uploads --abort", 0),
+        ("limits --files 2", 0),
+        ("put text c", 4),
+        ("limits --files 9", 0),
+        ("lock job -- true", 0),
+        ("lock job -- false", 1),
+        ("lock job --ttl 0s -- true", 2),
+        ("lock job -- jangada lock job --wait 0s -- true", 124),
+        ("lock a --wait 0s -- true", 125),
+        ("lock job -- ./text", 126),
+        ("lock job -- ./missing", 127),
+        ("key revoke missing", 3),
+        ("upgrade", 0),
+        ("upgrade --raise --to 1", 5),
+    ] {
+        let mut shell = shell(&format!("jangada {command}"), &cluster.path(""));
+        let output = shell.env("JANGADA_ENDPOINTS", cluster.http(1)).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{command}: {output:?}");
     }
 }

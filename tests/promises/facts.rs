@@ -24,7 +24,7 @@ impl Facts {
 
     /// The lines of the file that do not hold, each with the facts that were found instead.
     pub(crate) fn broken(&self, file: &str) -> Vec<String> {
-        let promises = fs::read_to_string(path(file)).unwrap();
+        let promises = fs::read_to_string(golden("promises").join(file)).unwrap();
         let broken = promises.lines().filter_map(|line| {
             let (subject, facts) = line.split_once(':').unwrap();
             let found = self.0.get(subject);
@@ -42,11 +42,13 @@ impl Facts {
             let line = |(subject, facts): (&String, &BTreeSet<String>)| {
                 facts.iter().fold(format!("{subject}:"), |line, fact| line + " " + fact) + "\n"
             };
-            fs::write(path(file), self.0.iter().map(line).collect::<String>()).unwrap();
+            fs::write(golden("promises").join(file), self.0.iter().map(line).collect::<String>())
+                .unwrap();
         }
     }
 }
 
-fn path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/promises").join(file)
+/// A path below `tests/golden`.
+pub(crate) fn golden(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(path)
 }

@@ -91,35 +91,83 @@ fn idempotency_keys_stay() {
     }
     send(changes("a").remove(0), "numbered", &[format!("Idempotency-Key: {CLIENT}:17")]);
 
+    assert_keys(&mut cluster, &sent, "idempotency-keys.txt");
+}
+
+/// The requests of the feature levels 2 and 3: a label, the request line, a header, and the body.
+/// `UPLOAD` and `TOKEN` stand for an upload and a lock that do not exist.
+#[rustfmt::skip]
+const LATER_REQUESTS: &[(&str, &str, &str, &str)] = &[
+    ("put with attributes", "PUT /v1/files/a?modified=2026-05-01T12:00:00Z&mode=644&type=a/b&meta.a=b", "", "text"),
+    ("put with a type", "PUT /v1/files/a", "Content-Type: text/plain", "text"),
+    ("put if unmodified", "PUT /v1/files/a", "If-Unmodified-Since: Fri, 01 May 2026 12:00:00 GMT", "text"),
+    ("put under a lock", "PUT /v1/files/a?fenced=true", "If-Lock: TOKEN", "text"),
+    ("delete under a lock", "DELETE /v1/files/a?fenced=true", "If-Lock: TOKEN", ""),
+    ("set attributes", "PUT /v1/attributes/a?mode=600&s3_etag=a&s3_checksum=b&s3_header.expires=0", "", ""),
+    ("copy", "POST /v1/copy/b?from=a", "", ""),
+    ("copy with attributes", "POST /v1/copy/c?from=a&attributes=given&mode=600&replace=false", "", ""),
+    ("delete several", "POST /v1/delete", "", r#"{"names":["b","c"]}"#),
+    ("begin an upload", "POST /v1/uploads/d?size=1&mode=644", "", ""),
+    ("abort an upload", "DELETE /v1/upload/UPLOAD/d", "", ""),
+    ("set limits", "POST /v1/cluster/limits", "", r#"{"files":99}"#),
+    ("release", "POST /v1/lock/release", "If-Lock: TOKEN", ""),
+];
+
+#[test]
+fn idempotency_keys_of_locks_attributes_and_uploads_stay() {
+    let mut cluster = Cluster::alone(&[]);
+    for &(label, line, header, body) in LATER_REQUESTS {
+        let line = line.replace("UPLOAD", "00000000000000000000000000000001");
+        let (method, target) = line.split_once(' ').unwrap();
+        let header = header.replace("TOKEN", &format!("7@{CLIENT}"));
+        let key = format!("Idempotency-Key: {}", label.replace(' ', "-"));
+        let headers: Vec<_> = [&*key, &*header].into_iter().filter(|it| !it.is_empty()).collect();
+        let status = ask(&cluster, 1, method, target, &headers, body.as_bytes()).status;
+        assert!(matches!(status, 200..300 | 404 | 409 | 412), "{label}: {status}");
+    }
+    let labels: Vec<_> = LATER_REQUESTS.iter().map(|request| request.0.to_owned()).collect();
+    assert_keys(&mut cluster, &labels, "idempotency-keys-level-3.txt");
+}
+
+/// Stops the server, whose log must have the promised key for each request that was `sent`.
+fn assert_keys(cluster: &mut Cluster, sent: &[String], file: &str) {
     cluster.kill(1);
-    let keys = logged_keys(&cluster);
+    let keys = logged_keys(cluster);
     assert_eq!(keys.len(), sent.len());
     let mut facts = Facts::default();
     for (label, IdempotencyKey { client, serial, fingerprint }) in sent.iter().zip(keys) {
         facts.add(label, [format!("{client:016x}/{serial}/{fingerprint:016x}")]);
     }
-    facts.assert_kept("idempotency-keys.txt");
+    facts.assert_kept(file);
 }
 
 fn logged_keys(cluster: &Cluster) -> Vec<IdempotencyKey> {
-    /// The first byte of a command that has a key. The key follows.
-    const KEYED: u8 = 3;
-    /// The first byte of the envelope with the leader's time, which takes eight more.
-    const TIMED: u8 = 127;
     let any = ExpectedIdentity { cluster: None, server: None };
     let directory = DataDir::open(&cluster.data(1), any).unwrap();
     let storage = directory.storage();
     let last = Index(storage.load().persistent.log.len() as u64);
     let mut keys = Vec::new();
     for entry in storage.read(Index(0), last, u64::MAX).iter() {
-        if let Payload::Command(command) = &entry.payload
-            && let [KEYED, rest @ ..] | [TIMED, _, _, _, _, _, _, _, _, KEYED, rest @ ..] =
-                &command[..]
-        {
-            keys.push(postcard::from_bytes(rest).unwrap());
+        if let Payload::Command(command) = &entry.payload {
+            keys.extend(key_of(command));
         }
     }
     // A server that is slow repeats a request.
     keys.dedup();
     keys
+}
+
+fn key_of(command: &[u8]) -> Option<IdempotencyKey> {
+    /// The first byte of a command that has a key. The key follows.
+    const KEYED: u8 = 3;
+    /// The first byte of a command of a later level. The cluster's uuid and an optional key follow.
+    const STAMPED: u8 = 4;
+    /// The first byte of the envelope with the leader's time, which takes eight more.
+    const TIMED: u8 = 127;
+    match command {
+        [KEYED, rest @ ..] => Some(postcard::from_bytes(rest).unwrap()),
+        [STAMPED, rest @ ..] => postcard::from_bytes(&rest[16..]).unwrap(),
+        [TIMED, rest @ ..] => key_of(&rest[8..]),
+        _ => None,
+    }
 }

@@ -74,6 +74,24 @@ fn jangada_selects_all_modules() {
     assert!(logged(&cluster).iter().all(|it| it.contains(" jangada::")));
 }
 
+#[test]
+fn each_crate_logs_under_its_module_of_jangada() {
+    for (module, target) in [
+        ("jangada_s3::service", "jangada::s3::service"),
+        ("jangada_node::node", "jangada::node::node"),
+        ("jangada_machine::disk", "jangada::machine::disk"),
+        ("jangada_client::call", "jangada::client::call"),
+        ("jangada_storage::directory", "jangada::storage::directory"),
+        ("jangada_web::server", "jangada::web::server"),
+        ("jangada_console::fleet::local", "jangada::fleet::local"),
+        ("jangada_invariants::blackbox::recorder", "jangada::blackbox::recorder"),
+        ("jangada_lab::run", "jangada::script::run"),
+        ("jangada_lab::sim", "jangada::sim"),
+    ] {
+        assert_eq!(log::target_of(module), target);
+    }
+}
+
 /// For a download that nobody reads for a while.
 const PATIENT: &str = "--http-silence=10m";
 

@@ -9,12 +9,16 @@
 )]
 
 mod api;
+mod chart;
 mod command_line;
+mod crates;
 mod exit_codes;
 mod facts;
 mod fingerprints;
+mod language;
 mod log_filters;
 mod metrics;
+mod openapi;
 #[path = "../daemon/process.rs"]
 #[allow(dead_code, reason = "the tests of the servers use the rest of it")]
 mod process;
@@ -22,4 +26,12 @@ mod process;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod raw_client;
 mod routes;
+mod s3;
+mod schemas;
+mod seals;
 mod settings;
+#[path = "../daemon/s3/signer.rs"]
+#[allow(dead_code, reason = "the tests of the S3 port use the rest of it")]
+mod signer;
+mod stored_files;
+mod stored_nodes;

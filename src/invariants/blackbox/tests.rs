@@ -332,14 +332,9 @@ fn format_2_stays_readable() {
     assert_readable(GOLDEN, false);
 }
 
-/// `JANGADA_BLESS=1` rewrites the file, which no release may do.
 #[test]
 fn format_3_stays_readable() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/blackbox/v3.box");
-    if std::env::var_os("JANGADA_BLESS").is_some() {
-        fs::copy(first_file(&some_work(), ServerId(1)), path).unwrap();
-    }
-    assert_readable(&fs::read(path).unwrap(), true);
+    assert_readable(include_bytes!("../../../tests/golden/blackbox/v3.box"), true);
 }
 
 fn assert_readable(golden: &[u8], links_watched: bool) {

@@ -1,0 +1,76 @@
+//! The operations of the S3 port, with their parameters. `tests/s3` has real clients.
+
+use crate::process::{Cluster, ClusterOptions, PATIENCE};
+use crate::signer::{Key, Request, connect};
+
+/// The operation as the metrics name it, method and target, headers, body, and the answer's status.
+type Call = (&'static str, &'static str, Headers, &'static str, u16);
+type Headers = &'static [(&'static str, &'static str)];
+
+const PRIVATE: Headers = &[("x-amz-acl", "private")];
+const FROM_A: Headers = &[("x-amz-copy-source", "/box/a")];
+/// The parts of an upload whose first part is `text`, with its MD5.
+const PARTS: &str = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>\
+    <ETag>\"1cb251ec0d568de6a929b520c4aed8d1\"</ETag></Part></CompleteMultipartUpload>";
+const KEYS: &str = "<Delete><Object><Key>a</Key></Object><Object><Key>c</Key></Object></Delete>";
+
+/// Calls in the order in which they are sent. `ID` stands for the latest upload.
+#[rustfmt::skip]
+const CALLS: &[Call] = &[
+    ("CreateBucket", "PUT /box", PRIVATE, "", 200),
+    ("HeadBucket", "HEAD /box", &[], "", 200),
+    ("ListBuckets", "GET /?prefix=b&max-buckets=1&bucket-region=us-east-1", &[], "", 200),
+    ("GetBucketLocation", "GET /box?location=", &[], "", 200),
+    ("GetBucketVersioning", "GET /box?versioning=", &[], "", 200),
+    ("PutBucketAcl", "PUT /box?acl=", PRIVATE, "", 200),
+    ("PutObject", "PUT /box/a", &[("if-none-match", "*"), ("x-amz-meta-a", "b")], "text", 200),
+    ("PutObject", "PUT /box/a", &[("if-none-match", "*")], "other", 412),
+    ("PutObject", "PUT /box/a", &[("x-amz-write-offset-bytes", "4")], "more", 200),
+    ("PutObjectAcl", "PUT /box/a?acl=&versionId=null", PRIVATE, "", 200),
+    ("GetObject", "GET /box/a?versionId=null&response-content-language=pt", &[], "", 200),
+    ("GetObject", "GET /box/a", &[("range", "bytes=1-2")], "", 206),
+    ("GetObject", "GET /box/missing", &[], "", 404),
+    ("HeadObject", "HEAD /box/a", &[("if-none-match", "*")], "", 304),
+    ("GetObjectAttributes", "GET /box/a?attributes=", &[("x-amz-object-attributes", "ETag")], "", 200),
+    ("GetObjectTagging", "GET /box/a?tagging=", &[], "", 200),
+    ("CopyObject", "PUT /box/b", FROM_A, "", 200),
+    ("RenameObject", "PUT /box/c?renameObject=", &[("x-amz-rename-source", "/box/b")], "", 200),
+    ("ListObjects", "GET /box?prefix=a&delimiter=-&encoding-type=url&max-keys=1&marker=0", &[], "", 200),
+    ("ListObjectsV2", "GET /box?list-type=2&start-after=0&fetch-owner=true&max-keys=1", &[], "", 200),
+    ("ListObjectVersions", "GET /box?versions=&key-marker=0&max-keys=1", &[], "", 200),
+    ("CreateMultipartUpload", "POST /box/d?uploads=", &[], "", 200),
+    ("UploadPartCopy", "PUT /box/d?uploadId=ID&partNumber=1", FROM_A, "", 200),
+    ("ListParts", "GET /box/d?uploadId=ID&max-parts=1&part-number-marker=0", &[], "", 200),
+    ("ListMultipartUploads", "GET /box?uploads=&max-uploads=1&key-marker=0", &[], "", 200),
+    ("AbortMultipartUpload", "DELETE /box/d?uploadId=ID", &[], "", 204),
+    ("CreateMultipartUpload", "POST /box/d?uploads=", &[("x-amz-meta-a", "b")], "", 200),
+    ("UploadPart", "PUT /box/d?uploadId=ID&partNumber=1", &[], "text", 200),
+    ("CompleteMultipartUpload", "POST /box/d?uploadId=ID", &[], PARTS, 200),
+    ("GetObject", "GET /box/d?partNumber=1", &[], "", 206),
+    ("DeleteBucket", "DELETE /box", &[], "", 409),
+    ("DeleteObject", "DELETE /box/d?versionId=null", &[], "", 204),
+    ("DeleteObjects", "POST /box?delete=", &[], KEYS, 200),
+    ("DeleteBucket", "DELETE /box", &[], "", 204),
+];
+
+#[test]
+fn operations_of_s3_stay() {
+    let cluster =
+        Cluster::with_options(ClusterOptions { servers: 1, s3: true, ..Default::default() });
+    let key = Key::create(&cluster, cluster.leader(), "all --admin *");
+    let mut upload = String::new();
+    for &(operation, line, headers, body, status) in CALLS {
+        let (method, target) = line.split_once(' ').unwrap();
+        let target = &target.replace("=ID", &format!("={upload}"));
+        let request = Request { method, target, headers, body: body.as_bytes() };
+        let answer = key.send(connect(&cluster.s3(1), PATIENCE).unwrap(), request).unwrap();
+        assert_eq!(answer.status, status, "{operation}, {line}: {answer:?}");
+        if operation == "CreateMultipartUpload" {
+            answer.element("UploadId").unwrap().clone_into(&mut upload);
+        }
+    }
+    let (_, metrics) = cluster.get(1, "/metrics").unwrap();
+    for (operation, ..) in CALLS {
+        assert!(metrics.contains(&format!("operation=\"{operation}\"")), "{operation}");
+    }
+}
