@@ -34,6 +34,7 @@ mod platforms;
 mod process;
 #[path = "../support/released.rs"]
 mod released;
+mod released_backups;
 mod runtimes;
 mod s3;
 mod script;

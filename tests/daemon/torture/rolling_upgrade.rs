@@ -1,7 +1,10 @@
-//! A cluster of the released program is upgraded under load, as docs/operations.md says, but with
-//! kill -9 for every stop, and with a step back.
+//! A cluster of a released program is upgraded under load, as docs/operations.md says, but with
+//! kill -9 for every stop, and with a step back. Here it is the first release, and in `at_level_3.rs`
+//! the second.
 //!
 //! Servers compare the hashes of their states all the time, and one that differs exits.
+
+mod at_level_3;
 
 use std::io::Write;
 use std::path::Path;
@@ -29,7 +32,7 @@ fn a_cluster_is_upgraded_without_a_stop() {
     cluster.leader();
     let clients = Clients::start(&cluster, None, 1);
     let mut run = Run { cluster, clients };
-    run.use_old_clients("before");
+    run.use_old_clients(released(), "before");
 
     run.restart_from_snapshot(1, NEW, 2);
     run.cluster.transfer_leadership(2, 2);
@@ -40,7 +43,7 @@ fn a_cluster_is_upgraded_without_a_stop() {
     run.restart_from_snapshot(3, old, 1);
     assert!(!has_locks(&run.cluster));
     assert_clients_cannot_raise(&run.cluster);
-    run.use_old_clients("between");
+    run.use_old_clients(released(), "between");
     run.clients.next_round();
 
     // The leader goes back, with the log, snapshots and recordings that the new program wrote.
@@ -56,16 +59,8 @@ fn a_cluster_is_upgraded_without_a_stop() {
     run.restart(run.cluster.leader(), NEW);
     assert!(has_locks(&run.cluster) && has_times(&run.cluster));
     run.restart_from_snapshot(2, NEW, 3);
-    run.use_old_clients("after");
-    run.clients.next_round();
-
-    let Run { mut cluster, clients } = run;
-    let ledgers = clients.stop();
-    cluster.assert_all_run();
-    for id in 1..=3 {
-        assert!(!cluster.log(id).contains("cannot record"), "the black box of S{id}");
-    }
-    println!("{}\n{}", ledgers.tally, verdict::verify(&mut cluster, &ledgers));
+    run.use_old_clients(released(), "after");
+    run.finish();
 }
 
 struct Run {
@@ -74,6 +69,18 @@ struct Run {
 }
 
 impl Run {
+    /// Checks the last history, and that all servers have everything that was acknowledged.
+    fn finish(self) {
+        let Self { mut cluster, clients } = self;
+        clients.next_round();
+        let ledgers = clients.stop();
+        cluster.assert_all_run();
+        for id in 1..=3 {
+            assert!(!cluster.log(id).contains("cannot record"), "the black box of S{id}");
+        }
+        println!("{}\n{}", ledgers.tally, verdict::verify(&mut cluster, &ledgers));
+    }
+
     fn restart(&mut self, id: u64, program: Option<&Path>) {
         self.kill(id);
         self.start(id, program);
@@ -129,10 +136,10 @@ impl Run {
 
     /// Writes a file with the old HTTP client, and appends to it with the old console, which is a
     /// native client. Each reads what the other wrote.
-    fn use_old_clients(&self, name: &str) {
-        let old = released().display();
+    fn use_old_clients(&self, program: &Path, name: &str) {
+        let old = program.display();
         self.shell(&format!("printf {name} | '{old}' put - {name}; '{old}' member list"));
-        let mut console = Command::new(released());
+        let mut console = Command::new(program);
         console.args(["console", "--connect", &format!("http://{}", self.cluster.http(1))]);
         let mut console = console.stdin(Stdio::piped()).spawn().expect("it starts");
         let lines = format!("expect content {name} {name}\nappend {name} wards\n");
