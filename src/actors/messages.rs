@@ -99,6 +99,8 @@ pub(crate) enum SnapshotRequest {
         /// The last entry of the previous snapshot, if there is one.
         outdated: Option<Index>,
     },
+    /// Return the chunks that must be kept at this time even if no snapshot contains them.
+    ChunksInUse(Time),
     /// Begin to restore a snapshot that ends with this entry and consists of these chunks.
     Restore(Index, Arc<[ChunkId]>),
     /// The requested chunk to restore; `None` after the last.
@@ -119,9 +121,11 @@ pub(crate) enum SnapshotReply {
         /// Chunks that must be kept even if no snapshot contains them.
         in_use: BTreeSet<ChunkId>,
     },
+    /// The chunks that must be kept even if no snapshot contains them.
+    ChunksInUse(BTreeSet<ChunkId>),
     /// The next chunks, if any are ready.
     Chunks {
-        /// The bytes of one are missing if the previous snapshot has it. A list with bytes takes
+        /// The bytes of one are missing if it was stored before. A list with bytes takes
         /// the place of the chunks before it that are in it.
         chunks: Vec<(ChunkId, Option<Bytes>)>,
         /// Whether there are no more.

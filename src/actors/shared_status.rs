@@ -36,6 +36,8 @@ struct StatusCells {
 struct Removals {
     /// The size of the state.
     state_bytes: u64,
+    /// How many bytes the state has freed by its own count, if it keeps one.
+    freed: u64,
     /// How many bytes were removed after the entry at `last`.
     bytes: u64,
     last: Index,
@@ -56,7 +58,7 @@ const MAX_STATE_HASHES: usize = 1 << 16;
 const MAX_SENT_HASHES: usize = MAX_STATE_HASHES / 8;
 /// How many bytes must be removed from the state before it is worth freeing their disk space: as
 /// many as the files there have.
-const MIN_REMOVED_BYTES: u64 = 16 << 20;
+pub(crate) const MIN_REMOVED_BYTES: u64 = 16 << 20;
 
 impl SharedStatus {
     /// Whether the server has ended, and must not do anything any more.
@@ -142,15 +144,28 @@ impl SharedStatus {
         self.0.applied.set(index);
     }
 
-    /// Records the size of the state after the last entry that was applied.
-    pub(crate) fn record_state_size(&self, bytes: u64) {
+    /// Records the size of the state after the last entry that was applied, and how many bytes it has
+    /// `freed` so far, if it counts them. The size alone does not show a file that replaces another.
+    pub(crate) fn record_state_size(&self, bytes: u64, freed: Option<u64>) {
         let mut removals = self.0.removals.get();
-        removals.bytes += removals.state_bytes.saturating_sub(bytes);
-        removals.state_bytes = bytes;
+        let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
+        let shrunk = removals.state_bytes.saturating_sub(bytes);
+        removals.bytes = removals.bytes.saturating_add(counted.max(shrunk));
+        (removals.state_bytes, removals.freed) = (bytes, freed.unwrap_or(0));
         if removals.bytes >= MIN_REMOVED_BYTES {
             (removals.bytes, removals.last) = (0, self.applied());
         }
         self.0.removals.set(removals);
+    }
+
+    /// Records that the state was restored, and counts its freed bytes from zero again.
+    pub(crate) fn restart_freed_bytes(&self) {
+        self.0.removals.update(|removals| Removals { freed: 0, ..removals });
+    }
+
+    /// Records that much may have been removed up to this entry.
+    pub(crate) fn record_removal(&self, last: Index) {
+        self.0.removals.update(|removals| Removals { bytes: 0, last, ..removals });
     }
 
     /// Returns the last entry with which much was removed from the state. Snapshots that cover it
@@ -204,7 +219,7 @@ mod tests {
         let mut found = Vec::new();
         for (index, mebibytes) in (1..).zip([100, 90, 95, 90, 88, 120, 80, 70]) {
             shared.set_applied(Index(index));
-            shared.record_state_size(mebibytes << 20);
+            shared.record_state_size(mebibytes << 20, None);
             found.push(shared.last_removal().0);
         }
         assert_eq!(found, [0, 0, 0, 0, 5, 5, 7, 7]);

@@ -9,7 +9,6 @@
 //! keeps none, because deletions are to free space there.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,8 +30,6 @@ const MAX_MEMORY: u64 = 256 << 20;
 pub(super) struct ActiveReads {
     /// The most recently read file comes first.
     files: VecDeque<ActiveRead>,
-    /// When idle readers were last looked for.
-    last_sweep: Duration,
 }
 
 #[derive(Debug)]
@@ -41,8 +38,8 @@ struct ActiveRead {
     /// The file in its last state, once it is removed. Until then, only the catalogue has it: a
     /// shared file is copied when it is written to.
     removed: Option<Rc<File>>,
-    /// Whether nothing was read since the last sweep.
-    idle: bool,
+    /// When it was first looked at after its last read. Reads themselves do not know the time.
+    idle_since: Option<Duration>,
 }
 
 impl ActiveReads {
@@ -52,7 +49,7 @@ impl ActiveReads {
         if let Some(known) = self.files.iter().position(|it| it.uuid == uuid) {
             self.files.remove(known);
         }
-        self.files.push_front(ActiveRead { uuid, removed, idle: false });
+        self.files.push_front(ActiveRead { uuid, removed, idle_since: None });
         self.files.truncate(MAX_FILES);
     }
 
@@ -70,13 +67,9 @@ impl ActiveReads {
 
     /// Drops files that are no longer read, and returns the chunks of the removed ones that remain.
     pub(super) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
-        let sweeps = now.saturating_sub(self.last_sweep) >= IDLE_TIMEOUT;
-        if sweeps {
-            self.last_sweep = now;
-        }
         let (mut chunks, mut disk, mut memory) = (BTreeSet::new(), MAX_BYTES, MAX_MEMORY);
-        self.files.retain_mut(|ActiveRead { removed, idle, .. }| {
-            if sweeps && mem::replace(idle, true) {
+        self.files.retain_mut(|ActiveRead { removed, idle_since, .. }| {
+            if now.saturating_sub(*idle_since.get_or_insert(now)) >= IDLE_TIMEOUT {
                 return false;
             }
             let Some(file) = removed else { return true };

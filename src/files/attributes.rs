@@ -14,6 +14,7 @@ use super::locks::LockInfo;
 use super::multipart::JoinedPart;
 use super::name::printable;
 use super::refusal::Refusal;
+use super::snapshot::Shared;
 use super::timestamp::Timestamp;
 
 /// The permission bits of a file, with those for the user's and the group's ID and the sticky one.
@@ -140,8 +141,8 @@ pub(super) struct PackedAttributes {
     others: Option<Rc<Encoded>>,
 }
 
-#[derive(Debug)]
-struct Encoded {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Encoded {
     /// [`Attributes`] without a time.
     attributes: Box<[u8]>,
     /// A list of [`JoinedPart`]. It may be long, and is shared by all versions and copies.
@@ -206,6 +207,20 @@ impl PackedAttributes {
         let layout = (!layout.is_empty()).then(|| layout.into());
         let others = (!attributes.is_empty()).then(|| Encoded::new(attributes.into(), layout));
         Self { modified, others }
+    }
+
+    /// Shares restored attributes with those of earlier files, unless they are so short that to
+    /// remember them would cost more than it saves.
+    pub(super) fn share(&mut self, shared: &mut Shared) {
+        const MIN_SHARED_BYTES: usize = 128;
+        let is_long = self.bytes() >= MIN_SHARED_BYTES;
+        let Some(others) = self.others.as_mut().filter(|_| is_long) else { return };
+        if let Some(layout) = Rc::get_mut(others).and_then(|others| others.layout.as_mut()) {
+            let checksum = checksum::of(layout);
+            shared.layouts.share(layout, checksum, PartialEq::eq);
+        }
+        let checksum = others.checksum;
+        shared.attributes.share(others, checksum, PartialEq::eq);
     }
 
     /// Returns the attributes other than the time, and the layout; both may be empty.

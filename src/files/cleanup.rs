@@ -1,4 +1,5 @@
-//! Which entries are worth the last space of a full disk.
+//! Which entries free space: how much they have freed, and which are worth the last space of a full
+//! disk.
 
 use bytes::Bytes;
 
@@ -9,6 +10,14 @@ use super::operation::Operation;
 use super::store::FileStore;
 
 impl FileStore {
+    /// Returns about how many bytes of files, uploads and parts were dropped since the store was
+    /// created or restored, modulo 2^64. A copy counts in full, although it may free less.
+    #[doc(hidden)]
+    pub fn freed_bytes(&self) -> u64 {
+        let Files { uploads, multiparts, .. } = &self.files;
+        self.history.freed().wrapping_add(uploads.freed()).wrapping_add(multiparts.freed())
+    }
+
     /// Returns whether a payload that [makes room](super::makes_room) would remove anything if it
     /// were applied now, or has to be answered for its client to go on: it was applied before, or
     /// its session has expired.
@@ -60,8 +69,42 @@ impl Files {
 
 #[cfg(test)]
 mod tests {
+    use crate::testing::objects::{complete, copy, label};
     use crate::testing::{Harness, delete, uuid};
     use crate::{Attributes, Command, Condition, Deletion, Test, close_session};
+
+    /// Some of these leave the size of the store as it is.
+    #[test]
+    fn whatever_drops_contents_counts_as_freed() {
+        const SIZE: u64 = 10_000;
+        let (mut harness, data) = (Harness::with_attributes(), [7; SIZE as usize]);
+        for name in ["a", "b", "c"] {
+            harness.put(name, &data, Attributes::default()).unwrap();
+        }
+        let [aborted, completed] = ["aborted", "completed"].map(|name| harness.begin(name));
+        for (upload, number) in [(&aborted, 1), (&completed, 1), (&completed, 2)] {
+            harness.part(upload, number, 0, &data).unwrap();
+        }
+        harness.stage(9, 0, &data).unwrap();
+        harness.stage(10, 0, &data).unwrap();
+        harness.rename("c", "d").unwrap();
+        assert_eq!(harness.store.freed_bytes(), 0);
+        let (upload, file) = (aborted.clone(), "a".to_owned());
+        let commands = [
+            delete("d"),
+            copy("a", 99, "b", None),
+            Command::CopyPart { upload, label: label(1), file, range: None },
+            Command::AbortMultipart { upload: aborted },
+            complete(&completed, [2]),
+            Command::Discard { upload: uuid(9) },
+        ];
+        for (count, command) in (1..).zip(commands) {
+            harness.run_timed(command.clone(), b"").unwrap();
+            assert_eq!(harness.store.freed_bytes() / SIZE, count, "{command:?}");
+        }
+        harness.apply(close_session(harness.session)).unwrap();
+        assert_eq!(harness.store.freed_bytes() / SIZE, 7);
+    }
 
     #[test]
     fn a_command_would_remove_something_only_once() {

@@ -12,6 +12,7 @@ use super::checksum;
 use super::chunk_cache::{ChunkCache, DurableBlock, LostChunk};
 use super::file::ContentHash;
 use super::pieces::{Pieces, PlacedPiece, Run};
+use super::snapshot::Shared;
 use super::tree_hash::TreeHash;
 
 /// Data of at least this many bytes is kept as a slice of the log entry that contained it. Less is
@@ -69,7 +70,7 @@ struct StoredTail {
 }
 
 #[derive(Clone, Debug, Default)]
-struct FrozenPieces {
+pub(super) struct FrozenPieces {
     pieces: Pieces,
     /// Their total size, which is the offset of the tail.
     size: u64,
@@ -125,6 +126,10 @@ impl Piece {
             let bytes = self.bytes().expect("invariant: what is evicted was hashed before");
             blake3::hash(&bytes).into()
         })
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        (self.length, self.checksum, self.hash()) == (other.length, other.checksum, other.hash())
     }
 
     /// Evicts its bytes from memory; the chunk store has them.
@@ -251,6 +256,27 @@ impl Content {
     /// Adds a piece that the chunk store has, without reading it. The hash does not include it yet.
     pub(super) fn restore_stored_piece(&mut self, piece: Piece) {
         self.frozen_mut().push(Rc::new(piece));
+    }
+
+    /// Shares the run that the last restored piece has completed, if it has. A copy of a large file
+    /// would otherwise take the memory of all its pieces until it is complete.
+    pub(super) fn share_last_run(&mut self, shared: &mut Shared) {
+        let frozen = self.frozen_mut();
+        frozen.pieces.share_last_run(frozen.checksum, shared);
+    }
+
+    /// Shares the pieces of a content that is completely restored with the earlier contents.
+    pub(super) fn share_pieces(&mut self, shared: &mut Shared) {
+        let Some(frozen) = &mut self.frozen else { return };
+        if frozen.pieces.len() > 1 {
+            Rc::make_mut(frozen).pieces.share_rest(shared);
+        }
+        // The same pieces may come with and without a hash.
+        let checksum = checksum::mix(frozen.checksum, frozen.hash.offset().unwrap_or(u64::MAX));
+        shared.contents.share(frozen, checksum, |one, other| {
+            (one.hashed, &one.hash) == (other.hashed, &other.hash)
+                && one.pieces.is_copy_of(&other.pieces)
+        });
     }
 
     /// Sets the hash of all pieces that a snapshot contains. Returns false if all pieces were read

@@ -13,6 +13,7 @@ use super::limits::HistoryLimits;
 use super::locks::LockInfo;
 use super::name::FileName;
 use super::refusal::Refusal;
+use super::snapshot::stored_bytes;
 
 /// A change of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +95,8 @@ pub(super) struct History {
     /// search for one skips all others.
     removals: VecDeque<u64>,
     removed: RetainedBytes,
+    /// How much all the files took in a snapshot that were ever removed, forgotten ones included.
+    freed: u64,
 }
 
 /// The size of files, and of those of their tails that are in memory.
@@ -179,6 +182,10 @@ impl History {
         self.since
     }
 
+    pub(super) fn freed(&self) -> u64 {
+        self.freed
+    }
+
     /// Returns the changes, oldest first.
     pub(super) fn records(&self) -> &VecDeque<ChangeRecord> {
         &self.records
@@ -210,6 +217,8 @@ impl History {
             if record.is_removal() {
                 self.removals.push_back(self.forgotten + self.records.len() as u64);
                 self.removed.add(record.retained());
+                let freed = record.removed().map_or(0, |(_, file)| stored_bytes(file));
+                self.freed = self.freed.wrapping_add(freed);
             }
             self.records.push_back(record);
         }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::content::Piece;
 use super::file::ContentHash;
-use super::snapshot::Subtree;
+use super::snapshot::{Shared, Subtree};
 
 /// How many pieces a run has. A snapshot describes each run in a block of its own, because the
 /// largest files have more pieces than one block can describe.
@@ -45,7 +45,7 @@ enum RunPieces {
     Stored(Box<[StoredPiece]>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 struct StoredPiece {
     start: u64,
     checksum: u64,
@@ -55,6 +55,10 @@ struct StoredPiece {
 impl PlacedPiece {
     fn end(&self) -> u64 {
         self.start + self.piece.len() as u64
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.start == other.start && self.piece.is_same(&other.piece)
     }
 }
 
@@ -112,9 +116,42 @@ impl Pieces {
             self.runs.push(Rc::new(run));
         }
     }
+
+    /// Shares the run that the last piece has completed, if it has. `checksum` is that of all
+    /// pieces.
+    pub(super) fn share_last_run(&mut self, checksum: u64, shared: &mut Shared) {
+        if let Some(run) = self.runs.last_mut().filter(|_| self.last.is_empty()) {
+            shared.runs.share(run, checksum, Run::is_same);
+        }
+    }
+
+    /// Shares each of the pieces that are in no run.
+    pub(super) fn share_rest(&mut self, shared: &mut Shared) {
+        self.last.shrink_to_fit();
+        for PlacedPiece { piece, .. } in &mut self.last {
+            let checksum = piece.checksum();
+            shared.pieces.share(piece, checksum, Piece::is_same);
+        }
+    }
+
+    /// Returns whether both have the same pieces, and share their runs.
+    pub(super) fn is_copy_of(&self, other: &Self) -> bool {
+        self.len() == other.len()
+            && self.runs.iter().zip(&other.runs).all(|(one, other)| Rc::ptr_eq(one, other))
+            && self.last.iter().zip(&other.last).all(|(one, other)| one.is_same(other))
+    }
 }
 
 impl Run {
+    fn is_same(&self, other: &Self) -> bool {
+        match (&*self.pieces.borrow(), &*other.pieces.borrow()) {
+            (RunPieces::Stored(own), RunPieces::Stored(others)) => {
+                self.end == other.end && own == others
+            }
+            _ => (0..RUN_PIECES).all(|number| self.get(number).is_same(&other.get(number))),
+        }
+    }
+
     fn get(&self, number: usize) -> PlacedPiece {
         match &*self.pieces.borrow() {
             RunPieces::Shared(pieces) => pieces[number].clone(),

@@ -54,6 +54,8 @@ pub(super) struct Uploads {
     bytes: u64,
     /// How many of these bytes are after gaps.
     ahead: u64,
+    /// How many bytes were ever discarded.
+    freed: u64,
     checksum: u64,
     pub(super) undo_log: UndoLog<UploadKey, Rc<Upload>>,
     /// Whether everything that is done now will be rolled back. What was staged before is not
@@ -186,6 +188,10 @@ impl Uploads {
         self.bytes
     }
 
+    pub(super) fn freed(&self) -> u64 {
+        self.freed
+    }
+
     pub(super) fn checksum(&self) -> u64 {
         self.checksum
     }
@@ -311,12 +317,14 @@ impl Uploads {
     /// Drops an upload. Returns how many bytes that freed.
     pub(super) fn discard(&mut self, session: u64, upload: Uuid) -> Result<u64, Refusal> {
         let staged = self.remove((session, upload)).ok_or(Refusal::NoSuchUpload { upload })?;
+        self.freed = self.freed.wrapping_add(staged.size());
         Ok(staged.size())
     }
 
     /// Drops all uploads of a session that has ended.
     pub(super) fn discard_all(&mut self, session: u64) {
-        while let Some((&key, _)) = self.uploads.range(keys_of(session)).next() {
+        while let Some((&key, staged)) = self.uploads.range(keys_of(session)).next() {
+            self.freed = self.freed.wrapping_add(staged.size());
             self.remove(key);
         }
     }

@@ -192,6 +192,20 @@ pub trait Storage: ChunkReader {
         0
     }
 
+    /// Returns the next stored chunk or list after a `cursor` of any value, and advances that. Each
+    /// comes once in a round, however often it is referenced, and then the next round begins. `None`
+    /// if there is none to read this time, or the storage does not know lists.
+    #[doc(hidden)]
+    fn next_chunk(&self, _cursor: &mut u64) -> Option<ChunkId> {
+        None
+    }
+
+    /// Returns the size of the files that are kept for their chunks.
+    #[doc(hidden)]
+    fn chunk_bytes(&self) -> u64 {
+        0
+    }
+
     /// Reads a list from the disk, and returns whether it has to be
     /// [replaced](Self::replace_chunk).
     #[doc(hidden)]
@@ -387,6 +401,14 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn chunk_count(&self) -> usize {
         self.borrow().chunk_count()
+    }
+
+    fn next_chunk(&self, cursor: &mut u64) -> Option<ChunkId> {
+        self.borrow().next_chunk(cursor)
+    }
+
+    fn chunk_bytes(&self) -> u64 {
+        self.borrow().chunk_bytes()
     }
 
     fn is_list_damaged(&self, id: &ChunkId) -> bool {

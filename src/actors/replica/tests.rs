@@ -1,3 +1,4 @@
+mod costs;
 mod replacement;
 mod vanished;
 

@@ -109,6 +109,11 @@ impl DiskSpace {
     pub(super) fn cleared(&self) -> Index {
         self.cleared
     }
+
+    /// Has snapshots taken until none contains what was deleted up to this entry.
+    pub(super) fn clear_up_to(&mut self, index: Index) {
+        self.cleared = self.cleared.max(index);
+    }
 }
 
 impl Server {

@@ -12,6 +12,7 @@ mod launch;
 mod links;
 mod orders;
 mod peers;
+mod reclaim;
 mod renewals;
 mod repair;
 mod scrub;
@@ -43,6 +44,7 @@ use disk_space::DiskSpace;
 pub(crate) use launch::{Launch, RunningServer, launch};
 pub(crate) use links::Links;
 pub(crate) use peers::deliver_rpc;
+use reclaim::Reclaim;
 use renewals::Renewals;
 use repair::Repairs;
 use scrub::Scrub;
@@ -104,6 +106,7 @@ pub struct Server {
     repairs: Repairs,
     scrub: Option<Scrub>,
     disk_space: DiskSpace,
+    reclaim: Reclaim,
     /// Operators that wait for an answer.
     admin_calls: AdminCalls,
     auditor: Auditor,
@@ -241,6 +244,7 @@ impl Server {
                 self.step_once(now, Input::Persisted { term, last }, InputData::Nothing);
             }
             self.durable = durable;
+            self.poll_reclaim(now);
             self.poll_snapshots(now);
             self.poll_disk_space(now);
             let more = news && (self.saved || self.snapshots.is_busy() || self.disk_is_busy());

@@ -130,7 +130,11 @@ impl Server {
         let error = self.storage.chunk_error(chunk);
         // There may be a newer snapshot by now, without it.
         if !needed || !self.snapshots.needs(&chunk, &*self.storage) {
-            log::info!("{}: {error}. Nothing needs it now, but it cannot be repaired", self.id);
+            log::info!(
+                "{}: {error}. Nothing needs it now, but it cannot be repaired: `jangada log verify` \
+                 names what is damaged",
+                self.id
+            );
             self.restore_if_repaired();
         } else if self.can_repair(&chunk) {
             let id = self.id;

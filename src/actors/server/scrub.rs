@@ -1,58 +1,60 @@
 //! Reads all chunks once in a given time, to find damage while the others still have a copy.
+//!
+//! It follows what the disk stores, not what the snapshot names: a chunk that a thousand copies
+//! share is read once.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_raft::{ChunkId, Time};
-use jangada_storage::{ChunkWalk, Storage, is_list, listed};
+use jangada_storage::{MAX_CHUNK_BYTES, Storage, is_list};
 
 use super::Server;
 
-/// The shortest time between two chunks that are scrubbed. Each may take some milliseconds to read.
+/// The shortest time between two steps. Each may take some milliseconds.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// If the period asks for more than one chunk in that time, a step reads up to this many. It reads
+/// no further one after [`MAX_CHUNK_BYTES`].
+const MAX_STEP: u32 = 16;
 
-/// Reads the chunks of the latest snapshot in turn.
+/// Reads the stored chunks in turn.
 pub(super) struct Scrub {
     /// The time in which all chunks are read once.
     period: Duration,
-    /// The number of the next chunk or list that the snapshot names, and when to read it.
-    next: usize,
+    /// When to take the next step.
     due: Time,
-    /// What is left of the list before that, which may be of an earlier snapshot by now.
-    in_list: ChunkWalk,
-    /// Chooses where to begin in the first lists, until a chunk was read.
-    first: Option<u64>,
+    /// Where the round through the chunks is.
+    cursor: u64,
+    /// The distinct chunks of a recent snapshot, if the storage cannot enumerate its own.
+    named: Vec<ChunkId>,
 }
 
 impl Scrub {
     /// `first` chooses the first chunk. It should be random, or a server that restarts often would
     /// never read some chunks.
     pub(super) fn new(period: Duration, first: u64) -> Self {
-        let (due, in_list) = Default::default();
-        Self { period, next: first as usize, due, in_list, first: Some(first) }
+        Self { period, due: Time::default(), cursor: first, named: Vec::new() }
     }
 
-    /// Returns the next chunk or list of a snapshot, unless that is gone.
-    fn advance(&mut self, chunks: &[ChunkId], storage: &dyn Storage) -> Option<ChunkId> {
-        let id = match self.in_list.advance() {
-            // A later snapshot has dropped it. One that is lost was missed when the state was
-            // restored.
-            Some(id) if !storage.has_chunk(&id) => return None,
-            Some(id) => id,
-            None => {
-                let place = self.next.checked_rem(chunks.len())?;
-                self.next = place + 1;
-                chunks[place]
-            }
-        };
-        match is_list(&id).then(|| storage.chunk(&id)).flatten() {
-            Some(list) => {
-                self.first = self.first.map(|first| first.rotate_right(10));
-                let skip = self.first.and_then(|it| (it as usize).checked_rem(listed(&list).len()));
-                self.in_list.enter(&list, skip.unwrap_or(0));
-            }
-            None => self.first = None,
+    /// Returns the next chunk or list, unless that is gone. `snapshot` is what the latest one names.
+    fn advance(&mut self, snapshot: &[ChunkId], storage: &dyn Storage) -> Option<ChunkId> {
+        if storage.list_length().is_some() {
+            return storage.next_chunk(&mut self.cursor);
         }
-        Some(id)
+        if self.cursor >= self.named.len() as u64 {
+            let done = self.named.len() as u64;
+            self.named = BTreeSet::from_iter(snapshot.iter().copied()).into_iter().collect();
+            self.cursor = (self.cursor - done).checked_rem(self.named.len() as u64)?;
+        }
+        let id = self.named[self.cursor as usize];
+        self.cursor += 1;
+        storage.has_chunk(&id).then_some(id)
+    }
+
+    /// Returns the time that each chunk may take.
+    fn interval(&self, storage: &dyn Storage) -> Duration {
+        let count = storage.chunk_count().max(self.named.len()).max(1);
+        self.period / u32::try_from(count).unwrap_or(u32::MAX)
     }
 }
 
@@ -62,24 +64,41 @@ impl Server {
         self.snapshots.latest_chunks().and(self.scrub.as_ref()).map(|scrub| scrub.due)
     }
 
-    /// Reads the next chunk to find damage, if it is time.
+    /// Reads the next chunks to find damage, if it is time.
     pub(super) fn scrub(&mut self, now: Time) {
-        let Some(scrub) = self.scrub.as_mut().filter(|scrub| scrub.due <= now) else { return };
-        let Some(chunks) = self.snapshots.latest_chunks() else { return };
-        let count = chunks.len().max(self.storage.chunk_count());
-        let interval = scrub.period / u32::try_from(count).unwrap_or(u32::MAX);
-        scrub.due = now + interval.max(MIN_INTERVAL);
-        let Some(id) = scrub.advance(chunks, &*self.storage) else { return };
-        match is_list(&id).then(|| self.storage.chunk(&id)).flatten() {
-            None => self.start_repair(id, false),
-            Some(list) if self.storage.is_list_damaged(&id) => {
-                log::info!("{}: {}. It is written again", self.id, self.storage.chunk_error(id));
-                let size = list.len();
-                let write = self.storage.replace_chunk(id, list);
-                self.snapshots.add_unsynced(write, size, now);
-                self.needs_sync = true;
-            }
-            Some(_) => {}
+        if self.next_scrub().is_none_or(|due| now < due) {
+            return;
         }
+        let (mut earned, mut bytes) = (Duration::ZERO, 0);
+        for _ in 0..MAX_STEP {
+            let Some((scrub, snapshot)) = self.scrub.as_mut().zip(self.snapshots.latest_chunks())
+            else {
+                return;
+            };
+            let next = scrub.advance(snapshot, &*self.storage);
+            earned += scrub.interval(&*self.storage);
+            scrub.due = now + earned.max(MIN_INTERVAL);
+            bytes += next.map_or(0, |id| self.scrub_chunk(id, now));
+            if earned >= MIN_INTERVAL || bytes >= MAX_CHUNK_BYTES {
+                return;
+            }
+        }
+    }
+
+    /// Reads a chunk or a list, and has it repaired if it is damaged. Returns its size, or the
+    /// largest if that is not known.
+    fn scrub_chunk(&mut self, id: ChunkId, now: Time) -> usize {
+        let Some(bytes) = self.storage.chunk(&id) else {
+            self.start_repair(id, false);
+            return MAX_CHUNK_BYTES;
+        };
+        let size = bytes.len();
+        if is_list(&id) && self.storage.is_list_damaged(&id) {
+            log::info!("{}: {}. It is written again", self.id, self.storage.chunk_error(id));
+            let write = self.storage.replace_chunk(id, bytes);
+            self.snapshots.add_unsynced(write, size, now);
+            self.needs_sync = true;
+        }
+        size
     }
 }

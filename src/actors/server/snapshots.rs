@@ -185,6 +185,11 @@ impl Snapshots {
         (self.taking, self.restoring) = (None, None);
     }
 
+    /// Whether the policy lets the server take snapshots by itself at all.
+    pub(super) fn are_automatic(&self) -> bool {
+        self.policy.entries.min(self.policy.bytes) < u64::MAX
+    }
+
     pub(super) fn is_restoring(&self) -> bool {
         self.restoring.is_some()
     }
@@ -276,11 +281,19 @@ impl Snapshots {
     }
 }
 
-/// Whether a snapshot has this chunk, or a list that cannot be read. This visits all its chunks, and
-/// is only asked about one that the disk has lost.
+/// Whether a snapshot has this chunk, or a list that cannot be read. This visits all its lists, each
+/// once, and is only asked about a chunk that the disk has lost.
 fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> bool {
-    let mut walk = ChunkWalk::new(Arc::clone(&snapshot.chunks));
-    std::iter::from_fn(|| walk.next_leaf(storage)).any(|id| id == *chunk || is_list(&id))
+    let (mut walk, mut entered) = (ChunkWalk::new(Arc::clone(&snapshot.chunks)), BTreeSet::new());
+    while let Some(id) = walk.advance() {
+        if is_list(&id) && entered.insert(id) {
+            let Some(list) = storage.chunk(&id) else { return true };
+            walk.enter(&list, 0);
+        } else if id == *chunk && !is_list(&id) {
+            return true;
+        }
+    }
+    false
 }
 
 impl Server {
@@ -314,9 +327,7 @@ impl Server {
                 (self.snapshots.taking, self.snapshots.unsupported) = (None, true);
             }
             SnapshotReply::Began { index, in_use } => {
-                // A full disk keeps no deleted data for readers: deletions are to free space.
-                let full = self.is_out_of_space();
-                self.storage.pin_chunks(if full { BTreeSet::new() } else { in_use });
+                self.pin_chunks(in_use);
                 let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
                 // The previous snapshot may still contain what was deleted.
                 let again = index == latest && !self.snapshots.all_cover(self.disk_space.cleared());
@@ -327,6 +338,7 @@ impl Server {
                     taking.index = index;
                 }
             }
+            SnapshotReply::ChunksInUse(in_use) => self.pin_chunks(in_use),
             SnapshotReply::Chunks { chunks, is_complete } => self.add_chunks(chunks, is_complete),
             SnapshotReply::WantsChunk(index, id) => self.feed_chunk(index, id),
             SnapshotReply::Restored(index) => {

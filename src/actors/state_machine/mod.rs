@@ -124,8 +124,8 @@ pub trait StateMachine: 'static {
         None
     }
 
-    /// Returns how many files the state has, and their bytes, for the metrics. A full disk is
-    /// cleared when the bytes have become much fewer.
+    /// Returns how many files the state has, and their bytes, for the metrics. When the bytes have
+    /// become much fewer, the server takes snapshots to free their space.
     fn size(&self) -> (u64, u64) {
         (0, 0)
     }
@@ -197,8 +197,9 @@ pub trait StateMachine: 'static {
     /// can forget it, too.
     fn prune_removed(&mut self, _index: Index) {}
 
-    /// Returns the chunks that must be kept until the next call, at the next snapshot, even if no
-    /// snapshot contains them: those of deleted data that is still being read.
+    /// Returns the chunks that must be kept until the next call, even if no snapshot contains them:
+    /// those of deleted data that is still being read. It is called for each snapshot, and every ten
+    /// seconds while there are any.
     fn chunks_in_use(&mut self, _now: Time) -> BTreeSet<ChunkId> {
         BTreeSet::new()
     }

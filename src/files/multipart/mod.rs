@@ -128,6 +128,7 @@ impl Files {
     ) -> Answer {
         content.freeze();
         let info = PartInfo { label, size: content.size(), modified: entry.time };
+        let before = self.multiparts.bytes();
         self.multiparts.change(id, |upload| {
             upload.touched = entry.time;
             if enabled(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
@@ -135,6 +136,7 @@ impl Files {
             }
             upload.put(Part { info: info.clone(), content });
         });
+        self.multiparts.add_freed(before + info.size - self.multiparts.bytes());
         Answer::Part(info)
     }
 
@@ -175,13 +177,14 @@ impl Files {
         let attributes = PackedAttributes::joined(attributes, entry.time, &layout);
         let joining = prepared.unwrap_or_else(|| Joining::new(entry.index, parts));
         let content = joining.finish(&self.cache);
-        self.multiparts.remove(upload.id);
+        let unused = self.multiparts.remove(upload.id).map_or(0, |open| open.bytes() - size);
+        self.multiparts.add_freed(unused);
         Ok(self.write(upload.id, File::new(name, content, entry.index).with(attributes)))
     }
 
     pub(super) fn abort_multipart(&mut self, upload: &Multipart) -> Reply {
         self.multiparts.get(upload)?;
-        self.multiparts.remove(upload.id);
+        self.multiparts.discard(upload.id);
         Ok(Answer::Done)
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Multiparts {
     names: BTreeMap<FileName, BTreeSet<Uuid>>,
     parts: usize,
     bytes: u64,
+    /// The size of all parts that were ever dropped or replaced.
+    freed: u64,
     checksum: u64,
 }
 
@@ -111,6 +113,15 @@ impl Multiparts {
         self.bytes
     }
 
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed
+    }
+
+    /// Records that parts with this many bytes are gone, and have not become a file.
+    pub(super) fn add_freed(&mut self, bytes: u64) {
+        self.freed = self.freed.wrapping_add(bytes);
+    }
+
     pub(crate) fn checksum(&self) -> u64 {
         self.checksum
     }
@@ -150,6 +161,11 @@ impl Multiparts {
         Some(upload)
     }
 
+    /// Drops an upload with its parts. Returns whether it existed.
+    pub(super) fn discard(&mut self, id: Uuid) -> bool {
+        self.remove(id).inspect(|upload| self.add_freed(upload.bytes)).is_some()
+    }
+
     /// Changes an upload, if it exists.
     pub(crate) fn change(&mut self, id: Uuid, change: impl FnOnce(&mut OpenMultipart)) {
         if let Some(mut upload) = self.remove(id).map(Rc::unwrap_or_clone) {
@@ -162,7 +178,7 @@ impl Multiparts {
     pub(crate) fn remove_below(&mut self, prefix: &str) {
         let ids: Vec<_> = self.below(prefix, prefix).map(|(_, id)| id).collect();
         for id in ids {
-            self.remove(id);
+            self.discard(id);
         }
     }
 
@@ -178,7 +194,7 @@ impl Multiparts {
         let mut expired = 0;
         for (id, touched) in due {
             match touched {
-                Some(_) => expired += u64::from(self.remove(id).is_some()),
+                Some(_) => expired += u64::from(self.discard(id)),
                 None => self.change(id, |upload| upload.touched = Some(now)),
             }
         }

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter;
 use std::mem;
 use std::rc::{Rc, Weak};
@@ -72,10 +72,11 @@ pub struct FrozenStore {
     /// How many IDs a list has on average, which also determines the size of blocks of files.
     list_length: usize,
     lists: Option<Lists>,
-    /// The runs whose pieces were handed out.
-    sent_runs: Vec<(Weak<Run>, Option<Subtree>)>,
-    /// The pieces that were handed out with their bytes, except for those after a gap.
-    sent_pieces: Vec<Weak<Piece>>,
+    /// The runs whose pieces were handed out. They are found by their addresses, which copies have
+    /// in common, and which the weak references keep from being used again.
+    sent_runs: BTreeMap<*const Run, (Weak<Run>, Option<Subtree>)>,
+    /// The same for the pieces that were handed out with their bytes, except for those after a gap.
+    sent_pieces: BTreeMap<*const Piece, Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
     sent_blocks: Vec<DurableBlock>,
     /// Where the live store finds these blocks when the snapshot is durable.
@@ -238,8 +239,8 @@ impl FrozenStore {
             piece_hashes: PieceHashes::default(),
             list_length: format.map_or(LIST_LENGTH, |format| format.length),
             lists,
-            sent_runs: Vec::new(),
-            sent_pieces: Vec::new(),
+            sent_runs: BTreeMap::new(),
+            sent_pieces: BTreeMap::new(),
             sent_blocks: Vec::new(),
             durable_blocks: Rc::clone(durable_blocks),
             cache: cache.clone(),
@@ -255,7 +256,7 @@ impl FrozenStore {
     /// Returns the blake3 hash of the next chunk, and its bytes, at most 1 MiB; `None` after the
     /// last chunk. Content is shared, not copied, and is hashed only if no earlier snapshot has
     /// done so. Content that was [evicted](Self::mark_durable) comes without its bytes: the chunk
-    /// store has them.
+    /// store has them. If there is a chunk store, the bytes that copies share come only once.
     pub fn next_chunk(&mut self) -> Option<(ContentHash, Option<Bytes>)> {
         loop {
             if let Some((id, list)) = self.lists.as_mut().and_then(|it| it.tree.next_list()) {
@@ -326,10 +327,10 @@ impl FrozenStore {
     /// [`FileStore::evict_next_block`].
     pub fn mark_durable(self) {
         if self.cache.has_store() {
-            self.sent_pieces.iter().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
+            self.sent_pieces.values().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
-            for (run, subtree) in self.sent_runs {
+            for (run, subtree) in self.sent_runs.into_values() {
                 let Some(run) = run.upgrade() else { continue };
                 run.shrink();
                 run.subtree.set(subtree);
@@ -348,7 +349,8 @@ impl FrozenStore {
             && let Some(run) = source.content().run(self.pieces_sent / RUN_PIECES)
         {
             if let Some(lists) = &mut self.lists {
-                if let Some(Subtree { id, pieces }) = run.subtree.get() {
+                let sent = || self.sent_runs.get(&Rc::as_ptr(run))?.1;
+                if let Some(Subtree { id, pieces }) = run.subtree.get().or_else(sent) {
                     self.pieces_sent += RUN_PIECES;
                     self.piece_hashes.extend(pieces);
                     return Some((id, None));
@@ -369,10 +371,11 @@ impl FrozenStore {
         self.pieces_sent += 1;
         self.piece_hashes.add(&piece.hash(), self.version);
         let bytes = piece.bytes();
-        if bytes.is_some() && !ahead {
-            self.sent_pieces.push(Rc::downgrade(&piece));
-        }
-        Some((piece.hash(), bytes))
+        let was_sent = bytes.is_some()
+            && !ahead
+            && self.cache.has_store()
+            && self.sent_pieces.insert(Rc::as_ptr(&piece), Rc::downgrade(&piece)).is_some();
+        Some((piece.hash(), bytes.filter(|_| !was_sent)))
     }
 
     /// Ends a run, a group or a block of parts of which all was handed out. Returns whether there
@@ -380,7 +383,7 @@ impl FrozenStore {
     fn end_subtree(&mut self) -> bool {
         if let Some((run, _)) = self.run.take_if(|(_, end)| *end == self.pieces_sent) {
             let subtree = self.lists.as_mut().map(|lists| lists.tree.end(self.piece_hashes));
-            self.sent_runs.push((Rc::downgrade(&run), subtree));
+            self.sent_runs.insert(Rc::as_ptr(&run), (Rc::downgrade(&run), subtree));
             return true;
         }
         let Some(lists) = self.lists.as_mut().filter(|_| self.pending.is_empty()) else {

@@ -47,6 +47,7 @@ mod order;
 mod parts;
 mod record;
 mod restore;
+mod sharing;
 mod tree;
 
 #[cfg(test)]
@@ -58,6 +59,7 @@ pub use frozen::FrozenStore;
 pub use fuzzing::snapshot;
 pub(super) use layout::Layout;
 pub use record::begins_snapshot;
-pub(super) use record::{Record, records};
+pub(super) use record::{Record, records, stored_bytes};
 pub use restore::{Restore, RestoreError};
+pub(super) use sharing::Shared;
 pub(super) use tree::{ListFormat, Subtree};

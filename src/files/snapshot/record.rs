@@ -353,6 +353,13 @@ pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     checksum::of_words(&[high, low]) % (average as u64) < bytes.min(average / 2) as u64
 }
 
+/// Returns about how many bytes a file takes in a snapshot, if it shares none with another file.
+pub(in super::super) fn stored_bytes(file: &File) -> u64 {
+    let records = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes();
+    let (pieces, ..) = file.content().frozen();
+    file.size() + records as u64 + pieces * PieceSummary::BYTES as u64
+}
+
 /// Returns what to remember of a block that describes this many files, the last with this uuid.
 pub(super) fn durable_block(
     (id, bytes): (ContentHash, &[u8]),

@@ -26,6 +26,7 @@ use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceHashes, PieceSummary, Record, Totals, VERSION,
     counts_of, durable_block, records,
 };
+use super::sharing::Shared;
 
 /// A store that is being rebuilt from a snapshot; see [`FileStore::restore`]. Feed it the chunks in
 /// order, except for those that it can [skip](Self::skip), then finish.
@@ -40,6 +41,7 @@ pub struct Restore {
     pending: VecDeque<PendingContent>,
     /// The block that describes it, if the chunk store has that.
     block: Option<Rc<DurableBlock>>,
+    shared: Shared,
     /// The checksum of the hashes of all pieces so far.
     piece_hashes: PieceHashes,
     /// Whether pieces were skipped, and the snapshot has not confirmed their hashes yet.
@@ -301,12 +303,19 @@ impl PendingContent {
         Ok(true)
     }
 
-    fn take(&mut self, id: ContentHash, piece: &Bytes, cache: &ChunkCache) -> Result<(), Fault> {
+    fn take(
+        &mut self,
+        id: ContentHash,
+        piece: &Bytes,
+        cache: &ChunkCache,
+        shared: &mut Shared,
+    ) -> Result<(), Fault> {
         if !self.complete()? {
             if self.next_announced().is_some_and(|it| it != PieceSummary::of_bytes(piece)) {
                 return Err("it is not the expected piece");
             }
             self.content_mut().restore_piece(id, piece.clone(), cache);
+            self.content_mut().share_last_run(shared);
             return Ok(());
         }
         let offset = self.ahead.pop_front().ok_or("it is one piece too many")?;
@@ -328,6 +337,7 @@ impl Restore {
             last: Position::Start,
             pending: VecDeque::new(),
             block: None,
+            shared: Shared::default(),
             piece_hashes: PieceHashes::default(),
             has_unconfirmed: false,
             has_lost: false,
@@ -351,6 +361,7 @@ impl Restore {
         if !self.store.files.cache.has_chunk(&id) || !pending.skip(id).map_err(bad)? {
             return Ok(false);
         }
+        pending.content_mut().share_last_run(&mut self.shared);
         self.chunks = number;
         self.piece_hashes.add(&id, self.version);
         self.has_unconfirmed = true;
@@ -396,7 +407,7 @@ impl Restore {
             if pending.awaits_list() {
                 return pending.take_list(chunk).map_err(bad);
             }
-            pending.take(id, chunk, &self.store.files.cache).map_err(bad)?;
+            pending.take(id, chunk, &self.store.files.cache, &mut self.shared).map_err(bad)?;
             self.piece_hashes.add(&id, self.version);
             return self.complete_pending().map_err(bad);
         }
@@ -552,6 +563,7 @@ impl Restore {
                 let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
                 file.attributes = PackedAttributes::restored(modified, others, layout);
+                file.attributes.share(&mut self.shared);
             }
             Record::Multipart { id, name, attributes, began, touched } => {
                 let mut upload = OpenMultipart::new(name, *attributes, began);
@@ -621,6 +633,7 @@ impl Restore {
                     {
                         return Err("its content does not have the expected hash");
                     }
+                    file.content_mut().share_pieces(&mut self.shared);
                     if let Some(block) = &self.block {
                         file.content_mut().evict_tail(block, tail_at);
                     }
@@ -637,6 +650,7 @@ impl Restore {
                 }
                 ContentOwner::Part(id, mut part, hash) => {
                     part.content.set_hash_of_pieces(hash);
+                    part.content.share_pieces(&mut self.shared);
                     self.store.files.multiparts.change(id, |upload| upload.put(part));
                 }
             }

@@ -1,5 +1,6 @@
 //! A restored store equals the one that was frozen, and nothing else is accepted as a snapshot.
 
+mod copies;
 mod golden;
 mod lists;
 

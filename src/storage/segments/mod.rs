@@ -590,6 +590,14 @@ impl<D: Disk> Storage for SegmentLog<D> {
         self.packs.count()
     }
 
+    fn next_chunk(&self, cursor: &mut u64) -> Option<ChunkId> {
+        self.packs.next(cursor)
+    }
+
+    fn chunk_bytes(&self) -> u64 {
+        self.packs.bytes()
+    }
+
     fn is_list_damaged(&self, id: &ChunkId) -> bool {
         self.packs.is_list_damaged(&self.disk, id)
     }

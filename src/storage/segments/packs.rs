@@ -160,6 +160,11 @@ impl Packs {
         self.chunks.len()
     }
 
+    /// Advances a cursor through these, and returns the next one if it is on the disk.
+    pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
+        self.chunks.next(cursor).filter(|id| self.chunks.place(id).is_some())
+    }
+
     pub(super) fn last_put(&self) -> ChunkWrite {
         self.put
     }

@@ -24,6 +24,9 @@ impl Server {
         let chunks = fetching.fetch.counts();
         self.recorder.record(EventKind::Installed { server, last_included, chunks });
         (self.snapshots.taking, self.snapshots.saving) = (None, None);
+        if self.snapshots.latest.is_some() {
+            self.note_foreign_snapshot(last_included.index);
+        }
         self.snapshots.saved(snapshot.clone());
         self.restore(snapshot);
     }

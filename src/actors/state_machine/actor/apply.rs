@@ -212,8 +212,8 @@ impl StateMachineActor {
 
     pub(super) fn report_size(&self) {
         let (files, bytes) = self.machine.size();
-        self.shared.record_state_size(bytes);
         let store = self.machine.file_store();
+        self.shared.record_state_size(bytes, store.map(|store| store.freed_bytes()));
         if let Some(store) = store {
             self.shared.set_applied_level(store.level());
         }

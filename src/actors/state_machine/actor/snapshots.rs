@@ -46,6 +46,10 @@ impl Handler<SnapshotRequest> for StateMachineActor {
                 }
                 self.release(ctx);
             }
+            SnapshotRequest::ChunksInUse(now) => {
+                let in_use = self.machine.chunks_in_use(now);
+                self.server.snapshots.do_send(SnapshotReply::ChunksInUse(in_use));
+            }
             SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
             SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
@@ -161,6 +165,7 @@ impl StateMachineActor {
             Err(reason) => return self.fail_restore(reason),
         }
         self.shared.set_applied(index);
+        self.shared.restart_freed_bytes();
         self.report_size();
         self.note_restored_locks();
         self.tend_locks(ctx);

@@ -23,7 +23,7 @@ struct Cost {
     written: usize,
 }
 
-fn list_id(list: &[u8]) -> ContentHash {
+pub(super) fn list_id(list: &[u8]) -> ContentHash {
     let mut id = *blake3::hash(list).as_bytes();
     id[24..].fill(0);
     ContentHash(id)

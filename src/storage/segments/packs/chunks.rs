@@ -38,6 +38,24 @@ impl Chunks {
         self.get(id)?.place
     }
 
+    /// Returns the next chunk of a round through all. The lowest byte of the cursor is the number
+    /// of a shard, and the rest says how many of its chunks are left.
+    ///
+    /// A shard is visited from its end. A removal moves its last chunk forward, so one may come twice
+    /// in a round, but none is missed that was there all the time.
+    pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
+        let (mut number, mut left) = (*cursor as u8, *cursor >> u8::BITS);
+        for _ in 0..=self.shards.len() {
+            let shard = self.shards.get(usize::from(number))?;
+            if let Some(place) = left.min(shard.len() as u64).checked_sub(1) {
+                *cursor = place << u8::BITS | u64::from(number);
+                return shard.get_index(place as usize).map(|(id, _)| *id);
+            }
+            (number, left) = (number.wrapping_add(1), u64::MAX);
+        }
+        None
+    }
+
     /// Returns those that are not on the disk. Visits all.
     pub(super) fn without_place(&self) -> impl Iterator<Item = &ChunkId> {
         self.shards.iter().flatten().filter(|(_, it)| it.place.is_none()).map(|(id, _)| id)
@@ -55,5 +73,31 @@ impl Chunks {
         let (number, _, chunk) = shard.get_full_mut(id).expect("invariant: it is referenced");
         chunk.references -= 1;
         (chunk.references == 0).then(|| shard.swap_remove_index(number))?.map(|(_, chunk)| chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_round_misses_no_chunk_while_others_are_removed() {
+        let id = |number: u8| {
+            ChunkId(std::array::from_fn(|at| if at == 0 { number % 3 } else { number }))
+        };
+        for mut cursor in [0, 1 | 5 << 8, u64::MAX] {
+            let mut chunks = Chunks::default();
+            (0..100).for_each(|number| chunks.entry(id(number)).references += 1);
+            let mut unseen: BTreeSet<_> = (50..100).map(id).collect();
+            for step in 0..150 {
+                unseen.remove(&chunks.next(&mut cursor).unwrap());
+                if step < 50 {
+                    chunks.release(&id(step));
+                }
+            }
+            assert_eq!(unseen, BTreeSet::new());
+        }
     }
 }

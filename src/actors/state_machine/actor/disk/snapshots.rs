@@ -57,7 +57,7 @@ impl StateMachineActor {
                     (Some(Index(last.unwrap_or(0))), false);
             }
             SnapshotRequest::Next => snapshots.wants_chunk = true,
-            SnapshotRequest::Saved { .. } => {}
+            SnapshotRequest::Saved { .. } | SnapshotRequest::ChunksInUse(_) => {}
             SnapshotRequest::Restore(index, chunks) => {
                 self.stop_for(Restore::Requested(index, chunks));
             }

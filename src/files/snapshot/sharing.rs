@@ -1,0 +1,48 @@
+//! Lets the copies in a restored store share what they shared in the store that was frozen.
+//!
+//! A snapshot describes every copy in full, and does not say which are copies. So a store that is
+//! being restored remembers what it has built, and uses that again when the same comes once more.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::super::attributes::Encoded;
+use super::super::content::{FrozenPieces, Piece};
+use super::super::pieces::Run;
+
+/// What was restored so far, of each kind that copies share.
+#[derive(Debug, Default)]
+pub(in super::super) struct Shared {
+    pub(in super::super) contents: Originals<FrozenPieces>,
+    pub(in super::super) runs: Originals<Run>,
+    /// The pieces that are in no run.
+    pub(in super::super) pieces: Originals<Piece>,
+    pub(in super::super) attributes: Originals<Encoded>,
+    pub(in super::super) layouts: Originals<[u8]>,
+}
+
+/// The first value that was seen with each checksum.
+#[derive(Debug)]
+pub(in super::super) struct Originals<T: ?Sized>(BTreeMap<u64, Rc<T>>);
+
+impl<T: ?Sized> Default for Originals<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T: ?Sized> Originals<T> {
+    /// Replaces `value` by an earlier one with this checksum, if that is the same. Checksums may
+    /// collide, and only tell where to look.
+    pub(in super::super) fn share(
+        &mut self,
+        value: &mut Rc<T>,
+        checksum: u64,
+        is_same: impl FnOnce(&T, &T) -> bool,
+    ) {
+        let original = self.0.entry(checksum).or_insert_with(|| Rc::clone(value));
+        if !Rc::ptr_eq(original, value) && is_same(original, value) {
+            *value = Rc::clone(original);
+        }
+    }
+}
