@@ -89,7 +89,9 @@ pub use order::{
 };
 pub use panic::{Panic, catch_panics};
 pub use sandbox::VirtualTime;
-pub use state_machine::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine, recover_files};
+pub use state_machine::{
+    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, find_damage, recover_files,
+};
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
 /// all that it shows.

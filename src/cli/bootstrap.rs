@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use jangada::daemon::{self, BootstrapError, bootstrap, join, rejoin, server_ids};
+use jangada::daemon::{BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::{MachineName, ServerId};
 use jangada::storage::{DataDir, Identity};
-use jangada_daemon::bootstrap_if_missing;
+use jangada_daemon::{bootstrap_if_missing, damage_remedy, damage_report, salvage_damaged};
 use uuid::Uuid;
 
 use super::{Failure, Outcome, print};
@@ -189,15 +189,13 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
 
 /// Creates the data directory of a new cluster from the data of one server.
 pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
-    let made = daemon::salvage(old, new, cluster.unwrap_or_else(Uuid::new_v4));
-    let message = made.map(|(salvage, missing, damaged)| {
-        let missing = match missing {
-            0 => String::new(),
-            files => format!("\nfiles lost with their names: {files}"),
-        };
-        let machine = machine_note(new);
-        let report = format!("the server of {}{machine} {salvage}{missing}", new.display());
-        damaged.iter().fold(report, |report, name| format!("{report}\ndamaged: {name}"))
+    let made = salvage_damaged(old, new, cluster.unwrap_or_else(Uuid::new_v4));
+    let message = made.map(|(salvage, damage)| {
+        let mut lines =
+            vec![format!("the server of {}{} {salvage}", new.display(), machine_note(new))];
+        lines.extend(damage_remedy(&damage).map(|remedy| format!("next: {remedy}")));
+        lines.extend(damage_report(&damage));
+        lines.join("\n")
     });
     finish("salvage", message)
 }

@@ -1,15 +1,16 @@
 //! `jangada log`: inspects a data directory without a server.
 
 use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
+use jangada_daemon::{damage_remedy, damage_report, inspect_damage};
 
-use super::bootstrap::directory;
+use super::bootstrap::{directory, own_machine};
 use super::{Outcome, invalid, print_error};
 
 const CODES: &str = "\
@@ -52,7 +53,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             written = writeln!(out, "{line}");
         }
     });
-    let Inspection { identity, summary, damage, in_use } = &inspection.map_err(invalid)?;
+    let inspection = inspection.map_err(invalid)?;
+    let Inspection { identity, summary, damage, in_use } = &inspection;
     let _ = writeln!(out, "directory   {}", directory.display());
     let _ = writeln!(out, "identity    {identity}");
     if let Some(machine) = DataDir::machine_of(directory).map_err(invalid)? {
@@ -75,6 +77,11 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if let Some(next) = next {
         let _ = writeln!(out, "next        {next}");
     }
+    if matches!(damage, Some(StorageError::ChunkLost { .. })) && own_machine(directory).is_none() {
+        for line in without_other_servers(directory, &inspection) {
+            let _ = writeln!(out, "{line}");
+        }
+    }
     let _ = out.flush();
     if let Some(process) = in_use {
         let process = process.map_or(String::new(), |id| format!(" (pid {id})"));
@@ -86,4 +93,24 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         None => ExitCode::SUCCESS,
         Some(_) => ExitCode::FAILURE,
     })
+}
+
+/// Says what is damaged in a file store that has lost chunks, and what to do if nobody has a copy.
+fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<String> {
+    let damage = match inspect_damage(directory, inspection) {
+        Ok(damage) => damage,
+        Err(error) => {
+            let remedy = "create a new cluster and restore a backup";
+            return vec![format!("if alone    {remedy}, because this cannot be salvaged: {error}")];
+        }
+    };
+    let salvage =
+        "stop the server, and go on with the directory that `jangada salvage` makes of it";
+    let lacks_more =
+        damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0;
+    let remedy = match damage_remedy(&damage).filter(|_| !lacks_more) {
+        Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
+        None => salvage.to_owned(),
+    };
+    [format!("if alone    {remedy}")].into_iter().chain(damage_report(&damage)).collect()
 }

@@ -1,12 +1,9 @@
-//! Creates data directories: for founding members, for servers that join, and for a new cluster
-//! with the data of an old one.
+//! Creates data directories: for founding members, and for servers that join.
 
 use std::path::{Path, PathBuf};
 
-use jangada_actors::recover_files;
-use jangada_files::FileName;
-use jangada_raft::{Configuration, MachineName, PersistentState, ServerId};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT, Salvage};
+use jangada_raft::{Configuration, PersistentState, ServerId};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT};
 use uuid::Uuid;
 
 /// Why a data directory was not created. Nothing was changed.
@@ -125,29 +122,4 @@ pub fn rejoin(data: &Path, identity: &Identity) -> Result<Option<PathBuf>, Boots
     let Identity { cluster, server } = *identity;
     DataDir::identify(data, ExpectedIdentity { cluster: Some(cluster), server: Some(server) })?;
     Ok(DataDir::reformat_joining(data)?)
-}
-
-/// Creates a data directory for a new cluster with everything that is in the one at `old`; see
-/// [`DataDir::salvage`]. Returns also how many files are lost with their names, and the names of
-/// those whose content is lost in part.
-///
-/// # Errors
-/// As for [`DataDir::salvage`], or if the old disk has lost something else that the server needs to
-/// start.
-pub fn salvage(
-    old: &Path,
-    data: &Path,
-    cluster: Uuid,
-) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
-    let (mut missing, mut damaged) = (0, Vec::new());
-    let machine = DataDir::machine_of(old)?;
-    let salvage = DataDir::salvage(old, data, cluster, |storage, lost| {
-        // Only the file store can do without a part of its snapshot.
-        if let Some(chunk) = lost.first().filter(|_| !MachineName::FILES.admits(machine)) {
-            return Err(storage.chunk_error(*chunk));
-        }
-        (missing, damaged) = recover_files(storage, lost)?;
-        Ok(())
-    })?;
-    Ok((salvage, missing, damaged))
 }

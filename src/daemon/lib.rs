@@ -32,17 +32,19 @@ mod metrics;
 mod peers;
 mod relay;
 mod replicas;
+mod salvage;
 mod serve;
 mod server;
 mod signals;
 mod stale_peers;
 mod why;
 
-pub use bootstrap::{BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin, salvage};
+pub use bootstrap::{BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin};
 pub use check::check;
 pub use error::{ServerError, rejoin_instructions};
 pub use logging::start as start_logging;
 pub use peers::{PeerAddresses, server_ids};
+pub use salvage::salvage;
 pub use serve::serve;
 pub use server::Server;
 
@@ -52,5 +54,8 @@ pub use goal::{Goal, Missed};
 pub use hosted::Hosted;
 pub use peers::address as parse_address;
 pub use server::spawn;
+
+// For the command: hidden, too.
+pub use salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 
 jangada_actors::impl_debug!(Control, Hosted, Server);

@@ -66,6 +66,7 @@ mod cleanup;
 mod command;
 mod condition;
 mod content;
+mod damage;
 mod declined;
 mod escape;
 mod execute;
@@ -142,6 +143,7 @@ pub use timestamp::Timestamp;
 pub use versions::VersionInfo;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use damage::Damage;
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};
 pub use logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};

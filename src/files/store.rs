@@ -338,16 +338,6 @@ impl FileStore {
         self.files.multiparts.has_due(now)
     }
 
-    /// Returns the names of the files whose content includes one of these chunks.
-    #[doc(hidden)]
-    pub fn files_with_chunks(&self, chunks: &BTreeSet<ContentHash>) -> Vec<FileName> {
-        let files = self.files.catalogue.after(None).map(|(_, file)| file);
-        let found = files.filter(|file| {
-            file.content().pieces_from(0).any(|piece| chunks.contains(&piece.hash()))
-        });
-        found.map(|file| file.name.clone()).collect()
-    }
-
     /// Returns all locks.
     #[doc(hidden)]
     pub fn locks(&self) -> impl Iterator<Item = LockInfo> {

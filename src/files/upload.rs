@@ -209,6 +209,11 @@ impl Uploads {
         self.uploads.iter().map(|((session, _), upload)| (*session, upload.size()))
     }
 
+    /// Returns the session and the gapless beginning of every upload.
+    pub(super) fn contents(&self) -> impl Iterator<Item = (u64, &Content)> {
+        self.uploads.iter().map(|((session, _), upload)| (*session, &upload.content))
+    }
+
     pub(super) fn first(&self) -> Option<(UploadKey, &Rc<Upload>)> {
         self.uploads.first_key_value().map(|(&key, upload)| (key, upload))
     }

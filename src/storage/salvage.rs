@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::disk::Disk;
 use super::lists::{ChunkWalk, is_list};
 use super::segments::{Identity, SegmentLog};
-use super::{ChunkWrite, Storage, StorageError};
+use super::{ChunkReader, ChunkWrite, Storage, StorageError};
 
 /// How many bytes of entries or chunks are written at a time, because a log accepts only a limited backlog.
 const PIECE: u64 = 8 << 20;
@@ -112,7 +112,11 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     if let Some(snapshot) = old.snapshot() {
         let (mut walk, mut unflushed, mut put) =
             (ChunkWalk::new(snapshot.chunks.clone()), 0, ChunkWrite(0));
-        while let Some(id) = walk.next_in(old) {
+        while let Some(id) = walk.advance() {
+            // Copies name the same chunks and lists again.
+            if fresh.has_chunk(&id) {
+                continue;
+            }
             let bytes = match old.chunk(&id) {
                 Some(bytes) => bytes,
                 None => match old.chunk_error(id) {
@@ -127,6 +131,9 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
                     error => return Err(error.into()),
                 },
             };
+            if is_list(&id) {
+                walk.enter(&bytes, 0);
+            }
             unflushed += bytes.len() as u64;
             put = fresh.put_chunk(id, bytes);
             if unflushed >= PIECE {

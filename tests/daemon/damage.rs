@@ -1,6 +1,8 @@
 //! A server that finds damage on its disk stops and says where it is and what to do. Doing that
 //! repairs it.
 
+mod alone;
+
 use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;

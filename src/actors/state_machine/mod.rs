@@ -3,6 +3,7 @@
 
 mod actor;
 mod chunk_reader;
+mod damage;
 mod disk;
 mod file_store;
 mod lock_events;
@@ -19,9 +20,9 @@ use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
 
 pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
+pub use damage::{find_damage, recover_files};
 pub use disk::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
 pub(crate) use disk::{MachineHome, SandboxHome};
-pub use file_store::recover_files;
 
 /// The replicated state: a deterministic function of the commands applied to it. The same commands
 /// must lead every server to the same state and the same answers, so nothing may depend on what

@@ -210,10 +210,11 @@ impl Totals {
         }
     }
 
-    /// Returns how many files `found` lacks; `None` if it lacks something else.
-    pub(super) fn missing_files(&self, found: &Self) -> Option<u64> {
-        let has_rest = (self.sessions, self.uploads) == (found.sessions, found.uploads);
-        self.files.checked_sub(found.files).filter(|_| has_rest)
+    /// Returns how many files and how many uploads `found` lacks; `None` if it lacks sessions.
+    pub(super) fn missing(&self, found: &Self) -> Option<(u64, u64)> {
+        let missing =
+            self.files.checked_sub(found.files).zip(self.uploads.checked_sub(found.uploads));
+        missing.filter(|_| self.sessions == found.sessions)
     }
 }
 

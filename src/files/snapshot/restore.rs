@@ -12,6 +12,7 @@ use super::super::attributes::PackedAttributes;
 use super::super::chunk_cache::{ChunkCache, DurableBlock};
 use super::super::command::IdempotencyKey;
 use super::super::content::{Content, Piece, TAIL_BYTES};
+use super::super::damage::Damage;
 use super::super::execute::Files;
 use super::super::file::{ContentHash, File};
 use super::super::level::FeatureLevel;
@@ -52,8 +53,10 @@ pub struct Restore {
     locks: u64,
     /// Whether some were lost. Their files would never expire.
     lacks_locks: bool,
-    /// Whether uploads in parts, parts or access keys were lost.
-    lacks_others: bool,
+    /// Whether access keys were lost.
+    lacks_keys: bool,
+    /// What else is known to be missing.
+    damage: Damage,
     /// What the snapshot contains, according to its end.
     end: Option<Totals>,
 }
@@ -343,7 +346,8 @@ impl Restore {
             has_lost: false,
             locks: 0,
             lacks_locks: false,
-            lacks_others: false,
+            lacks_keys: false,
+            damage: Damage::default(),
             end: None,
         }
     }
@@ -373,21 +377,23 @@ impl Restore {
     /// left out.
     #[doc(hidden)]
     pub fn skip_lost(&mut self) {
-        self.pending.clear();
+        for pending in self.pending.drain(..) {
+            if let ContentOwner::File(_, file, _) = pending.owner {
+                self.damage.missing_names.push(file.name);
+            }
+        }
         self.has_lost = true;
         self.last = self.last.max(Position::Header);
     }
 
     /// Prepares to [finish](Self::finish) without the chunks that were [lost](Self::skip_lost).
-    /// Returns how many files are missing; `None` if something else is, too.
+    /// Returns which files and uploads are missing; `None` if something else is, too.
     #[doc(hidden)]
-    pub fn accept_losses(&mut self) -> Option<u64> {
-        let missing = self
-            .end?
-            .missing_files(&self.totals())
-            .filter(|_| !self.lacks_locks && !self.lacks_others);
+    pub fn accept_losses(&mut self) -> Option<Damage> {
+        let missing = self.end?.missing(&self.totals());
+        let (missing_files, staged) = missing.filter(|_| !self.lacks_locks && !self.lacks_keys)?;
         self.set_valid_end();
-        missing
+        Some(Damage { missing_files, staged, ..self.damage.clone() })
     }
 
     /// Adds the next chunk, whose bytes match this hash. If it is a piece of content, it stays in
@@ -585,7 +591,10 @@ impl Restore {
             }
             Record::Capacity { capacity, counts } => {
                 self.store.files.limits.set_capacity(capacity);
-                self.lacks_others = counts != counts_of(&self.store);
+                let ([uploads, parts, keys], found) = (counts, counts_of(&self.store));
+                self.damage.missing_uploads = uploads.saturating_sub(found[0]);
+                self.damage.missing_parts = parts.saturating_sub(found[1]);
+                self.lacks_keys = keys != found[2];
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! A disk of files, with a thread that applies its batches.
 
+use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -110,6 +111,28 @@ impl Disk for FileDisk {
 
     fn wait(&mut self) -> Outcome {
         self.outcomes.recv().unwrap_or(Outcome::Failed(DiskError::ThreadEnded))
+    }
+}
+
+/// A disk that is only read, perhaps while a server uses it. It refuses every batch.
+pub(super) struct ReadOnlyDisk(pub(super) Reader);
+
+impl HasReader for ReadOnlyDisk {
+    fn reader(&self) -> &Reader {
+        &self.0
+    }
+}
+
+impl Disk for ReadOnlyDisk {
+    fn submit(&mut self, _: Vec<Change>, _: Time) {}
+
+    fn poll(&mut self, _: Time) -> Option<Outcome> {
+        Some(self.wait())
+    }
+
+    fn wait(&mut self) -> Outcome {
+        let error = io::ErrorKind::ReadOnlyFilesystem.into();
+        Outcome::Failed(DiskError::io("write to", Path::new("the log"), &error))
     }
 }
 

@@ -1,12 +1,17 @@
 //! Inspects a data directory without a server.
 
+use std::cell::RefCell;
 use std::path::Path;
+use std::rc::Rc;
 
+use jangada_raft::ChunkId;
+
+use super::disk::ReadOnlyDisk;
 use super::lock::Lock;
 use super::reader::Reader;
 use super::{DataDirError, ExpectedIdentity, FILE_OPTIONS, Identity, LOG, identity_file};
-use crate::StorageError;
-use crate::segments::{LogDumpLine, LogSummary, summarize};
+use crate::segments::{LogDumpLine, LogSummary, SegmentLog, summarize};
+use crate::{Storage, StorageError};
 
 /// The contents of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,6 +51,21 @@ pub fn inspect(
     }
     let (summary, damage) = found;
     Ok(Inspection { identity, summary, damage, in_use })
+}
+
+impl Inspection {
+    /// Opens the directory that was inspected, only to read it. Returns its storage, and all chunks
+    /// of its snapshot that are missing or damaged.
+    ///
+    /// # Errors
+    /// If the log itself is damaged.
+    #[doc(hidden)]
+    pub fn lost_chunks(&self, path: &Path) -> Result<(impl Storage, Vec<ChunkId>), StorageError> {
+        let disk = ReadOnlyDisk(Reader::read_only(&path.join(LOG)));
+        let log = SegmentLog::open(disk, self.identity, FILE_OPTIONS)?;
+        let lost = log.unreadable_chunks();
+        Ok((Rc::new(RefCell::new(log)), lost))
+    }
 }
 
 /// Repeats an inspection that found damage. What a server creates and removes during an inspection

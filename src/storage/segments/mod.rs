@@ -370,6 +370,12 @@ impl<D: Disk> SegmentLog<D> {
         self.packs.verify(&self.disk, self.snapshots.latest())
     }
 
+    /// Does the same, and returns all that are missing or damaged.
+    #[cfg(feature = "disk")]
+    pub(super) fn unreadable_chunks(&self) -> Vec<ChunkId> {
+        self.packs.unreadable_chunks(&self.disk, self.snapshots.latest()).collect()
+    }
+
     /// The term, the vote and the last entry, as written.
     pub(crate) fn summary(&self) -> (Term, Option<ServerId>, Position) {
         (self.vote.term, self.vote.voted_for, self.log.last)

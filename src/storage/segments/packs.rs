@@ -237,9 +237,17 @@ impl Packs {
         disk: &impl DiskFiles,
         snapshot: &Snapshot,
     ) -> Result<(), StorageError> {
+        self.unreadable_chunks(disk, snapshot).next().map_or(Ok(()), |id| Err(self.lost(id)))
+    }
+
+    /// Reads the chunks of a snapshot, each once, and returns those that are missing or damaged.
+    pub(super) fn unreadable_chunks(
+        &self,
+        disk: &impl DiskFiles,
+        snapshot: &Snapshot,
+    ) -> impl Iterator<Item = ChunkId> {
         let named = scan::reachable(snapshot, &self.lists);
-        let lost = named.into_iter().find(|id| self.read(disk, id).is_none());
-        lost.map_or(Ok(()), |id| Err(self.lost(id)))
+        named.into_iter().filter(|id| self.read(disk, id).is_none())
     }
 
     /// Returns the error for a chunk that cannot be read: where it was or, if the operating system

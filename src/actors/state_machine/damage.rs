@@ -1,0 +1,164 @@
+//! Finds out what the file store lacks on a disk that has lost chunks, and saves the rest.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use jangada_files::{Answer, ContentHash, Damage, FileStore, Refusal, RestoreError, close_session};
+use jangada_raft::{ChunkId, Index, Payload, Position, SnapshotMeta, Time};
+use jangada_storage::{
+    ChunkReader, ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, is_list, listed,
+};
+
+use super::{StateMachine, restorable_snapshot};
+
+/// Reads the chunks of a disk, and counts the lost ones as stored: a content that has one is then
+/// restored with its name.
+struct WithLost {
+    stored: Box<dyn ChunkReader>,
+    lost: BTreeSet<ChunkId>,
+}
+
+impl ChunkReader for WithLost {
+    fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.stored.chunk(id)
+    }
+
+    fn has_chunk(&self, id: &ChunkId) -> bool {
+        self.lost.contains(id) || self.stored.has_chunk(id)
+    }
+}
+
+/// Returns what is missing or damaged after the last entry of a storage that has `lost` these chunks.
+///
+/// # Errors
+/// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
+#[doc(hidden)]
+pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
+    Ok(replay(storage, lost)?.2)
+}
+
+/// Does the same, and replaces the snapshot and the log by a snapshot from which a server can start.
+/// Damaged files and parts stay in it, for an operator to delete. Sessions that have staged damaged
+/// contents are closed, which no operator could do.
+///
+/// # Errors
+/// As for [`find_damage`], or if the snapshot cannot be written.
+#[doc(hidden)]
+pub fn recover_files(storage: &mut dyn Storage, lost: &[ChunkId]) -> Result<Damage, StorageError> {
+    let (mut store, meta, damage) = replay(storage, lost)?;
+    for session in &damage.sessions {
+        store.apply_without_reply(meta.last_included.index.0, &close_session(*session));
+    }
+    let mut snapshot = restorable_snapshot(&store, storage.list_length())
+        .expect("invariant: the file store has snapshots");
+    let mut chunks = Vec::new();
+    while let Some((id, bytes)) = snapshot.next_chunk() {
+        if let Some(bytes) = bytes {
+            if is_list(&id) {
+                chunks.truncate(chunks.len() - listed(&bytes).len());
+            }
+            let size = bytes.len() as u64;
+            let write = storage.put_chunk(id, bytes);
+            flush(storage, write, size)?;
+        }
+        chunks.push(id);
+    }
+    storage.save_snapshot(Snapshot { meta, chunks: chunks.into() }, false);
+    Ok(damage)
+}
+
+/// Makes a chunk of this size durable, on a storage that writes in the calling thread.
+fn flush(storage: &mut dyn Storage, write: ChunkWrite, bytes: u64) -> Result<(), StorageError> {
+    storage.sync(Time::default());
+    let is_durable = storage.durable(Time::default())?.chunks >= write;
+    if is_durable { Ok(()) } else { Err(StorageError::NoRoom { bytes }) }
+}
+
+/// Restores the snapshot and applies the whole log. Returns the store, what it covers, and what it
+/// lacks.
+fn replay(
+    storage: &dyn Storage,
+    lost: &[ChunkId],
+) -> Result<(FileStore, SnapshotMeta, Damage), StorageError> {
+    let snapshot = storage.snapshot().unwrap_or_default();
+    let lost: BTreeSet<_> = lost.iter().copied().collect();
+    let (mut store, mut damage, skipped) = restore(storage, &snapshot, &lost)?;
+    let lacks_uploads = damage.staged + damage.missing_uploads + damage.missing_parts > 0;
+    let mut meta = snapshot.meta;
+    let covered = meta.last_included.index;
+    let entries = storage.read(covered, Index(u64::MAX), u64::MAX);
+    for (index, entry) in (covered.next().0..).zip(entries.iter()) {
+        meta.last_included = Position::new(entry.term, Index(index));
+        match &entry.payload {
+            Payload::Command(command) => {
+                // The write may have succeeded at its time, and would be left out without a word.
+                let refusal = Answer::decode(&store.apply(index, command)).err();
+                let needed = refusal.and_then(|it| cause(&it, skipped.filter(|_| lacks_uploads)));
+                if let Some(chunk) = needed {
+                    return Err(storage.chunk_error(chunk));
+                }
+            }
+            Payload::Configuration(members) => {
+                (meta.configuration, meta.configured_at) = ((**members).clone(), Index(index));
+            }
+            Payload::NoOp => {}
+        }
+    }
+    damage.add_contents(&store, &lost.iter().map(|id| ContentHash(id.0)).collect());
+    Ok((store, meta, damage))
+}
+
+/// Returns the lost chunk because of which a command may be refused. `of_uploads` is one whose loss
+/// has left out uploads or parts.
+fn cause(refusal: &Refusal, of_uploads: Option<ChunkId>) -> Option<ChunkId> {
+    match refusal {
+        Refusal::ContentLost { chunk } => Some(ChunkId(chunk.0)),
+        Refusal::InBatch { reason, .. } => cause(reason, of_uploads),
+        Refusal::NoSuchUpload { .. }
+        | Refusal::UploadIncomplete { .. }
+        | Refusal::NoSuchMultipart { .. }
+        | Refusal::NoSuchPart { .. } => of_uploads,
+        _ => None,
+    }
+}
+
+/// Restores a snapshot without what only `lost` chunks describe. Also returns the last such chunk.
+fn restore(
+    storage: &dyn Storage,
+    snapshot: &Snapshot,
+    lost: &BTreeSet<ChunkId>,
+) -> Result<(FileStore, Damage, Option<ChunkId>), StorageError> {
+    let mut empty = FileStore::default();
+    if let Some(stored) = storage.chunks() {
+        empty.set_chunk_reader(Box::new(WithLost { stored, lost: lost.clone() }));
+    }
+    let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
+    let (mut restore, mut skipped) = (empty.restore(), None);
+    let mut walk = ChunkWalk::new(snapshot.chunks.clone());
+    while let Some(id) = walk.next_leaf(storage) {
+        let hash = ContentHash(id.0);
+        if is_list(&id) {
+            return Err(storage.chunk_error(id));
+        }
+        if restore.skip(hash).map_err(invalid)? {
+            continue;
+        }
+        match storage.chunk(&id) {
+            Some(bytes) => restore.feed(hash, &bytes).map_err(invalid)?,
+            None if lost.contains(&id) => {
+                restore.skip_lost();
+                skipped = Some(id);
+            }
+            None => return Err(storage.chunk_error(id)),
+        }
+    }
+    let damage = match skipped {
+        Some(chunk) => restore.accept_losses().ok_or_else(|| storage.chunk_error(chunk))?,
+        None => Damage::default(),
+    };
+    let store = restore.finish(snapshot.meta.last_included.index.0).map_err(invalid)?;
+    Ok((store, damage, skipped))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+use jangada_files::{
+    Command, Completion, FeatureLevel, FileName, Multipart, PartLabel, Request, open_session,
+};
+use jangada_raft::{Configuration, Entry, PersistentState, ServerId, Term};
+use jangada_storage::{DiskKind, Identity, ServerDisk};
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use uuid::Uuid;
+
+use super::*;
+
+/// The content that the disk loses, which is a piece of its own, and one that it keeps.
+static LOST: [u8; 20_000] = [7; 20_000];
+static KEPT: [u8; 20_000] = [8; 20_000];
+const SIZE: u64 = LOST.len() as u64;
+
+/// The entries of one session: those that the snapshot covers, and those after it.
+struct Log {
+    store: FileStore,
+    covered: u64,
+    later: Vec<Entry>,
+}
+
+impl Log {
+    fn new() -> Self {
+        let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
+        store.apply(1, &open_session());
+        Self { store, covered: 1, later: Vec::new() }
+    }
+
+    fn request(&self, command: Command, data: &[u8]) -> Bytes {
+        let serial = self.covered + self.later.len() as u64;
+        Request { session: 1, serial, acknowledged: serial, command }.encode(data)
+    }
+
+    fn before_snapshot(&mut self, command: Command, data: &[u8]) {
+        let request = self.request(command, data);
+        self.covered += 1;
+        Answer::decode(&self.store.apply(self.covered, &request)).unwrap();
+    }
+
+    fn after_snapshot(&mut self, command: Command, data: &[u8]) {
+        let payload = Payload::Command(self.request(command, data));
+        self.later.push(Entry { term: Term(1), payload });
+    }
+
+    /// Begins an upload with the parts 1 and 2, of which the second is the lost content.
+    fn begin_upload(&mut self) -> Multipart {
+        let upload = Multipart::new("upload", Uuid::from_u128(9));
+        let begin = Command::BeginMultipart { upload: upload.clone(), attributes: Box::default() };
+        self.before_snapshot(begin, b"");
+        for (number, data) in [(1, &KEPT), (2, &LOST)] {
+            let (upload, label) = (upload.clone(), PartLabel::new(number, "tag"));
+            self.before_snapshot(
+                Command::PutPart { upload, label, at: 0, size: SIZE, staged: None },
+                data,
+            );
+        }
+        upload
+    }
+
+    /// Returns a disk with all this, which has lost the first chunk that `is_lost`, and that chunk.
+    fn disk(&self, is_lost: impl Fn(&[u8]) -> bool) -> (Box<dyn Storage>, ChunkId) {
+        let identity = Identity { cluster: Uuid::nil(), server: ServerId(1) };
+        let founding = PersistentState::founding(Configuration::new([identity.server]));
+        let rng = ChaCha8Rng::seed_from_u64(1);
+        let disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
+        let mut storage = disk.storage().unwrap();
+        storage.save_vote(Term(1), None);
+        let (mut frozen, mut chunks, mut lost) = (self.store.freeze(), Vec::new(), None);
+        while let Some((hash, Some(bytes))) = frozen.next_chunk() {
+            let id = ChunkId(hash.0);
+            lost = lost.or(is_lost(&bytes).then_some(id));
+            chunks.push(id);
+            storage.put_chunk(id, if lost == Some(id) { Bytes::new() } else { bytes });
+        }
+        storage.sync(Time::default());
+        let last_included = Position::new(Term(1), Index(self.covered));
+        let meta = SnapshotMeta { last_included, ..SnapshotMeta::default() };
+        storage.save_snapshot(Snapshot { meta, chunks: chunks.into() }, false);
+        if !self.later.is_empty() {
+            storage.append(Index(self.covered + 1), self.later.clone().into());
+        }
+        (storage, lost.expect("no such chunk"))
+    }
+
+    /// Recovers such a disk. Afterwards, it must have no other damage than files and parts.
+    fn recovered(&self, is_lost: impl Fn(&[u8]) -> bool) -> Result<Damage, StorageError> {
+        let (mut storage, lost) = self.disk(is_lost);
+        let damage = recover_files(&mut *storage, &[lost])?;
+        let mut rest = Damage::default();
+        (rest.files, rest.uploads) = (damage.files.clone(), damage.uploads.clone());
+        assert_eq!(find_damage(&*storage, &[lost]), Ok(rest));
+        Ok(damage)
+    }
+}
+
+fn create(number: u64, name: &str, data: &[u8]) -> Command {
+    let uuid = Uuid::from_u64_pair(number.wrapping_mul(0x9e37_79b9_7f4a_7c15), number);
+    let (name, size) = (name.to_owned(), data.len() as u64);
+    Command::Create { uuid, name, size, upload: None, replace: false }
+}
+
+fn stage(offset: u64) -> Command {
+    Command::Stage { upload: Uuid::from_u128(5), offset, onto: None }
+}
+
+fn complete(upload: Multipart) -> Command {
+    let completion = Completion::new(vec![(1, "tag".into()), (2, "tag".into())]);
+    Command::CompleteMultipart { upload, completion }
+}
+
+fn is_content(chunk: &[u8]) -> bool {
+    chunk == LOST
+}
+
+fn mentions(text: &'static str) -> impl Fn(&[u8]) -> bool {
+    move |chunk| chunk.windows(text.len()).any(|it| it == text.as_bytes())
+}
+
+fn names(files: &[FileName]) -> Vec<&str> {
+    files.iter().map(FileName::as_str).collect()
+}
+
+#[test]
+fn everything_that_has_a_lost_chunk_is_named() {
+    let mut log = Log::new();
+    log.before_snapshot(create(1, "old", &LOST), &LOST);
+    log.before_snapshot(create(2, "sound", &KEPT), &KEPT);
+    let upload = log.begin_upload();
+    log.before_snapshot(stage(0), &LOST);
+    let (file, uuid, name) = ("old".to_owned(), Uuid::from_u128(3), "copy".to_owned());
+    log.after_snapshot(Command::Copy { file, uuid, name, replace: false, attributes: None }, b"");
+    log.after_snapshot(Command::Rename { file: "old".to_owned(), name: "new".to_owned() }, b"");
+    let damage = log.recovered(is_content).unwrap();
+    assert_eq!(names(&damage.files), ["copy", "new"]);
+    assert_eq!((damage.uploads, damage.staged), (vec![(upload, vec![2])], 1));
+}
+
+/// A server would read the content to hash it, at every start.
+#[test]
+fn log_that_needs_lost_content_is_applied_once_and_for_all() {
+    let mut log = Log::new();
+    log.before_snapshot(create(1, "old", &LOST), &LOST);
+    let upload = log.begin_upload();
+    log.after_snapshot(Command::Append { file: "old".to_owned() }, b"more");
+    log.after_snapshot(complete(upload), b"");
+    assert_eq!(names(&log.recovered(is_content).unwrap().files), ["old", "upload"]);
+}
+
+#[test]
+fn lost_chunk_after_a_gap_costs_only_its_upload() {
+    let mut log = Log::new();
+    log.before_snapshot(stage(SIZE), &LOST);
+    let damage = log.recovered(is_content).unwrap();
+    assert_eq!((damage.staged, damage.missing_files), (1, 0));
+}
+
+#[test]
+fn lost_records_of_uploads_are_counted_unless_the_log_needs_them() {
+    let mut log = Log::new();
+    let upload = log.begin_upload();
+    let damage = log.recovered(mentions("upload")).unwrap();
+    assert_eq!((damage.missing_uploads, damage.missing_parts), (1, 2));
+    log.after_snapshot(complete(upload), b"");
+    let needed = log.recovered(mentions("upload"));
+    assert!(matches!(needed, Err(StorageError::ChunkLost { .. })), "{needed:?}");
+}
+
+/// The lost chunk describes some of the files. What follows it is the content of one of them, and
+/// looks like records of sessions.
+#[test]
+fn files_are_recovered_without_those_that_a_lost_chunk_describes() {
+    const FILES: u64 = 5000;
+    let mut log = Log::new();
+    log.before_snapshot(create(0, "first", &[2; 100_000]), &[2; 100_000]);
+    for number in 1..FILES {
+        log.before_snapshot(create(number, &format!("f{number}"), b""), b"");
+    }
+    let damage = log.recovered(mentions("first")).unwrap();
+    assert!((1..FILES).contains(&damage.missing_files) && damage.files.is_empty(), "{damage:?}");
+}

@@ -1,0 +1,109 @@
+//! Makes a new cluster of the data of one server, and tells what its disk has lost.
+
+use std::path::Path;
+
+use jangada_actors::{find_damage, recover_files};
+use jangada_client::api::{UPLOAD, encode_path};
+use jangada_files::{Damage, FileName};
+use jangada_raft::MachineName;
+use jangada_storage::{DataDir, Inspection, Salvage, StorageError};
+use uuid::Uuid;
+
+use crate::BootstrapError;
+
+/// Creates a data directory for a new cluster with everything that is in the one at `old`; see
+/// [`DataDir::salvage`]. Returns also how many files are lost with their names, and the names of
+/// those whose content is lost in part.
+///
+/// # Errors
+/// As for [`DataDir::salvage`], or if the old disk has lost something else that the server needs to
+/// start.
+pub fn salvage(
+    old: &Path,
+    data: &Path,
+    cluster: Uuid,
+) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
+    let (salvage, damage) = salvage_damaged(old, data, cluster)?;
+    Ok((salvage, damage.missing_files, damage.files))
+}
+
+/// Does the same, and returns all that is missing or damaged.
+///
+/// # Errors
+/// As for [`salvage`].
+#[doc(hidden)]
+pub fn salvage_damaged(
+    old: &Path,
+    data: &Path,
+    cluster: Uuid,
+) -> Result<(Salvage, Damage), BootstrapError> {
+    let mut damage = Damage::default();
+    let machine = DataDir::machine_of(old)?;
+    let salvage = DataDir::salvage(old, data, cluster, |storage, lost| {
+        // Only the file store can do without a part of its snapshot.
+        if let Some(chunk) = lost.first().filter(|_| !MachineName::FILES.admits(machine)) {
+            return Err(storage.chunk_error(*chunk));
+        }
+        damage = recover_files(storage, lost)?;
+        Ok(())
+    })?;
+    Ok((salvage, damage))
+}
+
+/// Returns what a salvage of the file store in this directory would find, and changes nothing.
+///
+/// # Errors
+/// If the disk has lost something without which it cannot be salvaged.
+#[doc(hidden)]
+pub fn inspect_damage(data: &Path, inspection: &Inspection) -> Result<Damage, StorageError> {
+    let (storage, lost) = inspection.lost_chunks(data)?;
+    find_damage(&storage, &lost)
+}
+
+/// Returns a line for everything that is missing or damaged, with the files last.
+#[doc(hidden)]
+pub fn damage_report(damage: &Damage) -> Vec<String> {
+    let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
+    let counts = [
+        ("files lost with their names", nameless, "store them again from a backup"),
+        ("unfinished uploads lost", damage.missing_uploads, "their clients must begin again"),
+        (
+            "parts of unfinished uploads lost",
+            damage.missing_parts,
+            "their clients must send them again",
+        ),
+        (
+            "staged contents lost",
+            damage.staged,
+            "the writes that they were for were never made, and their clients must repeat them",
+        ),
+    ];
+    let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
+    let mut lines = Vec::new();
+    for (what, count, remedy) in counts {
+        lines.extend([format!("{what}: {count}"), format!("  {remedy}")]);
+    }
+    lines.extend(damage.missing_names.iter().map(|name| format!("lost: {name}")));
+    for (upload, numbers) in &damage.uploads {
+        let numbers: Vec<_> = numbers.iter().map(u32::to_string).collect();
+        let parts = if numbers.len() == 1 { "part" } else { "parts" };
+        lines.push(format!("damaged upload: {} ({parts} {})", upload.name, numbers.join(", ")));
+        lines.push(format!(
+            "  abort it with DELETE {UPLOAD}{}/{}",
+            upload.id,
+            encode_path(&upload.name)
+        ));
+    }
+    lines.extend(damage.files.iter().map(|name| format!("damaged: {name}")));
+    lines
+}
+
+/// Returns what an operator must do about damaged files and uploads, if there are any.
+#[doc(hidden)]
+pub fn damage_remedy(damage: &Damage) -> Option<&'static str> {
+    (!damage.files.is_empty() || !damage.uploads.is_empty()).then_some(
+        "start the server, delete each damaged file with `jangada rm`, abort each damaged upload, \
+         for example with `jangada uploads --abort NAME`, and run `jangada snapshot`. No other \
+         server can join before that",
+    )
+}

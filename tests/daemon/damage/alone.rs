@@ -1,0 +1,69 @@
+//! The only server that is left has lost contents of every kind.
+
+use bytes::Bytes;
+use jangada::files::{Attributes, PartLabel};
+
+use super::*;
+
+/// The numbers of the contents of a part, and of a write that is never finished.
+const PART: usize = 100;
+const STAGED: usize = 101;
+
+#[test]
+fn all_damage_is_named_and_others_join_when_it_is_removed() {
+    let mut cluster = Cluster::alone(OFTEN);
+    load(&cluster, 0..1);
+    let upload = with_runtime(async {
+        let client = patient(&cluster).await;
+        client.copy("f0", "copy", None).await.unwrap();
+        let upload = client.begin_multipart("an upload", Attributes::default()).await.unwrap();
+        let part = client.upload_part(0, None, &mut Bytes::from(content(PART))).await.unwrap();
+        client.put_part(&upload, PartLabel::new(3, "tag"), part).await.unwrap();
+        client.stage(None, None, Bytes::from(content(STAGED)), |_| {}).await.unwrap();
+        upload
+    });
+    load(&cluster, 1..MANY);
+    until_first_segment_is_retained(&cluster, 1);
+    // The header of a later segment records on the disk that the log does not need the first one.
+    load(&cluster, MANY..MANY + SEGMENT);
+    cluster.signal(1, "TERM");
+    assert!(cluster.wait(1).0.success());
+    for number in [0, PART, STAGED] {
+        let (segment, at) = find(&cluster, 1, "log", number);
+        rot(&segment, at + 1000);
+    }
+
+    let paths = [cluster.data(1), cluster.path("old"), cluster.data(2)];
+    let [data, old, second] = paths.each_ref().map(|path| path.to_str().unwrap());
+    fs::rename(data, old).unwrap();
+    let uuid = uuid::Uuid::new_v4().to_string();
+    let damage = format!(
+        "\ndamaged upload: an upload (part 3)\n  abort it with DELETE /v1/upload/{}/an%20upload\n\
+         damaged: copy\ndamaged: f0\n",
+        upload.id
+    );
+    for (command, expected) in
+        [(&["log", "verify", old][..], 1), (&["salvage", old, data, "--cluster", &uuid], 0)]
+    {
+        let (code, output, error) = run(command);
+        assert!(code == expected && output.ends_with(&damage), "{output}{error}");
+        assert!(output.contains("\nstaged contents lost: 1\n"), "{output}");
+    }
+
+    cluster.serve(1, &[]);
+    let endpoint = format!("http://{}", cluster.http(1));
+    let ask = |command: &[&str]| {
+        let (code, _, error) = run(&[command, &["--endpoints", &endpoint]].concat());
+        assert_eq!(code, 0, "{command:?}: {error}");
+    };
+    ask(&["rm", "copy", "f0"]);
+    ask(&["uploads", "--abort", "an upload"]);
+    ask(&["snapshot"]);
+    assert_eq!(run(&["join", "--id", "2", "--data", second, "--cluster", &uuid]).0, 0);
+    cluster.serve(2, &[]);
+    ask(&["member", "add", "2"]);
+    until("the new server votes", || {
+        (cluster.status(1)?["members"][1]["membership"] == "voter").then_some(())
+    });
+    assert!(cluster.get(2, "/v1/files/f1").unwrap() == (200, content(1)));
+}
