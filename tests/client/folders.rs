@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::process::{Cluster, output_of, shell};
 use crate::support::{all_endpoints, run};
@@ -16,6 +16,11 @@ fn make_days(path: &Path) {
     fs::create_dir_all(path.join("days/may")).unwrap();
     fs::write(path.join("days/monday"), "1").unwrap();
     fs::write(path.join("days/may/day"), "2").unwrap();
+}
+
+/// How many files a command has done, and of how many.
+fn counts(result: &Value) -> [u64; 2] {
+    ["files", "of"].map(|count| result[count].as_u64().unwrap())
 }
 
 #[test]
@@ -30,7 +35,9 @@ fn a_folder_goes_in_and_comes_back() {
     let run = |arguments: &[&str]| run_in(path, arguments);
     let names = || run(&["ls", "--names"]).good().text().to_owned();
     let stored = run(&["put", "-r", "days/", "-o", "json"]).good();
-    assert_eq!(stored.json(), json!({ "files": 2, "of": 2 }));
+    let skipped = json!([{ "path": "link", "reason": "link" }]);
+    let result = json!({ "files": 2, "of": 2, "skipped": skipped, "failures": [], "warnings": [] });
+    assert_eq!(stored.json(), result);
     assert!(stored.error.contains("days/link"), "{}", stored.error);
     assert_eq!(names(), "days/may/day\ndays/monday\n");
     // Under another name, and `.` under the name of the current folder.
@@ -88,14 +95,14 @@ fn failed_file_does_not_stop_the_others() {
     let run = |arguments: &[&str]| run(&endpoints, folder.path(), arguments, b"before");
     run(&["put", "-", "days/may/day"]).good();
     let put = run(&["put", "-r", "days", "--no-replace", "-o", "json"]);
-    assert_eq!((put.code, put.json()), (5, json!({ "files": 1, "of": 2 })), "{}", put.error);
+    assert_eq!((put.code, counts(&put.json())), (5, [1, 2]), "{}", put.error);
     assert!(put.error.contains("days/may/day: "), "{}", put.error);
     assert_eq!(run(&["cat", "days/may/day", "days/monday"]).good().text(), "before1");
     // A file is where a folder is needed.
     fs::create_dir(folder.path().join("copy")).unwrap();
     fs::write(folder.path().join("copy/may"), "").unwrap();
     let get = run(&["get", "-r", "days", "copy", "-o", "json"]);
-    assert_eq!((get.code, get.json()), (1, json!({ "files": 1, "of": 2 })), "{}", get.error);
+    assert_eq!((get.code, counts(&get.json())), (1, [1, 2]), "{}", get.error);
     assert!(get.error.contains("days/may/day: copy/may/day: "), "{}", get.error);
 }
 
@@ -118,7 +125,9 @@ fn unreadable_folder_does_not_stop_the_others() {
     "#;
     let mut put = shell(script, folder.path());
     put.env("JANGADA_ENDPOINTS", &endpoints);
-    assert_eq!(output_of(put), "{\"files\":1,\"of\":2}\n");
+    let result: Value = serde_json::from_str(&output_of(put)).unwrap();
+    assert_eq!(counts(&result), [1, 2]);
+    assert_eq!(result["skipped"], json!([{ "path": "may", "reason": "unreadable" }]));
     assert_eq!(run(&endpoints, folder.path(), &["ls", "--names"], b"").text(), "days/monday\n");
 }
 
@@ -138,7 +147,7 @@ fn nothing_is_fetched_through_links_out_of_the_folder() {
     let run = |arguments: &[&str]| run(&endpoints, path, arguments, b"");
     run(&["put", "-r", "days"]).good();
     let get = run(&["get", "-r", "days", "copy", "-o", "json"]);
-    assert_eq!((get.code, get.json()), (1, json!({ "files": 1, "of": 3 })), "{}", get.error);
+    assert_eq!((get.code, counts(&get.json())), (1, [1, 3]), "{}", get.error);
     assert_eq!(fs::read(path.join("copy/tuesday")).unwrap(), b"3");
     assert_eq!(fs::read_dir(path.join("elsewhere")).unwrap().count(), 0);
 }

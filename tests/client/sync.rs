@@ -38,10 +38,19 @@ impl Place {
     }
 
     /// Runs `sync`, and returns how many it has copied, updated and deleted.
-    fn sync(&self, arguments: &str) -> [u64; 3] {
+    pub(crate) fn sync(&self, arguments: &str) -> [u64; 3] {
         let summary = self.sh(&format!("$limited jangada sync -o json {arguments}"));
         let summary: Value = serde_json::from_str(&summary).unwrap();
         ["copied", "updated", "deleted"].map(|count| summary[count].as_u64().unwrap())
+    }
+
+    /// Runs a command that must end with this code, and returns the path and the reason of all that
+    /// it has skipped.
+    pub(crate) fn skipped(&self, code: u8, command: &str) -> Vec<String> {
+        let result = self.sh(&format!("fails {code} jangada {command} -o json"));
+        let result: Value = serde_json::from_str(&result).unwrap();
+        let line = |it: &Value| ["path", "reason"].map(|key| it[key].as_str().unwrap()).join(" ");
+        result["skipped"].as_array().unwrap().iter().map(line).collect()
     }
 }
 
@@ -88,7 +97,7 @@ fn only_what_is_surely_gone_is_deleted() {
         jangada stat d/gone; jangada sync d d --delete --dry-run; jangada stat d/gone
         printf '\\xef\\xbb\\xbf# objects\\r\\n*.o\\r\\n' > patterns
         jangada sync d d --delete --files-only --exclude-from patterns");
-    let left = "d/a\nd/a.o\nd/closed/b\nd/link/c\nd/old/e.o\n";
+    let left = "d/\nd/a\nd/a.o\nd/closed/b\nd/link/c\nd/old/e.o\n";
     assert_eq!(place.sh("jangada ls --names"), left);
 
     // The second page of the list fails.

@@ -33,6 +33,8 @@ pub(super) struct Stamp {
 
 /// Neither set-user-ID, set-group-ID nor sticky: no server may hand those out.
 const PERMISSIONS: u32 = 0o777;
+/// A folder keeps its sticky bit, without which it would be more open.
+const STICKY: u32 = 0o1000;
 const NANOS: i64 = 1_000_000_000;
 
 impl AttributeArguments {
@@ -57,18 +59,35 @@ impl AttributeArguments {
 }
 
 impl Stamp {
+    pub(super) const NONE: Self = Self { modified: None, mode: None };
+
     pub(super) fn new(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
         Self { modified, mode: mode.map(|mode| mode & PERMISSIONS) }
     }
 
+    pub(super) fn of_folder(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
+        Self { modified, mode: mode.map(|mode| mode & (PERMISSIONS | STICKY)) }
+    }
+
+    /// The stamp of a local file or folder. A link has no mode.
     pub(super) fn of_local(file: &Metadata) -> Self {
         let nanos = file.mtime().saturating_mul(NANOS).saturating_add(file.mtime_nsec());
-        Self::new(Some(Timestamp::from_nanos(nanos)), Some(file.mode()))
+        let new = if file.is_dir() { Self::of_folder } else { Self::new };
+        new(Some(Timestamp::from_nanos(nanos)), (!file.is_symlink()).then(|| file.mode()))
+    }
+
+    pub(super) fn mode(self) -> Option<u32> {
+        self.mode
+    }
+
+    /// Whether a local file has the permissions that this stamp says, if it says any.
+    pub(super) fn has_mode_of(self, file: &Metadata) -> bool {
+        self.mode.is_none_or(|mode| (mode ^ file.mode()) & PERMISSIONS == 0)
     }
 
     /// Whether a file with the `other` stamp has all that this one says.
     pub(super) fn holds_for(self, other: Self) -> bool {
-        Self::new(self.modified.or(other.modified), self.mode.or(other.mode)) == other
+        other == Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
     }
 
     /// Puts it into these attributes.
@@ -85,14 +104,21 @@ impl Stamp {
         self.times().map_or(Ok(()), |times| Ok(futimens(file, &times)?))
     }
 
-    /// Gives it to a file or a folder, which is no link.
+    /// Gives it to a file, a folder or a link, which is not followed. A folder keeps the bits for
+    /// its group and the sticky one, which its owner has set for those who share it.
     pub(super) fn apply_to(self, path: &Path) -> io::Result<()> {
-        let found = Self::of_local(&fs::symlink_metadata(path)?);
-        if let Some(times) = self.times().filter(|_| self.modified != found.modified) {
+        let found = fs::symlink_metadata(path)?;
+        let kept = if found.is_dir() { found.mode() & 0o7000 } else { 0 };
+        let mode = self.mode.filter(|_| !found.is_symlink()).map(|mode| mode | kept);
+        let mode = mode.filter(|mode| *mode != found.mode() & (PERMISSIONS | kept));
+        let mode_set = mode.map(|mode| fs::set_permissions(path, Permissions::from_mode(mode)));
+        // A file system without modes may still have times.
+        if let Some(times) = self.times()
+            && self.modified != Self::of_local(&found).modified
+        {
             utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
         }
-        let mode = self.mode.filter(|_| self.mode != found.mode);
-        mode.map_or(Ok(()), |mode| fs::set_permissions(path, Permissions::from_mode(mode)))
+        mode_set.unwrap_or(Ok(()))
     }
 
     fn times(self) -> Option<Timestamps> {

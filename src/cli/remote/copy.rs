@@ -5,9 +5,11 @@ use std::slice;
 use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, FileInfo, Precondition};
+use jangada::files::Attributes;
 
 use super::attributes::AttributeArguments;
-use super::{ClientCommand, Failure, Names, Screen, folder};
+use super::folder::{self, Report, Route, Settings, StoredFolder};
+use super::{ClientCommand, Failure, Names, Screen};
 
 #[derive(Args)]
 pub(crate) struct Cp {
@@ -29,18 +31,44 @@ pub(crate) struct Cp {
 }
 
 impl Cp {
-    async fn copy(&self, client: &Client, from: &str, to: &str) -> Result<FileInfo, Error> {
+    fn changes_attributes(&self) -> bool {
+        self.preserve || !self.attributes.is_empty()
+    }
+
+    /// The attributes of a copy, unless they are those of its original with a new time.
+    fn attributes_of_copy(&self, mut own: Attributes) -> Option<Attributes> {
+        own.modified = own.modified.filter(|_| self.preserve);
+        // These go with the content, whichever the file has by then.
+        (own.etag, own.checksum) = (None, None);
+        self.changes_attributes().then(|| self.attributes.over(own))
+    }
+
+    async fn copy_file(&self, client: &Client) -> Result<FileInfo, Error> {
         let mut attributes = None;
-        if self.preserve || !self.attributes.is_empty() {
-            let mut own = client.details(from, None, Consistency::Linearizable).await?.attributes;
-            own.modified = own.modified.filter(|_| self.preserve);
-            // These go with the content, whichever the file has by then.
-            (own.etag, own.checksum) = (None, None);
-            attributes = Some(self.attributes.over(own));
+        if self.changes_attributes() {
+            let original = client.details(&self.from, None, Consistency::Linearizable).await?;
+            attributes = self.attributes_of_copy(original.attributes);
         }
         let precondition =
             if self.no_replace { Precondition::Absent } else { Precondition::Always };
-        client.copy(from, to, attributes.as_ref(), precondition).await
+        client.copy(&self.from, &self.to, attributes.as_ref(), precondition).await
+    }
+
+    /// Links are copied like files: inside the cluster, nothing can follow them.
+    async fn copy_folder(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let [from, to] = [&self.from, &self.to]
+            .map(|prefix| StoredFolder::new(client, prefix, Consistency::Linearizable));
+        let source = from.list(true, |_| false).await?;
+        if source.entries.is_empty() {
+            return Err(folder::nothing_below(&self.from).into());
+        }
+        let dest = to.list(true, |_| false).await?;
+        let settings =
+            Settings { folders: true, no_replace: self.no_replace, ..Settings::default() };
+        let report = Report::of_count(screen, "copied", &self.from);
+        let route = Route::Within(&from, &to, &|own| self.attributes_of_copy(own));
+        folder::transfer(route, &source, dest, settings, &report).await;
+        report.finish()
     }
 }
 
@@ -64,14 +92,9 @@ impl ClientCommand for Cp {
             if from != to && (from.starts_with(to) || to.starts_with(from)) {
                 return Err(Failure::Usage(format!("one of `{from}` and `{to}` is in the other")));
             }
-            let files = folder::list(client, from, Consistency::Linearizable).await?;
-            let names: Vec<_> = files.into_iter().map(|details| details.file.name).collect();
-            let copy = async |name: &str| {
-                self.copy(client, name, &format!("{to}{}", &name[from.len()..])).await.map(drop)
-            };
-            return folder::for_each_file(screen, "copied", &names, copy).await;
+            return self.copy_folder(client, screen).await;
         }
-        match self.copy(client, from, to).await {
+        match self.copy_file(client).await {
             Ok(file) => {
                 Ok(screen.show(&file, format!("copied {from} to {to}: {} bytes", file.size))?)
             }

@@ -1,13 +1,16 @@
 //! `jangada rm`, and deleting many files at once.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
 use clap::Args;
 use jangada::actors::Consistency;
-use jangada::client::{Client, Error, Precondition, for_each};
+use jangada::client::{Client, Error, FileDetails, FileInfo, Precondition, for_each};
 use jangada::files::{FileName, MAX_DELETIONS};
 use serde_json::json;
 
-use super::failure::{Failure, code_of};
-use super::folder::{self, Tally};
+use super::failure::{Failure, NOT_FOUND, code_of};
+use super::folder::{self, Action, Reason, Report};
 use super::options::PreconditionArguments;
 use super::{ClientCommand, Names, Screen, print_error};
 
@@ -16,7 +19,7 @@ pub(crate) struct Rm {
     /// The files
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Delete all files whose names begin with `NAME/`
+    /// Delete all files whose names begin with `NAME/`, except locks
     #[arg(short, long, conflicts_with = "if_revision")]
     recursive: bool,
     #[command(flatten)]
@@ -25,23 +28,27 @@ pub(crate) struct Rm {
 
 impl Rm {
     async fn delete_folders(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (mut names, mut failed) = (Vec::new(), None);
+        // One of the folders may contain another.
+        let (mut found, mut failed) = (BTreeMap::new(), None);
         for name in &self.names {
-            match folder::list(client, &folder::prefix(name)?, Consistency::Linearizable).await {
-                Ok(found) => names.extend(found.into_iter().map(|details| details.file.name)),
-                Err(error) if error.code() == "no_such_file" => {
-                    print_error(&format!("jangada: {error}"));
-                    failed = Some(code_of(&error));
-                }
-                Err(error) => return Err(error.into()),
+            let (prefix, mut is_empty) = (folder::prefix(name)?, true);
+            let mut list = client.list(&prefix, Consistency::Linearizable);
+            while let Some(page) = list.next_page().await? {
+                found.extend(page.files.into_iter().map(|it| (it.file.name.clone(), it)));
+                is_empty = false;
+            }
+            if is_empty {
+                print_error(&format!("jangada: {}", folder::nothing_below(&prefix)));
+                failed = Some(NOT_FOUND);
             }
         }
-        // One of the directories may contain another.
-        names.sort();
-        names.dedup();
-        let tally = Tally::new(screen, "deleted", names.len());
-        each(client, &names, |name, outcome| tally.record(name, outcome.as_ref().err())).await;
-        let deleted = tally.finish();
+        let report = Report::of_count(screen, "deleted", "");
+        // The marker of a folder, which has its mode, goes after what is in it.
+        let (locks, files): (Vec<_>, Vec<_>) =
+            found.values().rev().partition(|it| it.ttl_ms.is_some());
+        locks.iter().for_each(|lock| report.skip(&lock.file.name, &Reason::TimeToLive));
+        listed(client, &files, "", &report).await;
+        let deleted = report.finish();
         failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)))
     }
 
@@ -103,34 +110,41 @@ impl ClientCommand for Rm {
     }
 }
 
-/// Deletes files in any order, and tells `report` the log index or the error of each. Stops after
-/// an error that all would have.
-pub(super) async fn each(
+/// Deletes the files of a listing, except those that have changed since. The report gets their
+/// names without the `prefix`.
+pub(super) async fn listed(
     client: &Client,
-    names: &[String],
-    report: impl Fn(&str, Result<u64, Error>),
+    files: &[&FileDetails],
+    prefix: &str,
+    report: &Report<'_>,
 ) {
-    let tell = |name: &str, outcome| {
-        let goes_on = !ends_all(&outcome);
-        report(name, outcome);
-        if goes_on { Ok(()) } else { Err(()) }
-    };
-    for names in names.chunks(MAX_DELETIONS) {
-        let told = match in_one_step(client, names).await {
-            Some(step) => {
-                names.iter().zip(step).try_for_each(|(name, outcome)| tell(name, outcome))
-            }
-            None => {
-                let delete = async |name: &String| {
-                    tell(name, client.delete(name, Precondition::Always).await)
-                };
-                for_each(names, delete).await
-            }
-        };
-        if told.is_err() {
-            break;
+    report.bar.inc_length(files.len() as u64);
+    let delete = async |listed: &&FileDetails| {
+        let FileInfo { name, uuid, revision, .. } = &listed.file;
+        let path = &name[prefix.len()..];
+        if report.is_stopped() {
+            report.skip(path, &Reason::NotTried);
+            return Ok::<_, Infallible>(());
         }
-    }
+        let deleted = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
+            // That is also the answer for a file that somebody else has deleted.
+            Err(error) if matches!(error.code(), "precondition_failed" | "no_such_file") => {
+                match client.stat(name, None, Consistency::Linearizable).await {
+                    Ok(_) => Err(folder::changed_meanwhile()),
+                    Err(error) if error.code() == "no_such_file" => Ok(()),
+                    Err(error) => Err(error),
+                }
+            }
+            deleted => deleted.map(drop),
+        };
+        report.bar.inc(1);
+        match deleted {
+            Ok(()) => report.done(Action::Delete, path, 0),
+            Err(error) => report.fail(path, &error),
+        }
+        Ok(())
+    };
+    let Ok(()) = for_each(files, delete).await;
 }
 
 /// The outcome for each name, or one error for all. `None` if they must be deleted one by one,

@@ -1,6 +1,6 @@
 //! The local file that a download goes to.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
@@ -12,7 +12,7 @@ use tempfile::TempPath;
 use super::attributes::Stamp;
 
 /// The temporary names of downloads begin with this.
-const PREFIX: &str = ".jangada-";
+pub(super) const TEMPORARY_PREFIX: &str = ".jangada-";
 /// The folder with a link to each open file of this process.
 const OPEN_FILES: &str = "/dev/fd";
 /// Creates a file without a name.
@@ -25,7 +25,7 @@ const WITHOUT_NAME: i32 = 0;
 pub(super) enum Destination {
     /// A file that replaces `dest` when it is complete. Until then it has no name, so that nothing
     /// is left of it if the program is killed; or a temporary one, if the file system requires one.
-    File { file: File, name: Option<TempPath>, dest: PathBuf, stamp: Stamp },
+    File { file: File, name: Option<TempPath>, dest: PathBuf },
     /// A device or a pipe, which is written to directly, and never replaced.
     Stream(File),
 }
@@ -42,18 +42,32 @@ impl Destination {
             return OpenOptions::new().write(true).open(dest).map(Self::Stream);
         }
         let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
-        // A new file gets the default permissions, subject to the umask.
-        let mode = if there.is_some() { 0o600 } else { 0o666 };
+        let mut destination =
+            Self::create(dest, there.as_ref(), stamp.mode().is_none().then_some(0o666))?;
+        stamp.set_mode_of(destination.file())?;
+        Ok(destination)
+    }
+
+    /// Creates the file that is to get the name `dest`, in the place of the regular file `old`, if
+    /// there is one. It gets the permissions of that, or else `default_mode` less the umask. Without
+    /// a default it is private, and the caller sets its mode.
+    pub(super) fn create(
+        dest: PathBuf,
+        old: Option<&Metadata>,
+        default_mode: Option<u32>,
+    ) -> io::Result<Self> {
+        let mode = default_mode.filter(|_| old.is_none()).unwrap_or(0o600);
         let (file, name) = create_in(folder_of(&dest), mode)?;
-        if let Some(there) = there {
+        if let Some(old) = old {
             // Take over the owner and the permissions of the old file, as far as this process may.
             // The owner changes last, because only the owner can set permissions.
-            let _ = fchown(&file, None, Some(there.gid()));
-            file.set_permissions(there.permissions())?;
-            let _ = fchown(&file, Some(there.uid()), None);
+            let _ = fchown(&file, None, Some(old.gid()));
+            if default_mode.is_some() && file.metadata()?.permissions() != old.permissions() {
+                file.set_permissions(old.permissions())?;
+            }
+            let _ = fchown(&file, Some(old.uid()), None);
         }
-        stamp.set_mode_of(&file)?;
-        Ok(Self::File { file, name, dest, stamp })
+        Ok(Self::File { file, name, dest })
     }
 
     pub(super) fn file(&mut self) -> &mut File {
@@ -62,14 +76,30 @@ impl Destination {
         }
     }
 
-    /// Completes the download: the file appears under its name.
-    pub(super) fn commit(self) -> io::Result<()> {
-        let Self::File { file, name, dest, stamp } = self else { return Ok(()) };
-        stamp.set_time_of(&file)?;
-        file.sync_all()?;
+    /// Completes the download: the file gets the time of the stamp, and appears under its name.
+    pub(super) fn commit(self, stamp: Stamp) -> io::Result<()> {
+        if let Self::File { file, .. } = &self {
+            stamp.set_time_of(file)?;
+            file.sync_all()?;
+        }
+        self.rename(true)
+    }
+
+    /// Gives the file its name. Unless it is to `replace` another, it fails if the name is taken, on
+    /// the file systems that can tell that in the same step.
+    pub(super) fn rename(self, replace: bool) -> io::Result<()> {
+        let Self::File { file, name, dest } = self else { return Ok(()) };
         // Only a file that has a name can replace another one.
-        let name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
-        name.persist(dest).map_err(|error| error.error)
+        let mut name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
+        if !replace {
+            match name.persist_noclobber(&dest) {
+                Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => {
+                    name = failed.path;
+                }
+                renamed => return Ok(renamed?),
+            }
+        }
+        Ok(name.persist(dest)?)
     }
 }
 
@@ -80,7 +110,7 @@ fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
         Ok(file) if Path::new(OPEN_FILES).exists() => Ok((file, None)),
         _ => {
             let named = tempfile::Builder::new()
-                .prefix(PREFIX)
+                .prefix(TEMPORARY_PREFIX)
                 .permissions(Permissions::from_mode(mode))
                 .tempfile_in(folder)?;
             let (file, name) = named.into_parts();
@@ -92,13 +122,14 @@ fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
 /// Gives a file without a name a temporary one.
 fn name_in(folder: &Path, file: &File) -> io::Result<TempPath> {
     let open = format!("{OPEN_FILES}/{}", file.as_raw_fd());
-    let named = tempfile::Builder::new().prefix(PREFIX).make_in(folder, |path| {
+    let named = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).make_in(folder, |path| {
         linkat(CWD, open.as_str(), CWD, path, AtFlags::SYMLINK_FOLLOW).map_err(io::Error::from)
     })?;
     Ok(named.into_temp_path())
 }
 
-fn folder_of(path: &Path) -> &Path {
+/// The folder that a file is in.
+pub(super) fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),

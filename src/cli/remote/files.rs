@@ -5,8 +5,11 @@ use std::slice;
 use std::time::Duration;
 
 use clap::Args;
-use jangada::client::{Client, Error, FileDetails, ListPage, Precondition, Refusal};
-use jangada::files::{Timestamp, escape_control};
+use jangada::actors::Consistency;
+use jangada::client::{
+    Client, Content, Error, FileDetails, ListPage, Precondition, PutOptions, Refusal,
+};
+use jangada::files::{MAX_FOLDER, Timestamp, escape_control};
 use jangada_client::api::attributes::{format_mode, format_time};
 use serde_json::json;
 
@@ -156,7 +159,7 @@ impl ClientCommand for Mv {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if let (Some(old), Some(new)) = (self.old.strip_suffix('/'), self.new.strip_suffix('/')) {
-            let index = client.rename_folder(old, new).await?;
+            let index = rename_folder(client, old, new).await?;
             let summary = json!({ "from": self.old, "name": self.new, "index": index });
             screen.show(&summary, format!("{} is now {}", self.old, self.new))?;
             return Ok(());
@@ -185,6 +188,48 @@ impl ClientCommand for Mv {
         screen.show(&done, format!("{} is now {}, revision {revision}", self.old, self.new))?;
         Ok(())
     }
+}
+
+/// Renames a folder, unless a lock is in it: its holder would lose it, and another could take it.
+async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Error> {
+    let (prefix, mut files) = (format!("{old}/"), Vec::new());
+    let mut list = client.list(&prefix, Consistency::Linearizable);
+    // The cluster refuses a larger folder anyway.
+    while files.len() <= MAX_FOLDER
+        && let Some(page) = list.next_page().await?
+    {
+        files.extend(page.files);
+    }
+    if let Some(lock) = files.iter().find(|it| it.ttl_ms.is_some()) {
+        return Err(Error::Conflict(format!(
+            "`{}` is a lock, or another file with a time to live, so nothing was renamed: wait until \
+             it is released",
+            lock.file.name
+        )));
+    }
+    let refusal = match client.rename_folder(old, new).await {
+        Err(error) if error.code() == "name_exists" => error,
+        renamed => return renamed,
+    };
+    // If both folders have a marker, that of the destination stays.
+    let Some(marker) = files.first().filter(|it| it.file.name == prefix && it.file.size == 0)
+    else {
+        return Err(refusal);
+    };
+    if files.len() == 1
+        || client.stat(&format!("{new}/"), None, Consistency::Linearizable).await.is_err()
+    {
+        return Err(refusal);
+    }
+    client.delete(&prefix, Precondition::Version(marker.file.uuid, marker.file.revision)).await?;
+    let renamed = client.rename_folder(old, new).await;
+    if renamed.is_err() {
+        let mut options = PutOptions::default();
+        (options.attributes, options.precondition) =
+            (marker.attributes.clone(), Precondition::Absent);
+        client.put_with(&prefix, &Content::from_bytes(""), &options, |_| {}).await?;
+    }
+    renamed
 }
 
 impl ClientCommand for Stat {

@@ -13,12 +13,12 @@ pub(super) mod keys;
 mod limits;
 pub(super) mod lock;
 mod options;
+mod recursive;
 mod screen;
 mod sync;
 mod transfer;
 mod twins;
 mod upgrade;
-mod walk;
 mod watch;
 
 use std::process::ExitCode;

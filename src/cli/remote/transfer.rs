@@ -12,9 +12,9 @@ use jangada::client::{Client, Content, Download, Error, Precondition, PutOptions
 
 use super::attributes::{AttributeArguments, Stamp, with_guessed_type};
 use super::destination::Destination;
-use super::folder::{self, Tree};
+use super::folder::{self, local_error};
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
-use super::walk::local;
+use super::recursive::{self, Tree};
 use super::{ClientCommand, Failure, Names, Screen};
 
 /// What is sent: a file, or standard input.
@@ -37,6 +37,9 @@ pub(crate) struct Put {
     /// Store all files below the folder FILE, each as `NAME/PATH`
     #[arg(short, long, conflicts_with = "if_revision")]
     recursive: bool,
+    /// With -r, store symbolic links instead of skipping them
+    #[arg(short, long, requires = "recursive")]
+    links: bool,
     #[arg(skip)]
     tree: Option<Tree>,
     /// Only if no file has the name
@@ -91,6 +94,9 @@ pub(crate) struct Get {
     /// Fetch all files whose names begin with `NAME/` into the folder DEST
     #[arg(short, long, conflicts_with_all = ["at", "range"])]
     recursive: bool,
+    /// With -r, restore symbolic links instead of skipping them
+    #[arg(short, long, requires = "recursive")]
+    links: bool,
     /// Keep the stored time and permissions, but never set-user-ID and the like
     #[arg(short, long)]
     preserve: bool,
@@ -168,11 +174,12 @@ impl ClientCommand for Put {
         }
         if self.recursive {
             let name = self.name.as_deref().unwrap_or_default();
-            self.tree = Some(Tree::read(&self.source.path, name, self.preserve)?);
+            self.tree = Some(Tree::read(&self.source.path, name, self.preserve, self.links)?);
             return Ok(());
         }
         if self.preserve {
-            self.stamp = Stamp::of_local(&path.metadata().map_err(|error| local(path, error))?);
+            self.stamp =
+                Stamp::of_local(&path.metadata().map_err(|error| local_error(path, error))?);
         }
         self.source.prepare()
     }
@@ -191,7 +198,7 @@ impl ClientCommand for Put {
             self.if_revision.unwrap_or_default()
         };
         if let Some(tree) = &self.tree {
-            return tree.put(client, screen, &options, self.preserve).await;
+            return tree.put(client, screen, &options).await;
         }
         let name = self.name.as_deref().unwrap_or_default();
         let (content, options) = (self.source.content(), with_guessed_type(options, name));
@@ -265,12 +272,13 @@ impl ClientCommand for Get {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if self.recursive {
-            let (dest, reading) = (self.dest.as_deref(), self.part.reading());
+            let (dest, reads) = (self.dest.as_deref(), self.part.reads.consistency());
             if dest.is_some_and(is_standard_output) {
                 let reason = "-r fetches into a folder, not to standard output";
                 return Err(Failure::Usage(reason.to_owned()));
             }
-            return folder::get(client, screen, &self.name, dest, &reading, self.preserve).await;
+            let Self { name, preserve, links, .. } = self;
+            return recursive::get(client, screen, (name, reads), dest, *preserve, *links).await;
         }
         if self.name.ends_with('/') && !self.only_prints() {
             // Its marker may exist, but is not what is meant.
@@ -358,23 +366,23 @@ async fn print(
 
 /// Writes a download to a file, which appears only when it is complete, and may `preserve` the
 /// stored time and mode. Calls `progress` with the size of each piece.
-pub(super) async fn save(
+async fn save(
     download: &mut Download<'_>,
     dest: &Path,
     preserve: bool,
     progress: impl Fn(u64),
 ) -> Result<(), Error> {
-    let failed = |error| local(dest, error);
+    let failed = |error| local_error(dest, error);
     let stamp =
         if preserve { Stamp::new(download.modified(), download.mode()) } else { Stamp::default() };
     let mut destination = Destination::open(dest, stamp).map_err(failed)?;
     copy(download, destination.file(), progress).await?.map_err(failed)?;
-    destination.commit().map_err(failed)
+    destination.commit(stamp).map_err(failed)
 }
 
 /// Copies a download. Calls `progress` with the size of each piece. The inner result is that of
 /// writing.
-async fn copy(
+pub(super) async fn copy(
     download: &mut Download<'_>,
     to: &mut impl Write,
     progress: impl Fn(u64),

@@ -1,80 +1,248 @@
-//! The patterns of `--exclude`, as rsync has them.
+//! The rules of `--exclude` and `--exclude-from`.
+//!
+//! A rule means what it means in rsync. One that can match nothing there, or that hardly means what
+//! its author wanted, is refused, because `--delete` would take what it was to spare.
 
-use std::str::FromStr;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
-use glob::{MatchOptions, Pattern};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use jangada_text::{Limits, Line, Lines};
 
-/// A pattern for paths below the folder.
-#[derive(Clone, Debug)]
-pub(super) struct Exclusion {
-    pattern: Pattern,
+use super::wildcard::Wildcard;
+
+#[derive(Args)]
+struct Flags {
+    /// Leave alone what matches, on both sides, as in rsync: `*.o`, `target/`, `/at/the/top`; may
+    /// be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<OsString>,
+    /// A file with one such pattern in each line; may be repeated
+    #[arg(long, value_name = "FILE")]
+    exclude_from: Vec<PathBuf>,
+}
+
+/// The values of the [`Flags`] in the order of the command line, on which their meaning depends.
+pub(super) struct RuleArguments(Vec<Argument>);
+
+enum Argument {
+    Rule(OsString),
+    File(PathBuf),
+}
+
+/// Rules for the paths below a folder. The first one that matches a path decides.
+#[derive(Default)]
+pub(super) struct Rules(Vec<Rule>);
+
+struct Rule {
+    /// Whether it begins with `+ `, and so exempts what it matches from later rules.
+    includes: bool,
+    wildcard: Wildcard,
+    start: Start,
     only_folders: bool,
+    /// Whether it ends in `***`, with which `a/***` matches the folder `a`, too.
+    with_folder: bool,
 }
 
-const OPTIONS: MatchOptions = MatchOptions {
-    case_sensitive: true,
-    require_literal_separator: true,
-    require_literal_leading_dot: false,
-};
+/// Where in a path a match may begin. It always ends where the path does.
+enum Start {
+    Top,
+    /// At a `/` that is put before the path, so that `**/a` matches `a`.
+    BeforeTop,
+    /// At the name that has so many `/` behind it.
+    FromEnd(usize),
+    AnyName,
+}
 
-impl FromStr for Exclusion {
-    type Err = String;
+/// The limits of a file of patterns. rsync drops longer lines.
+const LIMITS: Limits = Limits { bytes: 1 << 20, line: 4095 };
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |why: &str| format!("`{}` is not a pattern: {why}", text.escape_debug());
-        // Taken literally, they would exclude nothing, and `--delete` would go ahead.
-        if ["!", "+ ", "- "].iter().any(|rule| text.starts_with(rule)) {
-            return Err(wrong("there are no rules that begin with `!`, `+` or `-`"));
+impl RuleArguments {
+    pub(super) fn reads_standard_input(&self) -> bool {
+        self.0
+            .iter()
+            .any(|it| matches!(it, Argument::File(path) if jangada_text::is_standard(path)))
+    }
+
+    /// Reads the files, and parses all rules.
+    pub(super) fn read(&self) -> Result<Rules, String> {
+        let mut rules = Rules::default();
+        for argument in &self.0 {
+            match argument {
+                Argument::Rule(text) => rules.add(text.as_bytes())?,
+                Argument::File(path) => rules
+                    .add_file(path)
+                    .map_err(|why| format!("{}: {why}", jangada_text::name(path)))?,
+            }
         }
-        let path = text.trim_end_matches('/');
-        let whole = match path.strip_prefix('/').or(path.strip_prefix("./")) {
-            _ if path.is_empty() => return Err(wrong("it is empty")),
-            Some(from_top) => from_top.to_owned(),
-            None => format!("**/{path}"),
+        Ok(rules)
+    }
+}
+
+impl FromArgMatches for RuleArguments {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let Flags { exclude, exclude_from } = Flags::from_arg_matches(matches)?;
+        let places = |flag| matches.indices_of(flag).into_iter().flatten();
+        let rules = places("exclude").zip(exclude.into_iter().map(Argument::Rule));
+        let files = places("exclude_from").zip(exclude_from.into_iter().map(Argument::File));
+        let mut all: Vec<_> = rules.chain(files).collect();
+        all.sort_by_key(|(place, _)| *place);
+        Ok(Self(all.into_iter().map(|(_, argument)| argument).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|more| self.0.extend(more.0))
+    }
+}
+
+impl Args for RuleArguments {
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
+}
+
+impl Rules {
+    /// Whether a path is excluded, if the folders that it is in are not. The path of a folder ends
+    /// in `/`.
+    pub(super) fn excludes(&self, path: &[u8]) -> bool {
+        self.0.iter().find(|rule| rule.matches(path)).is_some_and(|rule| !rule.includes)
+    }
+
+    fn add(&mut self, text: &[u8]) -> Result<(), String> {
+        if text == b"!" {
+            self.0.clear();
+            return Ok(());
+        }
+        let wrong = |why| format!("`{}` is not a pattern: {why}", String::from_utf8_lossy(text));
+        self.0.push(Rule::parse(text).map_err(wrong)?);
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<(), String> {
+        for line in Lines::open(path, LIMITS).map_err(|error| error.to_string())? {
+            let line = line.map_err(|error| error.to_string())?;
+            self.add_line(&line).map_err(|why| format!("line {}: {why}", line.number))?;
+        }
+        Ok(())
+    }
+
+    fn add_line(&mut self, Line { text, guessed, .. }: &Line) -> Result<(), String> {
+        let trimmed = jangada_text::trim(text);
+        if text.is_empty() || text.starts_with(['#', ';']) {
+            Ok(())
+        } else if *guessed {
+            Err("it is not UTF-8; save the file as UTF-8, and write `?` for other bytes".to_owned())
+        } else if trimmed != text && !trimmed.is_empty() && !trimmed.starts_with('#') {
+            Err(format!(
+                "`{text}` begins or ends with a blank, which would be a part of the pattern; \
+                 remove it, or write `[ ]`"
+            ))
+        } else {
+            self.add(text.as_bytes())
+        }
+    }
+}
+
+impl Rule {
+    fn parse(text: &[u8]) -> Result<Self, String> {
+        let (includes, pattern) = match text {
+            [b'+', b' ', pattern @ ..] => (true, pattern),
+            [b'-', b' ', pattern @ ..] => (false, pattern),
+            [b'!', ..] => {
+                let reason = "`!` does not negate; put a rule `+ PATTERN` first for an exception, \
+                              or write `[\\!]` for the character";
+                return Err(reason.to_owned());
+            }
+            pattern => (false, pattern),
         };
-        let pattern = Pattern::new(&whole).map_err(|error| wrong(error.msg))?;
-        Ok(Self { pattern, only_folders: text.ends_with('/') })
+        let path = pattern.strip_suffix(b"/").unwrap_or(pattern);
+        let relative = path.strip_prefix(b"/").unwrap_or(path);
+        if relative.is_empty() {
+            return Err("it is empty".to_owned());
+        }
+        let names = || relative.split(|byte| *byte == b'/');
+        if names().any(|name| matches!(name, b"" | b"." | b"..")) {
+            let reason =
+                "no path has `//`, `.` or `..` in it; `/a` is `a` at the top of the folder";
+            return Err(reason.to_owned());
+        }
+        let start = match path {
+            [b'/', ..] => Start::Top,
+            [b'*', b'*', ..] => Start::BeforeTop,
+            _ if path.windows(2).any(|pair| pair == b"**") => Start::AnyName,
+            _ => Start::FromEnd(names().count() - 1),
+        };
+        Ok(Self {
+            includes,
+            wildcard: Wildcard::parse(relative)?,
+            start,
+            only_folders: pattern.ends_with(b"/"),
+            with_folder: path.ends_with(b"***"),
+        })
     }
-}
 
-impl Exclusion {
-    /// Whether it matches a path, or a folder that this is in. The path of a folder ends in `/`.
-    pub(super) fn covers(&self, path: &str) -> bool {
-        let matches = |path: &str| self.pattern.matches_with(path, OPTIONS);
-        path.match_indices('/').any(|(end, _)| matches(&path[..end]))
-            || (!self.only_folders && !path.ends_with('/') && matches(path))
+    fn matches(&self, path: &[u8]) -> bool {
+        let text = match path.strip_suffix(b"/") {
+            None if self.only_folders => return false,
+            Some(folder) if !self.with_folder => folder,
+            _ => path,
+        };
+        let starts = (0..text.len()).filter(|at| *at == 0 || text[at - 1] == b'/');
+        let mut ends = starts.map(|at| &text[at..]);
+        match self.start {
+            Start::Top => self.wildcard.matches(text),
+            Start::BeforeTop => self.wildcard.matches(&[b"/", text].concat()),
+            Start::FromEnd(slashes) => {
+                ends.nth_back(slashes).is_some_and(|end| self.wildcard.matches(end))
+            }
+            Start::AnyName => ends.any(|end| self.wildcard.matches(end)),
+        }
     }
-}
-
-/// Parses a file with a pattern in each line. Empty lines and those that begin with `#` have none.
-pub(super) fn parse_lines(text: &str) -> Result<Vec<Exclusion>, String> {
-    let lines = (1..).zip(text.lines().map(jangada_text::trim));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    lines
-        .map(|(number, line)| line.parse().map_err(|why| format!("line {number}: {why}")))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// `tests/client/patterns.rs` compares many more with rsync itself.
     #[test]
     fn patterns_match_as_those_of_rsync() {
-        for (pattern, covered, spared) in [
-            ("*.o", &["a.o", "x/.o", "x.o/b"][..], &["a.oo", "o"][..]),
-            ("target", &["target", "a/target/", "target/b"], &["targets", "my-target"]),
-            ("target/", &["target/", "a/target/b"], &["target", "a/target"]),
-            ("/target", &["target/b"], &["a/target/b"]),
-            ("./a/*.c", &["a/b.c"], &["a/b/c.c", "x/a/b.c"]),
-            ("a/*", &["a/b/c", "x/a/b"], &["a", "a/"]),
-            ("a/**/z", &["a/z", "a/b/c/z"], &["a/bz"]),
+        for (pattern, matched, others) in [
+            ("*.o", &["a.o", "x/.o", "x.o/"][..], &["a.oo", "o"][..]),
+            ("target/", &["target/", "a/target/"], &["target", "my-target/"]),
+            ("/target", &["target", "target/"], &["a/target"]),
+            ("a/*", &["a/b/", "x/a/b"], &["a", "a/", "a/b/c"]),
+            ("a/**/z", &["a/b/z", "x/a/b/c/z"], &["a/z", "a/bz"]),
+            ("**/z", &["z", "a/z"], &["az"]),
+            ("a/***", &["a/", "x/a/b/c"], &["a", "ab/"]),
+            (".[^.]*", &[".env"], &["..a", "env"]),
+            ("[]a-c[:digit:]-]", &["]", "b", "7", "-"], &["d", ":"]),
+            (r"a\[1\]", &["a[1]"], &["a1"]),
+            (r"a\b", &[r"a\b"], &["ab"]),
+            ("caf??", &["café"], &["cafe", "cafés"]),
         ] {
-            let exclusion: Exclusion = pattern.parse().unwrap();
-            assert!(covered.iter().all(|path| exclusion.covers(path)), "{pattern}");
-            assert!(!spared.iter().any(|path| exclusion.covers(path)), "{pattern}");
+            let rule = Rule::parse(pattern.as_bytes()).unwrap();
+            assert!(matched.iter().all(|path| rule.matches(path.as_bytes())), "{pattern}");
+            assert!(!others.iter().any(|path| rule.matches(path.as_bytes())), "{pattern}");
         }
-        assert!(["", "/", "[", "!a"].iter().all(|text| text.parse::<Exclusion>().is_err()));
-        assert!(parse_lines("# a\n\n*.o\n[\n").unwrap_err().starts_with("line 4: "));
+    }
+
+    #[test]
+    fn patterns_that_would_spare_nothing_are_refused() {
+        let wrong = ["", "/", "+ ", "[", "[]", "!a", "./a", "a//", r"*\", "[[:nine:]]", "[eé]"];
+        for pattern in wrong {
+            assert!(Rule::parse(pattern.as_bytes()).is_err(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn many_stars_do_not_take_exponential_time() {
+        let rule = Rule::parse(format!("{}b*", "**a".repeat(100)).as_bytes()).unwrap();
+        assert!(!rule.matches(&[b'a'; 1000]));
     }
 }

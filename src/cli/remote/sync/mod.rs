@@ -1,19 +1,17 @@
 //! `jangada sync`: makes a stored folder like a local one, or the reverse.
 
 mod exclude;
-mod plan;
-mod report;
-mod run;
+mod wildcard;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use jangada::client::Client;
+use jangada::actors::Consistency;
+use jangada::client::{Client, PutOptions};
 
-use self::exclude::Exclusion;
-use self::run::Run;
-use super::walk::Walk;
-use super::{ClientCommand, Failure, Screen, folder};
+use self::exclude::{RuleArguments, Rules};
+use super::folder::{self, Compare, LocalFolder, Report, Route, Settings, Side, StoredFolder};
+use super::{ClientCommand, Failure, Screen};
 
 #[derive(Args)]
 pub(crate) struct Synchronize {
@@ -27,12 +25,14 @@ pub(crate) struct Synchronize {
     /// Delete what only DEST has, unless it is excluded or anything else has failed
     #[arg(long)]
     delete: bool,
-    /// Leave alone what matches, on both sides: `*.o`, `target/`, `/at/the/top`; may be repeated
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<Exclusion>,
-    /// A file with one such pattern in each line
-    #[arg(long, value_name = "FILE")]
-    exclude_from: Option<PathBuf>,
+    /// Delete nothing, and exit with 5, if more than N files and folders would be deleted
+    #[arg(long, value_name = "N", requires = "delete")]
+    max_delete: Option<usize>,
+    #[command(flatten)]
+    exclusions: RuleArguments,
+    /// Store and restore symbolic links, instead of skipping them
+    #[arg(short, long)]
+    links: bool,
     /// Only print what would be done
     #[arg(short = 'n', long)]
     dry_run: bool,
@@ -46,25 +46,32 @@ pub(crate) struct Synchronize {
     #[arg(skip)]
     prefix: String,
     #[arg(skip)]
-    local: Walk,
+    rules: Rules,
+    #[arg(skip)]
+    local: Side,
 }
-
-/// The largest file of patterns, in bytes.
-const MAX_PATTERN_BYTES: u64 = 1 << 20;
 
 impl Synchronize {
     fn dir(&self) -> &Path {
         if self.down { &self.dest } else { &self.source }
     }
 
-    fn excludes(&self, path: &str) -> bool {
-        self.exclude.iter().any(|exclusion| exclusion.covers(path))
+    fn settings(&self) -> Settings {
+        Settings {
+            compare: if self.checksum { Compare::Hashes } else { Compare::Times },
+            preserve: true,
+            folders: !self.files_only,
+            delete: self.delete,
+            max_delete: self.max_delete,
+            dry_run: self.dry_run,
+            ..Settings::default()
+        }
     }
 }
 
 impl ClientCommand for Synchronize {
     fn reads_standard_input(&self) -> bool {
-        self.exclude_from.as_deref().is_some_and(jangada_text::is_standard)
+        self.exclusions.reads_standard_input()
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
@@ -81,19 +88,27 @@ impl ClientCommand for Synchronize {
         let name = if self.down { &self.source } else { &self.dest };
         let not_utf8 = || Failure::Usage(format!("{} is not UTF-8", name.display()));
         self.prefix = folder::prefix(name.to_str().ok_or_else(not_utf8)?)?;
-        if let Some(path) = &self.exclude_from {
-            let text = jangada_text::read(path, MAX_PATTERN_BYTES).map_err(|it| it.to_string());
-            let patterns = text.and_then(|text| exclude::parse_lines(&text));
-            let wrong = |why| Failure::Usage(format!("{}: {why}", jangada_text::name(path)));
-            self.exclude.extend(patterns.map_err(wrong)?);
-        }
+        self.rules = self.exclusions.read().map_err(Failure::Usage)?;
         if !self.down || self.dest.exists() {
-            self.local = Walk::of(self.dir(), |path| self.excludes(path))?;
+            let excludes = |path: &[u8]| self.rules.excludes(path);
+            self.local = folder::walk(self.dir(), &self.prefix, self.links, excludes)?;
         }
         Ok(())
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        Run::new(self, client, screen).await?.finish().await
+        let stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
+        let listed = stored.list(self.links, |path| self.rules.excludes(path)).await?;
+        let (local, options) = (LocalFolder::new(self.dir()), PutOptions::default());
+        let (route, source, dest) = match self.down {
+            true if listed.entries.is_empty() => {
+                return Err(folder::nothing_below(&self.prefix).into());
+            }
+            true => (Route::Down(&stored, &local), &listed, self.local.clone()),
+            false => (Route::Up(&local, &stored, &options), &self.local, listed),
+        };
+        let report = Report::of_changes(screen, self.dry_run);
+        folder::transfer(route, source, dest, self.settings(), &report).await;
+        report.finish()
     }
 }

@@ -1,0 +1,117 @@
+//! Compares the two sides of a transfer. Reads and changes nothing.
+
+use std::collections::BTreeSet;
+
+use super::side::{Entry, Kind, Reason, Side, downwards, is_folder};
+
+/// How to tell that a file of the destination need not be copied.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Compare {
+    /// Every file is copied.
+    #[default]
+    Nothing,
+    /// It has the same size and time, or else the same hash.
+    Times,
+    Hashes,
+}
+
+/// How an entry of the source differs from that of the destination.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Difference {
+    /// It is missing there, or is of another kind or size.
+    Content,
+    /// The hashes must tell.
+    Unknown,
+    Stamp,
+}
+
+/// What keeps a path from being created in the destination.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Obstacle<'a> {
+    /// A file where the source has a folder, or the reverse. This is its path.
+    OtherKind(String),
+    /// Something that is left alone.
+    LeftOut(&'a str, &'a Reason),
+}
+
+impl Compare {
+    /// How an entry differs from the one that has its path in the destination, if it does.
+    pub(super) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
+        let Some(dest) = dest.filter(|dest| !dest.is_implied() && self != Self::Nothing) else {
+            return Some(Difference::Content);
+        };
+        let has_other_time = source.stamp.modified != dest.stamp.modified;
+        if (source.kind, source.size) != (dest.kind, dest.size) {
+            Some(Difference::Content)
+        } else if source.size > 0
+            && (self == Self::Hashes || has_other_time || source.kind == Kind::Link)
+        {
+            Some(Difference::Unknown)
+        } else {
+            (!source.stamp.holds_for(dest.stamp)).then_some(Difference::Stamp)
+        }
+    }
+}
+
+/// The entries that only the destination has, and that `--delete` may take.
+///
+/// What the source has skipped still exists there, so its counterpart stays. That does not go for
+/// exclusions, which the destination has applied by itself.
+pub(super) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
+    let is_skipped = |path| source.reason(path).is_some_and(|it| *it != Reason::Excluded);
+    let paths = dest.entries.keys().filter(|path| {
+        !source.entries.contains_key(*path)
+            && !downwards(path).any(is_skipped)
+            && !(is_folder(path) && dest.spares_below(path))
+    });
+    paths.cloned().collect()
+}
+
+/// Whether a surplus entry must go before something of the source can take its place.
+pub(super) fn is_in_the_way(path: &str, source: &Side, surplus: &BTreeSet<String>) -> bool {
+    downwards(path).any(|it| surplus.contains(it) && source.entries.contains_key(&other_kind(it)))
+}
+
+/// What is in the place of a path of the source, or of a folder that leads to it.
+pub(super) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Option<Obstacle<'a>> {
+    downwards(path).skip(1).find_map(|step| {
+        // A stored folder can have both `a` and `a/b`, and so may its copy.
+        let other = other_kind(step);
+        if dest.entries.contains_key(&other) && !source.entries.contains_key(&other) {
+            return Some(Obstacle::OtherKind(other));
+        }
+        let reason = dest.reason(step).filter(|_| !dest.entries.contains_key(step));
+        reason.map(|reason| Obstacle::LeftOut(step, reason))
+    })
+}
+
+/// The path of the folder that has the name of a file, or the reverse.
+fn other_kind(path: &str) -> String {
+    path.strip_suffix('/').map_or_else(|| format!("{path}/"), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn side(entries: &[&str], left_out: &[(&str, Reason)]) -> Side {
+        let entries = entries.iter().flat_map(|path| downwards(path));
+        Side {
+            entries: entries.map(|path| (path.to_owned(), Entry::IMPLIED)).collect(),
+            left_out: left_out.iter().map(|(path, why)| ((*path).into(), why.clone())).collect(),
+        }
+    }
+
+    #[test]
+    fn nothing_is_surplus_that_is_left_out_or_holds_something() {
+        let source = side(&["both/a", "file", "keeps"], &[("link", Reason::Link)]);
+        let dest = ["both/", "link/a", "linked", "gone/a", "keeps/a", "file/a"];
+        let dest = side(&dest, &[("keeps/x.o", Reason::Excluded)]);
+        let surplus = surplus(&source, &dest);
+        assert!(surplus.iter().eq(["file/", "file/a", "gone/", "gone/a", "keeps/a", "linked"]));
+        let first = surplus.iter().filter(|path| is_in_the_way(path, &source, &surplus));
+        assert!(first.eq(["file/", "file/a"]));
+        assert_eq!(obstacle("keeps", &source, &dest), Some(Obstacle::OtherKind("keeps/".into())));
+        assert_eq!(obstacle("both/a", &source, &dest), None);
+    }
+}

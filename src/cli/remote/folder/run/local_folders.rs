@@ -1,0 +1,109 @@
+//! The folders of a local destination: before, while and after files are written into them.
+
+use std::collections::BTreeSet;
+
+use jangada::client::Error;
+
+use super::{Route, Run, Step};
+use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::folder::plan::Difference;
+use crate::cli::remote::folder::side::{Entry, downwards, is_folder, split};
+use crate::cli::remote::folder::{Action, Compare, LocalFolder};
+
+impl<'a> Run<'a> {
+    /// The destination, if it is local and is to be changed.
+    fn local_dest(&self) -> Option<&'a LocalFolder<'a>> {
+        match self.route {
+            Route::Down(_, local) if !self.settings.dry_run => Some(local),
+            _ => None,
+        }
+    }
+
+    /// The stamp that a folder of the destination is to get.
+    fn folder_stamp(&self, path: &str) -> Stamp {
+        let entry = self.source.entries.get(path);
+        let is_kept = self.settings.preserve && self.settings.folders;
+        entry.filter(|_| is_kept).map_or(Stamp::NONE, |entry| entry.stamp)
+    }
+
+    /// Makes the existing local folders as private as their sources, and lets the owner write to
+    /// those in which something changes, if the command decides about their modes.
+    pub(super) fn prepare_local_folders(&self, steps: &[Step<'_>], surplus: &BTreeSet<String>) {
+        let Some(local) = self.local_dest() else { return };
+        let is_copy = |step: &&Step<'_>| step.1 != Difference::Stamp;
+        let changed = steps.iter().filter(is_copy).map(|step| step.0);
+        let changed =
+            changed.chain(surplus.iter().chain(self.respelled.keys()).map(String::as_str));
+        let written: BTreeSet<_> = changed.flat_map(|path| downwards(split(path).0)).collect();
+        for path in self.dest.entries.keys().filter(|path| is_folder(path)) {
+            let mode = self.folder_stamp(path).mode();
+            if let (Some((path, _)), Some(mode)) = (self.source.entries.get_key_value(path), mode) {
+                self.check_usable(path, local.restrict(path, mode));
+            }
+            let is_doomed = self.settings.delete && !self.source.entries.contains_key(path);
+            if written.contains(&**path) && (mode.is_some() || is_doomed) {
+                local.open(path);
+            }
+        }
+    }
+
+    /// Creates the local folders that these steps need, each before those in it.
+    pub(super) fn create_local_folders(&self, steps: &[Step<'a>]) {
+        let Some(local) = self.local_dest() else { return };
+        let needed = steps.iter().flat_map(|step| downwards(step.0)).filter(|it| is_folder(it));
+        for path in needed.chain([""]).collect::<BTreeSet<_>>() {
+            if !self.dest.entries.contains_key(path) && matches!(self.check_way(path), Ok(None)) {
+                let mode = self.source.entries[path].stamp.mode();
+                self.check_usable(path, local.create_folder(path, mode));
+            }
+        }
+    }
+
+    /// Reports a local folder that could not be prepared, and keeps all files out of it.
+    fn check_usable(&self, path: &'a str, prepared: Result<(), Error>) {
+        if let Err(error) = prepared {
+            self.report.fail(path, &error);
+            self.unusable.borrow_mut().insert(path);
+        }
+    }
+
+    pub(super) fn is_unusable(&self, path: &str) -> bool {
+        self.unusable.borrow().contains(path)
+    }
+
+    /// Gives local entries the spelling of the source, and folders their times and modes.
+    pub(super) fn finish_local_folders(&self) {
+        let Route::Down(_, local) = self.route else { return };
+        // A new name could bring what is excluded in a folder out of the reach of its pattern.
+        let paths = self.respelled.keys().rev().filter(|it| !self.dest.spares_below(it));
+        for path in paths.filter(|_| self.settings.delete && !self.report.has_failures()) {
+            match if self.settings.dry_run { Ok(()) } else { local.respell(path) } {
+                Ok(()) => self.report.done(Action::Update, path, 0),
+                Err(error) => self.report.fail(path, &error),
+            }
+        }
+        let Some(local) = self.local_dest() else { return };
+        let paths = self.source.entries.keys().chain(self.dest.entries.keys());
+        for path in paths.filter(|path| is_folder(path)).collect::<BTreeSet<_>>().into_iter().rev()
+        {
+            if let Err(error) = self.finish_local_folder(local, path) {
+                self.report.fail(path, &error);
+            }
+        }
+    }
+
+    fn finish_local_folder(&self, local: &LocalFolder<'_>, path: &str) -> Result<(), Error> {
+        local.close(path)?;
+        let (stamp, there) = (self.folder_stamp(path), self.dest.entries.get(path));
+        // One that is not there, or is another's under the same name, has been reported.
+        let is_usable = self.check_way(path).is_ok() && !self.is_unusable(path);
+        if stamp != Stamp::NONE && is_usable {
+            let has_changed =
+                self.stamp_local(local, path, stamp, there.unwrap_or(&Entry::IMPLIED))?;
+            if has_changed && there.is_some() && self.settings.compare != Compare::Nothing {
+                self.done(Action::Update, path);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! Carries out a transfer, in an order that is safe to interrupt.
+//!
+//! What is in the way is deleted first. Folders come before what is in them, so that no file is
+//! ever in a folder that is more open than its source. All other deletions come last, and then the
+//! times and modes of local folders, which every change in them would spoil.
+
+mod local_folders;
+mod steps;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+
+use jangada::client::{Error, PutOptions, for_each};
+use jangada::files::Attributes;
+
+use super::local::LocalFolder;
+use super::plan::{self, Compare, Difference};
+use super::report::{Action, Report};
+use super::side::{Entry, Kind, Reason, Side, is_folder};
+use super::spelling;
+use super::stored::StoredFolder;
+use crate::cli::remote::delete;
+use crate::cli::remote::failure::{FAILED, USAGE};
+
+/// From where to where files are copied.
+#[derive(Clone, Copy)]
+pub(crate) enum Route<'a> {
+    /// Each file is stored with these options.
+    Up(&'a LocalFolder<'a>, &'a StoredFolder<'a>, &'a PutOptions),
+    Down(&'a StoredFolder<'a>, &'a LocalFolder<'a>),
+    /// The function returns the attributes of a copy, if they are not those of its original.
+    Within(
+        &'a StoredFolder<'a>,
+        &'a StoredFolder<'a>,
+        &'a dyn Fn(Attributes) -> Option<Attributes>,
+    ),
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Settings {
+    pub(crate) compare: Compare,
+    /// Whether times and modes are copied.
+    pub(crate) preserve: bool,
+    /// Whether folders are copied for their own sake, and not only made for the files in them.
+    pub(crate) folders: bool,
+    pub(crate) no_replace: bool,
+    pub(crate) delete: bool,
+    pub(crate) max_delete: Option<usize>,
+    pub(crate) dry_run: bool,
+}
+
+struct Run<'a> {
+    route: Route<'a>,
+    source: &'a Side,
+    dest: Side,
+    settings: Settings,
+    report: &'a Report<'a>,
+    /// The entries that the destination has in another case, with their names there.
+    respelled: BTreeMap<String, String>,
+    /// The local folders that nothing may be written to.
+    unusable: RefCell<BTreeSet<&'a str>>,
+}
+
+/// An entry of the source that the destination may not have as it is.
+type Step<'a> = (&'a str, Difference);
+
+/// Makes the destination like the source, as far as the settings say. All errors go to the report.
+pub(crate) async fn transfer(
+    route: Route<'_>,
+    source: &Side,
+    mut dest: Side,
+    settings: Settings,
+    report: &Report<'_>,
+) {
+    let respelled = match route {
+        Route::Down(_, local) => spelling::adopt(source, &mut dest, |path| local.find(path).ok()),
+        Route::Up(..) | Route::Within(..) => BTreeMap::new(),
+    };
+    let unusable = RefCell::default();
+    Run { route, source, dest, settings, report, respelled, unusable }.run().await;
+}
+
+impl<'a> Run<'a> {
+    async fn run(mut self) {
+        self.report_left_out();
+        let (steps, surplus) = (self.steps(), self.surplus());
+        let (in_the_way, others): (Vec<&str>, Vec<&str>) = surplus
+            .iter()
+            .map(String::as_str)
+            .partition(|path| plan::is_in_the_way(path, self.source, &surplus));
+        self.prepare_local_folders(&steps, &surplus);
+        if self.delete(&in_the_way).await {
+            for path in &in_the_way {
+                self.dest.entries.remove(*path);
+                self.respelled.remove(*path);
+            }
+        }
+        self.report.bar.set_length(steps.len() as u64);
+        let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|it| is_folder(it.0));
+        // The top goes alone, and shows whether the destination takes anything.
+        let (top, folders) = folders.split_at(folders.partition_point(|it| it.0.is_empty()));
+        self.create_local_folders(&steps);
+        for steps in [top, folders, &files] {
+            let Ok(()) = for_each(steps, async |step: &Step<'_>| {
+                self.take(*step).await;
+                Ok::<_, Infallible>(())
+            })
+            .await;
+        }
+        self.delete(&others).await;
+        self.finish_local_folders();
+    }
+
+    /// Reports what is not copied from the source, and what `--delete` spares.
+    fn report_left_out(&self) {
+        for (path, reason) in &self.source.left_out {
+            match reason {
+                Reason::Unreadable(_) => self.report.skip_and_fail(path, reason, FAILED),
+                Reason::BadName(_) => self.report.skip_and_fail(path, reason, USAGE),
+                _ => self.report.skip(path, reason),
+            }
+        }
+        for (path, reason) in self.dest.left_out.iter().filter(|_| self.settings.delete) {
+            let is_wanted = |path| self.source.entries.contains_key(path);
+            match reason {
+                Reason::Unreadable(_) => self.report.skip_and_fail(path, reason, FAILED),
+                _ if self.source.left_out.contains_key(path) => {}
+                _ if str::from_utf8(path).is_ok_and(is_wanted) => {}
+                _ => self.report.skip(path, reason),
+            }
+        }
+    }
+
+    fn steps(&self) -> Vec<Step<'a>> {
+        let Settings { compare, folders, .. } = self.settings;
+        let is_copied =
+            |entry: &Entry| entry.kind != Kind::Folder || folders && !entry.is_implied();
+        let entries = self.source.entries.iter().filter(|(_, entry)| is_copied(entry));
+        let step = |(path, entry): (&'a String, _)| {
+            let is_blocked = || plan::obstacle(path, self.source, &self.dest).is_some();
+            let difference = compare.difference(entry, self.dest.entries.get(path));
+            Some((
+                path.as_str(),
+                difference.or_else(|| is_blocked().then_some(Difference::Content))?,
+            ))
+        };
+        entries.filter_map(step).collect()
+    }
+
+    /// What is to be deleted. That is nothing if it would be more than the user allows.
+    fn surplus(&self) -> BTreeSet<String> {
+        if !self.settings.delete {
+            return BTreeSet::new();
+        }
+        let surplus = plan::surplus(self.source, &self.dest);
+        let doomed = || surplus.iter().filter(|path| !self.dest.entries[*path].is_implied());
+        let count = doomed().count();
+        if self.source.entries.keys().all(|path| is_folder(path)) {
+            self.report.warn(format!(
+                "the source has no files to copy, so --delete is for everything in the destination \
+                 that is not left alone ({count} in all); --max-delete guards against such a mistake"
+            ));
+        }
+        let Some(most) = self.settings.max_delete.filter(|most| count > *most) else {
+            return surplus;
+        };
+        let reason = format!("{count} would be deleted, but --max-delete is {most}, so none is");
+        self.report.fail("", &Error::Conflict(reason));
+        doomed().for_each(|path| self.report.skip(path, &Reason::MaxDelete));
+        BTreeSet::new()
+    }
+
+    /// Deletes entries of the destination, and returns whether all are gone.
+    ///
+    /// After a failure it deletes nothing: what seems to be missing in the source may only be
+    /// unreadable, or be what could not be copied under a new name.
+    async fn delete(&self, paths: &[&str]) -> bool {
+        let entries = paths.iter().rev().map(|path| (*path, &self.dest.entries[*path]));
+        let (folders, files): (Vec<_>, Vec<_>) =
+            entries.filter(|it| !it.1.is_implied()).partition(|it| is_folder(it.0));
+        // A folder keeps its marker, and with that its mode, while a file in it may have stayed.
+        for entries in [files, folders] {
+            let record = |path: &str, deleted: Result<(), Error>| match deleted {
+                Ok(()) => self.report.done(Action::Delete, path, 0),
+                Err(error) => self.report.fail(path, &error),
+            };
+            match self.route {
+                _ if self.report.has_failures() => {
+                    entries.iter().for_each(|it| self.report.skip(it.0, &Reason::AfterFailure));
+                }
+                _ if self.settings.dry_run => entries.iter().for_each(|it| record(it.0, Ok(()))),
+                Route::Down(_, local) => {
+                    entries.iter().for_each(|(path, it)| record(path, local.delete(path, it)));
+                }
+                Route::Up(_, stored, _) | Route::Within(_, stored, _) => {
+                    let files: Vec<_> = entries.iter().filter_map(|it| it.1.stored()).collect();
+                    delete::listed(stored.client, &files, stored.prefix, self.report).await;
+                }
+            }
+        }
+        !self.report.has_failures()
+    }
+}

@@ -1,0 +1,213 @@
+//! The step that makes one entry of the destination like that of the source.
+
+use std::io;
+
+use jangada::client::Error;
+
+use super::{Route, Run, Step};
+use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::folder::plan::{self, Difference, Obstacle};
+use crate::cli::remote::folder::side::{Entry, Kind, downwards, is_folder};
+use crate::cli::remote::folder::{Action, LocalFolder, Reason};
+
+/// What has become of a step that has not failed.
+enum Outcome {
+    Done(Action),
+    Skipped(Reason),
+    Nothing,
+}
+
+impl Run<'_> {
+    pub(super) async fn take(&self, (path, difference): Step<'_>) {
+        let outcome = match self.report.is_stopped() {
+            true => Ok(Outcome::Skipped(Reason::NotTried)),
+            false => self.align(path, difference).await,
+        };
+        self.report.bar.inc(1);
+        match outcome {
+            Ok(Outcome::Done(action)) => self.done(action, path),
+            Ok(Outcome::Skipped(reason)) => self.report.skip(path, &reason),
+            Ok(Outcome::Nothing) => {}
+            Err(error) => self.report.fail(path, &error),
+        }
+    }
+
+    /// Reports a change. Of the top, only a new mode is worth that: it is not among the files that
+    /// the user counts, and its time changes with them.
+    pub(super) fn done(&self, action: Action, path: &str) {
+        let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
+        let has_new_mode = there.and_then(|it| it.stamp.mode()) != entry.stamp.mode();
+        match action {
+            Action::Copy if !path.is_empty() => self.report.done(action, path, entry.size),
+            Action::Update if !path.is_empty() || has_new_mode => self.report.done(action, path, 0),
+            _ => {}
+        }
+    }
+
+    /// Makes one entry of the destination like that of the source.
+    async fn align(&self, path: &str, difference: Difference) -> Result<Outcome, Error> {
+        if let Some(reason) = self.check_way(path)? {
+            return Ok(Outcome::Skipped(reason));
+        }
+        let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
+        let there = there.filter(|there| !there.is_implied());
+        if self.settings.no_replace && there.is_some() {
+            let reason = "a file has this name already, and --no-replace is given".to_owned();
+            return if path.is_empty() {
+                Ok(Outcome::Nothing)
+            } else {
+                Err(Error::Conflict(reason))
+            };
+        }
+        let equal = match difference {
+            // The marker of the top may be the record of a bucket, with attributes of its own.
+            Difference::Content if path.is_empty() && matches!(self.route, Route::Up(..)) => there,
+            Difference::Content => None,
+            Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
+            Difference::Unknown | Difference::Stamp => there,
+        };
+        match (equal, self.respelled.get(path)) {
+            (Some(there), _) if entry.stamp.holds_for(there.stamp) => Ok(Outcome::Nothing),
+            (Some(_), _) if self.settings.dry_run => Ok(Outcome::Done(Action::Update)),
+            (Some(there), _) => self.update(path, entry, there).await,
+            (None, Some(name)) if !self.settings.delete && entry.kind != Kind::Folder => {
+                Err(Error::Conflict(format!(
+                    "the file system takes this name for that of `{name}`, which only `sync \
+                     --delete` replaces"
+                )))
+            }
+            (None, _) if self.settings.dry_run => Ok(Outcome::Done(Action::Copy)),
+            (None, _) => self.copy(path, entry, there).await,
+        }
+    }
+
+    /// Checks that nothing is in the way of a path. Returns a reason if that is no error.
+    pub(super) fn check_way(&self, path: &str) -> Result<Option<Reason>, Error> {
+        let reason = match plan::obstacle(path, self.source, &self.dest) {
+            Some(Obstacle::LeftOut(name, Reason::TimeToLive)) if name == path => {
+                return Ok(Some(Reason::TimeToLive));
+            }
+            Some(Obstacle::LeftOut(name, reason)) => format!(
+                "the destination has `{}`, which is left alone because {}",
+                name.trim_end_matches('/'),
+                reason.describe()
+            ),
+            Some(Obstacle::OtherKind(other)) => {
+                let (has, needs) =
+                    if is_folder(&other) { ("folder", "file") } else { ("file", "folder") };
+                let advice = match self.settings.delete {
+                    true => "it could not be deleted, or holds something that is left alone",
+                    false => "delete it first, as `sync --delete` does",
+                };
+                format!(
+                    "the destination has the {has} `{other}` in the place of a {needs}: {advice}"
+                )
+            }
+            None if downwards(path).any(|it| it != path && self.is_unusable(it)) => {
+                "the folder that it belongs in has failed".to_owned()
+            }
+            None if self.is_file_and_folder(path) => {
+                "the source has a folder of the same name, and no disk can have both".to_owned()
+            }
+            None => return Ok(None),
+        };
+        Err(match self.route {
+            Route::Down(_, local) => local.error(path, io::Error::other(reason)),
+            Route::Up(..) | Route::Within(..) => Error::Conflict(reason),
+        })
+    }
+
+    /// Whether a file is to be created on a disk, where a folder of the source takes its name.
+    fn is_file_and_folder(&self, path: &str) -> bool {
+        matches!(self.route, Route::Down(..))
+            && self.source.entries.contains_key(&format!("{path}/"))
+            && !self.dest.entries.contains_key(path)
+    }
+
+    async fn has_equal_hashes(&self, path: &str, entry: &Entry) -> Result<bool, Error> {
+        let (Route::Up(local, ..) | Route::Down(_, local)) = self.route else { return Ok(false) };
+        let stored = entry.stored().or_else(|| self.dest.entries[path].stored());
+        let Some(hash) = stored.and_then(|it| it.file.hash.as_ref()) else { return Ok(false) };
+        Ok(local.content(path, entry.kind)?.0.hash().await?.to_string() == *hash)
+    }
+
+    /// Copies an entry to the place of what was `there`.
+    async fn copy(
+        &self,
+        path: &str,
+        entry: &Entry,
+        there: Option<&Entry>,
+    ) -> Result<Outcome, Error> {
+        let preserve = self.settings.preserve;
+        let has_become_lock = Ok(Outcome::Skipped(Reason::TimeToLive));
+        match self.route {
+            Route::Up(local, stored, options) => {
+                let (content, stamp) = local.content(path, entry.kind)?;
+                let mut options = options.clone();
+                if preserve {
+                    options.attributes = stamp.over(options.attributes);
+                }
+                stored.put(path, (entry.kind, &content), options, there).await?;
+            }
+            Route::Within(from, to, attributes) => {
+                let Some(original) = from.current(path).await? else { return has_become_lock };
+                let attributes = attributes(original.attributes);
+                to.copy(&original.file.name, path, attributes.as_ref(), there).await?;
+            }
+            Route::Down(_, local) if entry.kind == Kind::Folder => {
+                if self.is_unusable(path) {
+                    return Ok(Outcome::Nothing);
+                } else if entry.size > 0 {
+                    let lost =
+                        format!("a folder cannot hold the {} bytes of its marker", entry.size);
+                    return Err(local.error(path, io::Error::other(lost)));
+                }
+            }
+            Route::Down(stored, local) => {
+                let Some(mut read) = stored.read(path, entry).await? else {
+                    return has_become_lock;
+                };
+                let is_kept = match entry.kind {
+                    Kind::Link => local.write_link(path, &mut read, preserve, there).await?,
+                    _ => local.write_file(path, &mut read, preserve, there).await?,
+                };
+                if !is_kept {
+                    self.report.skip(path, &Reason::AttributesNotKept);
+                }
+            }
+        }
+        Ok(Outcome::Done(Action::Copy))
+    }
+
+    /// Gives the time and the mode of an entry to the equal one that is `there`.
+    async fn update(&self, path: &str, entry: &Entry, there: &Entry) -> Result<Outcome, Error> {
+        match (self.route, there.stored()) {
+            (Route::Up(_, stored, _) | Route::Within(_, stored, _), Some(details)) => {
+                stored.stamp(details, entry.stamp).await?;
+                Ok(Outcome::Done(Action::Update))
+            }
+            (Route::Down(_, local), _) if entry.kind != Kind::Folder => {
+                let has_changed = self.stamp_local(local, path, entry.stamp, there)?;
+                Ok(if has_changed { Outcome::Done(Action::Update) } else { Outcome::Nothing })
+            }
+            // The turn of a local folder comes when nothing in it changes any more.
+            _ => Ok(Outcome::Nothing),
+        }
+    }
+
+    /// Gives a stamp to a local entry. Returns whether that has made a difference, which it does not
+    /// if the file system has only rounded the same time again.
+    pub(super) fn stamp_local(
+        &self,
+        local: &LocalFolder<'_>,
+        path: &str,
+        stamp: Stamp,
+        there: &Entry,
+    ) -> Result<bool, Error> {
+        let (now, is_kept) = local.stamp(path, stamp, there)?;
+        if !is_kept {
+            self.report.skip(path, &Reason::AttributesNotKept);
+        }
+        Ok(now != there.stamp)
+    }
+}

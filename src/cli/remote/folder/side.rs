@@ -1,0 +1,194 @@
+//! What a local or a stored folder has at one moment.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::ops::Bound;
+use std::os::unix::fs::MetadataExt;
+
+use jangada::client::FileDetails;
+
+use crate::cli::remote::attributes::Stamp;
+
+/// The source or the destination of a transfer. Paths are relative to its top.
+#[derive(Clone, Default)]
+pub(crate) struct Side {
+    /// The path of a folder ends in `/`, and that of the top is empty. Every folder that holds
+    /// something has an entry, so there is none only if the top does not exist.
+    pub(crate) entries: BTreeMap<String, Entry>,
+    /// What is there, but is left alone with all below it. These paths never end in `/`, and need
+    /// not be UTF-8.
+    pub(crate) left_out: BTreeMap<Vec<u8>, Reason>,
+}
+
+/// A file, a folder or a symbolic link.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(super) kind: Kind,
+    /// The size of a file, or of the target of a link.
+    pub(super) size: u64,
+    pub(super) stamp: Stamp,
+    pub(super) origin: Origin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    File,
+    Folder,
+    Link,
+}
+
+#[derive(Clone)]
+pub(super) enum Origin {
+    Local(Status),
+    Stored(Box<FileDetails>),
+    /// A stored folder that has no marker, and exists only because something is in it.
+    Implied,
+}
+
+/// What tells whether a local file has been touched, besides its size and its stamp.
+#[derive(Clone, Copy)]
+pub(super) struct Status {
+    changed: (i64, i64),
+    /// The inode of a file that has several names.
+    shared: Option<u64>,
+}
+
+/// Why something is skipped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Reason {
+    Excluded,
+    /// It is a symbolic link, and `--links` is not given.
+    Link,
+    /// It is a device, a pipe or a socket.
+    Special,
+    /// It is a lock, or another file that belongs to whoever renews it.
+    TimeToLive,
+    /// No stored file can have its name; the text says why.
+    BadName(String),
+    /// It cannot be read; the text is the system's error.
+    Unreadable(String),
+    /// It is the `lost+found` of a volume, which only root can read.
+    LostAndFound,
+    /// Its content is there, but the file system does not take its mode or its time.
+    AttributesNotKept,
+    /// It would have been deleted, but something has failed.
+    AfterFailure,
+    /// It would have been deleted, but for `--max-delete`.
+    MaxDelete,
+    /// The command has stopped at an error that all files would have.
+    NotTried,
+}
+
+impl Side {
+    /// Why the file or the folder with this path is left out.
+    pub(super) fn reason(&self, path: &str) -> Option<&Reason> {
+        self.left_out.get(path.trim_end_matches('/').as_bytes())
+    }
+
+    /// Whether something in this folder is left out.
+    pub(super) fn spares_below(&self, folder: &str) -> bool {
+        let from = (Bound::Included(folder.as_bytes()), Bound::Unbounded);
+        let next = self.left_out.range::<[u8], _>(from).next();
+        next.is_some_and(|(path, _)| path.starts_with(folder.as_bytes()))
+    }
+}
+
+impl Entry {
+    pub(super) const IMPLIED: Self =
+        Self { kind: Kind::Folder, size: 0, stamp: Stamp::NONE, origin: Origin::Implied };
+
+    /// The entry of a local file; `None` for a device, a pipe or a socket.
+    pub(super) fn of_local(found: &Metadata) -> Option<Self> {
+        let (kind, size) = match found.file_type() {
+            kind if kind.is_dir() => (Kind::Folder, 0),
+            kind if kind.is_file() => (Kind::File, found.len()),
+            kind if kind.is_symlink() => (Kind::Link, found.len()),
+            _ => return None,
+        };
+        let changed = (found.ctime(), found.ctime_nsec());
+        let shared = (kind != Kind::Folder && found.nlink() > 1).then(|| found.ino());
+        let origin = Origin::Local(Status { changed, shared });
+        Some(Self { kind, size, stamp: Stamp::of_local(found), origin })
+    }
+
+    /// Whether a local file is still what this entry has seen.
+    ///
+    /// Inodes alone cannot tell: those of FAT and of many FUSE file systems change by themselves.
+    /// The time of the last status change can, except for a file with several names, where it also
+    /// changes if the same command replaces one of the others.
+    pub(super) fn is_still(&self, found: &Metadata) -> bool {
+        let (Origin::Local(status), Some(now)) = (&self.origin, Self::of_local(found)) else {
+            return false;
+        };
+        let is_untouched = match status.shared {
+            Some(inode) => inode == found.ino(),
+            None => status.changed == (found.ctime(), found.ctime_nsec()),
+        };
+        is_untouched && (self.kind, self.size, self.stamp) == (now.kind, now.size, now.stamp)
+    }
+
+    /// The stored file, or the marker of the stored folder.
+    pub(crate) fn stored(&self) -> Option<&FileDetails> {
+        match &self.origin {
+            Origin::Stored(details) => Some(details),
+            Origin::Local(_) | Origin::Implied => None,
+        }
+    }
+
+    pub(super) fn is_implied(&self) -> bool {
+        matches!(self.origin, Origin::Implied)
+    }
+}
+
+impl Reason {
+    /// Its name in the JSON result.
+    pub(super) fn code(&self) -> &'static str {
+        match self {
+            Self::Excluded => "excluded",
+            Self::Link => "link",
+            Self::Special => "special",
+            Self::TimeToLive => "time_to_live",
+            Self::BadName(_) => "bad_name",
+            Self::Unreadable(_) | Self::LostAndFound => "unreadable",
+            Self::AttributesNotKept => "attributes_not_kept",
+            Self::AfterFailure => "after_failure",
+            Self::MaxDelete => "max_delete",
+            Self::NotTried => "not_tried",
+        }
+    }
+
+    /// What follows "because" in a message.
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::Excluded => "it is excluded",
+            Self::Link => "it is a symbolic link, and --links is not given",
+            Self::Special => "it is a device, a pipe or a socket",
+            Self::TimeToLive => "it is a lock, or another file with a time to live",
+            Self::BadName(why) => return format!("no stored file can have its name: {why}"),
+            Self::Unreadable(why) => return format!("it cannot be read: {why}"),
+            Self::LostAndFound => "only root can read it",
+            Self::AttributesNotKept => "the file system does not take the mode or the time",
+            Self::AfterFailure => "nothing is deleted after an error",
+            Self::MaxDelete => "there is more to delete than --max-delete allows",
+            Self::NotTried => "the same error would have occurred again",
+        }
+        .to_owned()
+    }
+}
+
+/// Whether this is the path of a folder, which may be the top.
+pub(super) fn is_folder(path: &str) -> bool {
+    path.is_empty() || path.ends_with('/')
+}
+
+/// The folder that a path is in, and the name in it, without the `/` of a folder.
+pub(super) fn split(path: &str) -> (&str, &str) {
+    let path = path.trim_end_matches('/');
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+/// The top, the folders that lead from there to a path, and the path itself.
+pub(super) fn downwards(path: &str) -> impl Iterator<Item = &str> {
+    let folders = path.match_indices('/').map(|(slash, _)| &path[..=slash]);
+    [""].into_iter().chain(folders).chain((!is_folder(path)).then_some(path))
+}

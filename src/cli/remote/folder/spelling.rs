@@ -1,0 +1,120 @@
+//! Destinations that take several names for the same one, as those of macOS and USB sticks do.
+//!
+//! The file system itself says whether it does so: it then finds a file under a name that it has
+//! not listed. Unicode's tables serve only to look up which of the listed files that may be.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+
+use jangada_text::twins::composed;
+
+use super::side::{Side, is_folder, split};
+
+/// Moves each entry of `dest` that `find` returns under a path of `source` to that path, so that
+/// the two are compared, and the entry is not taken for surplus. Returns the paths that differ in
+/// their case, each with the name that the destination has.
+///
+/// An entry is not moved if the source has its own spelling, too. The other path then collides with
+/// it, and fails when it is to be created.
+pub(super) fn adopt(
+    source: &Side,
+    dest: &mut Side,
+    find: impl Fn(&str) -> Option<Metadata>,
+) -> BTreeMap<String, String> {
+    let mut respelled = BTreeMap::new();
+    let has = |side: &Side, name: &str| {
+        side.entries.contains_key(name)
+            || side.entries.contains_key(&format!("{name}/"))
+            || side.reason(name).is_some()
+    };
+    // The names that only the destination has, by their folded paths. No path changes that form.
+    let mut unclaimed: Option<BTreeMap<String, BTreeSet<String>>> = None;
+    for path in source.entries.keys().skip(1) {
+        let (wanted, (folder, name)) = (path.trim_end_matches('/'), split(path));
+        if has(dest, wanted) || !dest.entries.contains_key(folder) {
+            continue;
+        }
+        let Some(found) = find(wanted) else { continue };
+        let unclaimed = unclaimed.get_or_insert_with(|| {
+            let mut names = BTreeMap::<_, BTreeSet<_>>::new();
+            for path in dest.entries.keys().filter(|path| !source.entries.contains_key(*path)) {
+                names.entry(folded(path)).or_default().insert(split(path).1.to_owned());
+            }
+            names
+        });
+        let end = if found.is_dir() { "/" } else { "" };
+        let is_it = |listed: &&String| {
+            let entry = dest.entries.get(&format!("{folder}{listed}{end}"));
+            entry.is_some_and(|it| it.is_still(&found))
+                && !has(source, &format!("{folder}{listed}"))
+        };
+        let Some(listed) = unclaimed.get(&folded(path)).and_then(|it| it.iter().find(is_it)) else {
+            continue;
+        };
+        let new = format!("{wanted}{end}");
+        move_entries(dest, &format!("{folder}{listed}{end}"), &new);
+        if normalized(listed) != normalized(name) {
+            respelled.insert(new, listed.clone());
+        }
+    }
+    respelled
+}
+
+/// Gives another path to an entry, and to all that is in it.
+fn move_entries(side: &mut Side, old: &str, new: &str) {
+    let is_moved = |path: &[u8]| match is_folder(old) {
+        true => path.starts_with(old.as_bytes()),
+        false => path == old.as_bytes(),
+    };
+    let paths = side.entries.range(old.to_owned()..).map(|(path, _)| path.clone());
+    for path in paths.take_while(|path| is_moved(path.as_bytes())).collect::<Vec<_>>() {
+        let entry = side.entries.remove(&path);
+        side.entries.extend(entry.map(|entry| (format!("{new}{}", &path[old.len()..]), entry)));
+    }
+    let paths = side.left_out.range(old.as_bytes().to_vec()..).map(|(path, _)| path.clone());
+    for path in paths.take_while(|path| is_moved(path)).collect::<Vec<_>>() {
+        let reason = side.left_out.remove(&path);
+        side.left_out.extend(reason.map(|it| ([new.as_bytes(), &path[old.len()..]].concat(), it)));
+    }
+}
+
+/// A name without what a file system may change when it stores it: HFS+ decomposes characters, and
+/// FAT drops dots and blanks at the end.
+fn normalized(name: &str) -> String {
+    composed(name.trim_end_matches(['.', ' '])).into_owned()
+}
+
+/// What all paths have in common that some file system takes for the same one.
+pub(super) fn folded(path: &str) -> String {
+    let names = path.split_terminator('/').map(|it| normalized(it).to_lowercase().to_uppercase());
+    names.collect::<Vec<_>>().join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::cli::remote::folder::walk;
+
+    /// `tests/client/mirrors.rs` has a real file system that ignores case. Linux has none at hand
+    /// that decomposes names, so here `find` does.
+    #[test]
+    fn a_name_in_another_unicode_form_is_the_same_file_only_if_the_file_system_says_so() {
+        let folder = tempfile::tempdir().unwrap();
+        let [source, dest] = [("source", "\u{e9}"), ("dest", "e\u{301}")].map(|(side, name)| {
+            let top = folder.path().join(side);
+            fs::create_dir_all(top.join(name)).unwrap();
+            fs::write(top.join(name).join(name), "").unwrap();
+            walk(&top, "d/", false, |_| false).unwrap()
+        });
+        let mut exact = dest.clone();
+        adopt(&source, &mut exact, |_| None);
+        assert!(exact.entries.keys().eq(dest.entries.keys()));
+
+        let (top, mut decomposing) = (folder.path().join("dest"), dest);
+        let find = |path: &str| top.join(path.replace('\u{e9}', "e\u{301}")).metadata().ok();
+        assert!(adopt(&source, &mut decomposing, find).is_empty(), "nothing is to be renamed");
+        assert!(decomposing.entries.keys().eq(source.entries.keys()));
+    }
+}

@@ -1,0 +1,181 @@
+//! A folder in the cluster: the files whose names begin with a prefix.
+//!
+//! Every change depends on the version that the listing has shown, or on the name being free. So
+//! none hits a file that somebody has written since, or a lock that somebody has taken.
+
+use jangada::actors::Consistency;
+use jangada::client::{
+    Client, Content, Download, Error, FileDetails, Precondition, PutOptions, ReadOptions,
+};
+use jangada::files::Attributes;
+
+use super::side::{Entry, Kind, Origin, Reason, Side, downwards, is_folder};
+use crate::cli::remote::attributes::{Stamp, with_guessed_type};
+
+pub(crate) struct StoredFolder<'a> {
+    pub(super) client: &'a Client,
+    pub(super) prefix: &'a str,
+    consistency: Consistency,
+}
+
+/// A link is stored as s3fs stores it: its content is the target, and this metadata has the
+/// `st_mode` of a link, in decimal.
+const MODE_METADATA: &str = "mode";
+const LINK_MODE: u16 = 0o120_777;
+const LINK_TYPE: &str = "inode/symlink";
+
+impl<'a> StoredFolder<'a> {
+    pub(crate) fn new(client: &'a Client, prefix: &'a str, consistency: Consistency) -> Self {
+        Self { client, prefix, consistency }
+    }
+
+    /// Lists the folder. `excludes` is asked about each path, which ends in `/` for a folder.
+    pub(crate) async fn list(
+        &self,
+        with_links: bool,
+        excludes: impl Fn(&[u8]) -> bool,
+    ) -> Result<Side, Error> {
+        let mut side = Side::default();
+        let mut list = self.client.list(self.prefix, self.consistency);
+        while let Some(page) = list.next_page().await? {
+            for details in page.files {
+                let path = details.file.name[self.prefix.len()..].to_owned();
+                let is_new = |step: &&str| !side.entries.contains_key(*step);
+                let excluded =
+                    downwards(&path).skip(1).filter(is_new).find(|it| excludes(it.as_bytes()));
+                let left_out = match excluded {
+                    Some(step) => Some((step, Reason::Excluded)),
+                    None if details.ttl_ms.is_some() => Some((&*path, Reason::TimeToLive)),
+                    None if kind_of(&details) == Kind::Link && !with_links => {
+                        Some((&*path, Reason::Link))
+                    }
+                    None => None,
+                };
+                let own = left_out.as_ref().map_or(&*path, |(step, _)| step);
+                for folder in downwards(own).filter(|it| it.is_empty() || *it != own) {
+                    if !side.entries.contains_key(folder) {
+                        side.entries.insert(folder.to_owned(), Entry::IMPLIED);
+                    }
+                }
+                match left_out {
+                    Some((step, reason)) => {
+                        side.left_out.insert(step.trim_end_matches('/').into(), reason);
+                    }
+                    None => drop(side.entries.insert(path, entry_of(details))),
+                }
+            }
+        }
+        Ok(side)
+    }
+
+    pub(super) fn name(&self, path: &str) -> String {
+        format!("{}{path}", self.prefix)
+    }
+
+    /// Stores a file, a link or the marker of a folder in the place of what was `there`.
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        (kind, content): (Kind, &Content),
+        mut options: PutOptions,
+        there: Option<&Entry>,
+    ) -> Result<(), Error> {
+        let name = self.name(path);
+        options.precondition = still(there);
+        if kind == Kind::Link {
+            options.attributes.content_type = Some(LINK_TYPE.to_owned());
+            options.attributes.metadata.insert(MODE_METADATA.to_owned(), LINK_MODE.to_string());
+        }
+        let options = with_guessed_type(options, &name);
+        self.client.put_with(&name, content, &options, |_| {}).await.map(drop).map_err(explain)
+    }
+
+    /// Copies a stored file to a path, in the place of what was `there`.
+    pub(super) async fn copy(
+        &self,
+        from: &str,
+        path: &str,
+        attributes: Option<&Attributes>,
+        there: Option<&Entry>,
+    ) -> Result<(), Error> {
+        let copied = self.client.copy(from, &self.name(path), attributes, still(there)).await;
+        copied.map(drop).map_err(explain)
+    }
+
+    /// Gives a listed file another time and mode.
+    pub(super) async fn stamp(&self, there: &FileDetails, stamp: Stamp) -> Result<(), Error> {
+        let FileDetails { file, attributes, .. } = there;
+        let (attributes, version) = (stamp.over(attributes.clone()), version_of(there));
+        self.client
+            .set_attributes(&file.name, &attributes, version)
+            .await
+            .map(drop)
+            .map_err(explain)
+    }
+
+    /// Returns a listed file as it is now; `None` if a file with a time to live has its name.
+    pub(super) async fn current(&self, path: &str) -> Result<Option<FileDetails>, Error> {
+        let details = self.client.details(&self.name(path), None, self.consistency).await?;
+        Ok(details.ttl_ms.is_none().then_some(details))
+    }
+
+    /// Begins to read a listed file, or a later version of the same kind. Returns `None` if a file
+    /// with a time to live has its name by now.
+    pub(super) async fn read(
+        &self,
+        path: &str,
+        listed: &Entry,
+    ) -> Result<Option<Download<'a>>, Error> {
+        let (name, consistency) = (self.name(path), self.consistency);
+        let options = |version| ReadOptions { consistency, version, ..ReadOptions::default() };
+        let version = listed.stored().map(|it| (it.file.uuid, it.file.revision));
+        match self.client.read(&name, options(version)).await {
+            Err(error) if error.code() == "precondition_failed" => {}
+            read => return read.map(Some),
+        }
+        match self.current(path).await? {
+            None => Ok(None),
+            Some(now) if kind_of(&now) != listed.kind => Err(Error::Conflict(
+                "it has turned from a file into a link, or the reverse: repeat the command".into(),
+            )),
+            // A file that is appended to all the time would never have the version just seen.
+            Some(_) => self.client.read(&name, options(None)).await.map(Some),
+        }
+    }
+}
+
+fn kind_of(details: &FileDetails) -> Kind {
+    let mode = details.attributes.metadata.get(MODE_METADATA).and_then(|it| it.parse::<u16>().ok());
+    match mode {
+        _ if is_folder(&details.file.name) => Kind::Folder,
+        Some(mode) if mode | 0o777 == LINK_MODE => Kind::Link,
+        _ => Kind::File,
+    }
+}
+
+fn entry_of(details: FileDetails) -> Entry {
+    let (kind, Attributes { modified, mode, .. }) = (kind_of(&details), &details.attributes);
+    let stamp = match kind {
+        Kind::File => Stamp::new(*modified, *mode),
+        Kind::Folder => Stamp::of_folder(*modified, *mode),
+        Kind::Link => Stamp::new(*modified, None),
+    };
+    Entry { kind, size: details.file.size, stamp, origin: Origin::Stored(Box::new(details)) }
+}
+
+/// The condition that a name still has what the listing has shown, which may be nothing.
+fn still(there: Option<&Entry>) -> Precondition {
+    there.and_then(Entry::stored).map_or(Precondition::Absent, version_of)
+}
+
+fn version_of(details: &FileDetails) -> Precondition {
+    Precondition::Version(details.file.uuid, details.file.revision)
+}
+
+/// Rewords the refusal of a condition that the user has not written.
+fn explain(error: Error) -> Error {
+    match error.code() {
+        "name_exists" | "precondition_failed" => super::changed_meanwhile(),
+        _ => error,
+    }
+}

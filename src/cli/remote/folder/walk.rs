@@ -1,0 +1,101 @@
+//! Finds what is below a local folder. Follows no links.
+
+use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::{fs, io};
+
+use jangada::client::Error;
+use jangada::files::FileName;
+
+use super::local_error;
+use super::side::{Entry, Kind, Reason, Side, is_folder};
+use super::spelling::folded;
+
+/// Reads all below `dir`, whose files correspond to the stored names that begin with `prefix`.
+/// `excludes` is asked about each path, which ends in `/` for a folder.
+///
+/// # Errors
+/// If `dir` itself cannot be read.
+pub(crate) fn walk(
+    dir: &Path,
+    prefix: &str,
+    with_links: bool,
+    excludes: impl Fn(&[u8]) -> bool,
+) -> Result<Side, Error> {
+    let top = fs::metadata(dir).map_err(|error| local_error(dir, error))?;
+    let (mut side, mut folders) = (Side::default(), vec![String::new()]);
+    side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
+    while let Some(folder) = folders.pop() {
+        let children = fs::read_dir(dir.join(&folder)).and_then(Iterator::collect);
+        let children: Vec<fs::DirEntry> = match children {
+            Ok(children) => children,
+            Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
+            Err(error) => {
+                side.entries.remove(&folder);
+                let reason = match Path::new(&folder).ends_with("lost+found") {
+                    true => Reason::LostAndFound,
+                    false => Reason::Unreadable(error.to_string()),
+                };
+                side.left_out.insert(folder.trim_end_matches('/').into(), reason);
+                continue;
+            }
+        };
+        for child in children {
+            let path = [folder.as_bytes(), child.file_name().as_bytes()].concat();
+            let is_dir = child.file_type().is_ok_and(|kind| kind.is_dir());
+            let examined = match child.metadata() {
+                _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
+                Ok(found) => examine(&found, prefix, &path, with_links),
+                // It was deleted a moment ago.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => Err(Reason::Unreadable(error.to_string())),
+            };
+            match examined {
+                Ok((path, entry)) => {
+                    folders.extend(is_folder(&path).then(|| path.clone()));
+                    side.entries.insert(path, entry);
+                }
+                Err(reason) => drop(side.left_out.insert(path, reason)),
+            }
+        }
+    }
+    Ok(side)
+}
+
+/// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home directory.
+///
+/// # Errors
+/// If `dir` exists, and cannot be read.
+pub(crate) fn walk_along(
+    source: &Side,
+    dir: &Path,
+    prefix: &str,
+    with_links: bool,
+) -> Result<Side, Error> {
+    if !dir.exists() {
+        return Ok(Side::default());
+    }
+    let paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
+    walk(dir, prefix, with_links, |path| !paths.contains(&folded(&String::from_utf8_lossy(path))))
+}
+
+fn examine(
+    found: &fs::Metadata,
+    prefix: &str,
+    path: &[u8],
+    with_links: bool,
+) -> Result<(String, Entry), Reason> {
+    let entry = Entry::of_local(found).ok_or(Reason::Special)?;
+    if entry.kind == Kind::Link && !with_links {
+        return Err(Reason::Link);
+    }
+    let path = String::from_utf8(with_end(path, entry.kind == Kind::Folder));
+    let path = path.map_err(|_| Reason::BadName("it is not UTF-8".to_owned()))?;
+    FileName::extended(&format!("{prefix}{path}")).map_err(|it| Reason::BadName(it.to_string()))?;
+    Ok((path, entry))
+}
+
+fn with_end(path: &[u8], is_folder: bool) -> Vec<u8> {
+    [path, if is_folder { b"/" } else { b"" }].concat()
+}

@@ -1,0 +1,101 @@
+//! `jangada put -r` and `get -r`, which copy every file and delete none.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use jangada::actors::Consistency;
+use jangada::client::{Client, Precondition, PutOptions};
+
+use super::folder::{self, LocalFolder, Reason, Report, Route, Settings, Side, StoredFolder};
+use super::{Failure, Screen};
+
+/// The files below a local folder, which are to be stored.
+pub(super) struct Tree {
+    dir: PathBuf,
+    /// The prefix of the names under which the files are stored.
+    prefix: String,
+    names: Vec<String>,
+    found: Side,
+    preserve: bool,
+    links: bool,
+}
+
+impl Tree {
+    /// Finds the files below `dir`, and their names below `name`. To `preserve` times and modes,
+    /// folders are stored, too.
+    pub(super) fn read(
+        dir: &Path,
+        name: &str,
+        preserve: bool,
+        links: bool,
+    ) -> Result<Self, Failure> {
+        let prefix = folder::prefix(name)?;
+        let found = folder::walk(dir, &prefix, links, |_| false)?;
+        let mut wrong = String::new();
+        for (path, reason) in &found.left_out {
+            if let Reason::BadName(why) = reason {
+                wrong += &format!("\n{:?}: {why}", dir.join(OsStr::from_bytes(path)));
+            }
+        }
+        if !wrong.is_empty() {
+            return Err(Failure::Usage(format!(
+                "nothing was stored, because these files cannot be stored under their names:{wrong}"
+            )));
+        }
+        let names = found.entries.keys().map(|path| format!("{prefix}{path}"));
+        let names = names.filter(|name| preserve || !name.ends_with('/')).collect();
+        Ok(Self { dir: dir.to_owned(), prefix, names, found, preserve, links })
+    }
+
+    /// The common prefix of the names, and the names.
+    pub(super) fn names(&self) -> (&str, &[String]) {
+        (&self.prefix, &self.names)
+    }
+
+    pub(super) async fn put(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        options: &PutOptions,
+    ) -> Result<(), Failure> {
+        let local = LocalFolder::new(&self.dir);
+        let stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
+        let dest = stored.list(self.links, |_| false).await?;
+        let settings = Settings {
+            preserve: self.preserve,
+            folders: self.preserve,
+            no_replace: options.precondition == Precondition::Absent,
+            ..Settings::default()
+        };
+        let (route, report) =
+            (Route::Up(&local, &stored, options), Report::of_count(screen, "stored", &self.prefix));
+        folder::transfer(route, &self.found, dest, settings, &report).await;
+        report.finish()
+    }
+}
+
+/// Fetches all files of a stored folder into a local one, by default one of the same name.
+pub(super) async fn get(
+    client: &Client,
+    screen: &Screen,
+    (name, consistency): (&str, Consistency),
+    dest: Option<&Path>,
+    preserve: bool,
+    links: bool,
+) -> Result<(), Failure> {
+    let prefix = folder::prefix(name)?;
+    let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
+    let dir = dest.unwrap_or(Path::new(last));
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    let (stored, local) = (StoredFolder::new(client, &prefix, consistency), LocalFolder::new(dir));
+    let source = stored.list(links, |_| false).await?;
+    if source.entries.is_empty() {
+        return Err(folder::nothing_below(&prefix).into());
+    }
+    let dest = folder::walk_along(&source, dir, &prefix, links)?;
+    let settings = Settings { preserve, folders: true, ..Settings::default() };
+    let report = Report::of_count(screen, "fetched", &prefix);
+    folder::transfer(Route::Down(&stored, &local), &source, dest, settings, &report).await;
+    report.finish()
+}

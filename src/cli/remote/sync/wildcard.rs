@@ -1,0 +1,152 @@
+//! The wildcards of rsync: `?`, `*`, `**`, classes and escapes. They match bytes, not characters.
+//!
+//! The libraries for globs differ from rsync in `**` inside a name, in classes and in escapes, and
+//! every difference is a file that `--delete` should have spared.
+
+/// A pattern that must match all of a text.
+#[derive(Clone, Debug)]
+pub(super) struct Wildcard(Vec<Token>);
+
+#[derive(Clone, Debug)]
+enum Token {
+    Byte(u8),
+    /// `?` or a class: one byte for which the table has `true`, and never a `/`.
+    OneOf(Box<[bool; 256]>),
+    /// `*`: any number of bytes other than `/`.
+    InName,
+    /// `**`: any number of bytes.
+    Anything,
+}
+
+const UNCLOSED: &str = "a `[` has no `]`; write `\\[` for the character itself";
+
+impl Wildcard {
+    /// Parses a pattern. As in rsync, a backslash is an escape only if there is a `*`, `?` or `[`.
+    ///
+    /// # Errors
+    /// If rsync would take the pattern, and then match nothing with it.
+    pub(super) fn parse(pattern: &[u8]) -> Result<Self, String> {
+        let has_wildcards = pattern.iter().any(|byte| b"*?[".contains(byte));
+        let (mut tokens, mut rest) = (Vec::new(), pattern);
+        while let Some(&byte) = rest.split_off_first() {
+            tokens.push(match byte {
+                b'\\' if has_wildcards => {
+                    Token::Byte(*rest.split_off_first().ok_or("it ends with a backslash")?)
+                }
+                b'?' => Token::OneOf(Box::new([true; 256])),
+                b'[' => Token::OneOf(Box::new(class(&mut rest)?)),
+                b'*' if rest.starts_with(b"*") => {
+                    while let Some(after) = rest.strip_prefix(b"*") {
+                        rest = after;
+                    }
+                    Token::Anything
+                }
+                b'*' => Token::InName,
+                byte => Token::Byte(byte),
+            });
+        }
+        Ok(Self(tokens))
+    }
+
+    /// Whether it matches the text. The time is at most the product of the two lengths.
+    pub(super) fn matches(&self, text: &[u8]) -> bool {
+        // Most patterns end in an extension or a name, and most texts in another.
+        if matches!(self.0.last(), Some(Token::Byte(last)) if text.last() != Some(last)) {
+            return false;
+        }
+        // `reached[n]` says whether the tokens so far can match the first `n` bytes.
+        let mut reached = vec![false; text.len() + 1];
+        reached[0] = true;
+        for token in &self.0 {
+            if matches!(token, Token::InName | Token::Anything) {
+                for (at, byte) in text.iter().enumerate() {
+                    reached[at + 1] |= reached[at] && token.takes(*byte);
+                }
+            } else {
+                for (at, byte) in text.iter().enumerate().rev() {
+                    reached[at + 1] = reached[at] && token.takes(*byte);
+                }
+                reached[0] = false;
+            }
+            if !reached.contains(&true) {
+                return false;
+            }
+        }
+        reached[text.len()]
+    }
+}
+
+impl Token {
+    fn takes(&self, byte: u8) -> bool {
+        match self {
+            Self::Byte(own) => byte == *own,
+            Self::OneOf(table) => byte != b'/' && table[usize::from(byte)],
+            Self::InName => byte != b'/',
+            Self::Anything => true,
+        }
+    }
+}
+
+/// Reads a class from behind its `[` to behind its `]`.
+fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
+    let whole = *rest;
+    let is_negated = matches!(rest.first(), Some(b'!' | b'^'));
+    *rest = &rest[usize::from(is_negated)..];
+    let (mut table, mut range_start) = ([false; 256], None);
+    // The first member may be a `]`.
+    loop {
+        if let Some(name) = class_name(rest) {
+            let has = named_class(name)?;
+            (0..=u8::MAX).filter(has).for_each(|byte| table[usize::from(byte)] = true);
+            (*rest, range_start) = (&rest[name.len() + "[::]".len()..], None);
+        } else if let (Some(first), [b'-', next, ..]) = (range_start, *rest)
+            && *next != b']'
+        {
+            (*rest, range_start) = (&rest[1..], None);
+            (first..=member(rest)?).for_each(|byte| table[usize::from(byte)] = true);
+        } else {
+            let byte = member(rest)?;
+            (table[usize::from(byte)], range_start) = (true, Some(byte));
+        }
+        if let Some(after) = rest.strip_prefix(b"]") {
+            *rest = after;
+            break;
+        }
+    }
+    if str::from_utf8(&whole[..whole.len() - rest.len()]).is_ok_and(|text| !text.is_ascii()) {
+        let reason = "a class matches one byte, and a character beyond ASCII has several; write \
+                      a pattern for each such character";
+        return Err(reason.to_owned());
+    }
+    Ok(table.map(|is_member| is_member != is_negated))
+}
+
+/// Reads one byte of a class, which may be escaped.
+fn member(rest: &mut &[u8]) -> Result<u8, &'static str> {
+    *rest = rest.strip_prefix(b"\\").unwrap_or(rest);
+    rest.split_off_first().copied().ok_or(UNCLOSED)
+}
+
+/// The name, if the text begins with something like `[:digit:]`.
+fn class_name(text: &[u8]) -> Option<&[u8]> {
+    let inner = text.strip_prefix(b"[:")?;
+    inner[..inner.iter().position(|byte| *byte == b']')?].strip_suffix(b":")
+}
+
+fn named_class(name: &[u8]) -> Result<fn(&u8) -> bool, String> {
+    Ok(match name {
+        b"alnum" => u8::is_ascii_alphanumeric,
+        b"alpha" => u8::is_ascii_alphabetic,
+        b"blank" => |byte| b" \t".contains(byte),
+        b"cntrl" => u8::is_ascii_control,
+        b"digit" => u8::is_ascii_digit,
+        b"graph" => u8::is_ascii_graphic,
+        b"lower" => u8::is_ascii_lowercase,
+        b"print" => |byte| (b' '..=b'~').contains(byte),
+        b"punct" => u8::is_ascii_punctuation,
+        b"space" => |byte| b" \t\n\x0b\x0c\r".contains(byte),
+        b"upper" => u8::is_ascii_uppercase,
+        b"xdigit" => u8::is_ascii_hexdigit,
+        _ => return Err(format!("there is no class `[:{}:]`", name.escape_ascii())),
+    })
+}

@@ -1,0 +1,100 @@
+//! Files that change while a command is at work. A proxy makes each change at one exact request.
+
+use std::io::Write;
+
+use crate::fake_servers::{answer_of, server};
+use crate::process::{Cluster, output_of, shell};
+use crate::support::{CommandOutput, http, run};
+use crate::sync::Place;
+
+/// Runs a command, and a script as soon as the server has answered the first request whose first
+/// line has the `trigger`. The command gets that answer afterwards.
+fn race(place: &Place, command: &str, trigger: &'static str, script: &str) -> CommandOutput {
+    let real = http(&place.cluster, 1);
+    let mut script = Some(shell(script, place.folder.path()));
+    let proxy = server(move |client, request| {
+        let answer = answer_of(&real, request);
+        let line = request.split(|byte| *byte == b'\n').next().unwrap();
+        if let Some(mut script) =
+            script.take_if(|_| String::from_utf8_lossy(line).contains(trigger))
+        {
+            script.env("JANGADA_ENDPOINTS", &real);
+            output_of(script);
+        }
+        // It closes each connection, and says so.
+        let (status, rest) =
+            answer.split_at(answer.iter().position(|it| *it == b'\n').unwrap() + 1);
+        let _ = client.write_all(&[status, b"Connection: close\r\n", rest].concat());
+    });
+    run(&proxy, place.folder.path(), &command.split(' ').collect::<Vec<_>>(), b"")
+}
+
+/// Replaces `d/a`, and takes the lock `d/b`.
+const MEDDLE: &str = r#"echo theirs | jangada put - d/a; jangada rm d/b || true
+    curl -fsS -X PUT -d ada "$JANGADA_ENDPOINTS/v1/locks/d/b?ttl=1h""#;
+
+#[test]
+fn a_stored_file_that_changes_after_the_listing_is_left_alone() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir tree empty; echo new | tee tree/{a,b}; jangada put -r tree source");
+    for (command, before) in [
+        ("sync tree d", "a"),
+        ("put -r tree d", "b"),
+        ("cp -r source d", "a"),
+        ("sync empty d --delete", "a b"),
+        ("rm -r d", "a b"),
+    ] {
+        place.sh(&format!("for name in {before}; do echo old | jangada put - d/$name; done"));
+        let raced = race(&place, command, "GET /v1/files?after=d.", MEDDLE);
+        assert_eq!((raced.code, raced.error.matches("somebody has").count()), (5, 2), "{raced:?}");
+        place.sh("jangada cat d/a | grep theirs; jangada stat d/b | grep ttl; jangada rm d/a d/b");
+    }
+}
+
+#[test]
+fn a_lock_that_is_taken_after_the_listing_is_not_copied() {
+    let place = Place::new(Cluster::alone(&[]));
+    for command in ["get -r d got -o json", "cp -r d copy -o json"] {
+        place.sh("echo old | jangada put - d/a; echo old | jangada put - d/b");
+        let result = race(&place, command, "GET /v1/files?after=d.", MEDDLE).good().json();
+        assert_eq!(
+            result["skipped"],
+            serde_json::json!([{ "path": "b", "reason": "time_to_live" }])
+        );
+    }
+    place.sh("test $(ls got) = a; grep theirs got/a; test $(jangada ls copy/ --names) = copy/a");
+}
+
+#[test]
+fn a_local_file_that_changes_after_the_walk_is_left_alone() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir -p tree/d; echo new > tree/d/a; jangada sync tree t");
+    for (command, script, code) in [
+        ("sync --down t m", "echo own > m/d/a", 5),
+        ("get -r t m", "echo own > m/d/a", 5),
+        ("sync --down t m --delete", "echo own > m/gone/b", 5),
+        ("sync --down t m --delete", "echo own > m/gone/c", 5),
+        ("get -r t n", "echo own > n/d/a", 5),
+        ("get -r t o", "mkdir out; echo own > out/a; rmdir o/d; ln -s ../out o/d", 1),
+    ] {
+        place.sh(
+            "rm -rf m n; mkdir -p m/{d,gone}; echo old | tee m/{d/a,gone/b}; touch -d @9 m/*/*",
+        );
+        let raced = race(&place, command, "GET /v1/files/t/d/a", script);
+        assert_eq!(raced.code, code, "{script}: {raced:?}");
+        place.sh("grep -r own .");
+    }
+}
+
+#[test]
+fn a_folder_is_private_before_a_file_is_in_it() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir -m 700 tree tree/d; mkdir -p open/d; echo secret > tree/d/a");
+    let stored = "jangada ls -l t/ | grep -c 0700 >> seen";
+    race(&place, "sync tree t", "PUT /v1/files/t/d/a", stored).good();
+    for (command, dest) in [("sync --down", "new"), ("sync --down", "open"), ("get -r", "got")] {
+        let look = format!("stat -c %a {dest} {dest}/d >> seen");
+        race(&place, &format!("{command} t {dest}"), "GET /v1/files/t/d/a", &look).good();
+    }
+    assert_eq!(place.sh("cat seen"), format!("2\n{}", "700\n".repeat(6)));
+}
