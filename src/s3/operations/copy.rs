@@ -4,13 +4,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use http::StatusCode;
-use jangada_actors::Client;
-use jangada_files::{Access, FileDetails, PartLabel};
+use jangada_files::{
+    Access, Answer, Attributes, Command, Condition, FileDetails, PartLabel, Written,
+};
 use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
 use super::get::{checksum_of, unsatisfiable};
 use super::multipart::{Plan, part_number};
+use super::once::{Change, unexpected};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
 use crate::error::{OrS3, is_missing, no_versions};
@@ -28,7 +30,7 @@ impl Call<'_> {
     pub(super) async fn copy_object(&self) -> S3Result<Response> {
         let head = self.head;
         let (original, name) = (Original::of(head)?, self.name()?);
-        let mut attributes = match head.header("x-amz-metadata-directive") {
+        let attributes = match head.header("x-amz-metadata-directive") {
             None | Some("COPY") => None,
             Some("REPLACE") => Some(attributes::of_request(head)?),
             Some(_) => {
@@ -37,28 +39,18 @@ impl Call<'_> {
             }
         };
         let algorithm = Algorithm::requested(head)?;
-        if original.name == name && attributes.is_none() && algorithm.is_none() {
-            self.reader(Access::Write).details(&name).await.or_s3()?;
-            return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
-        }
-        let mut writer = Conditions::of(head, "")?.on(self.copier(&original)?, &name);
-        let (mut checksum, mut version) = (None, Vec::new());
-        if algorithm.is_some() {
-            let file = self.details_of(&original).await?;
-            let (md5, computed) = self.digests_of(&file, 0..file.info.size, algorithm).await?;
-            let attributes = attributes.get_or_insert_with(|| file.attributes.clone());
-            attributes.modified = None;
-            attributes.etag = Some(md5);
-            attributes.checksum = computed.as_ref().map(Checksum::to_stored);
-            (writer, checksum, version) = (pinned(&writer, &file), computed, file.etag().into());
-        }
-        let writer = self.once(writer, &version);
-        let written = writer.copy(&original.name, &name, attributes).await.or_s3();
-        // The command has tested only the bucket that it writes to.
-        if is_missing(&written) {
-            self.details_of(&original).await?;
-        }
-        let written = written?;
+        let prepared = self.prepare_copy(&original, &name, attributes, algorithm).await;
+        let computed = prepared.as_ref().ok().and_then(|(_, computed)| computed.clone());
+        let prepared = prepared.map(|(change, _)| change);
+        let Answer::Written(written) = self.change(&[], prepared).await? else {
+            return Err(unexpected());
+        };
+        let checksum = match computed {
+            Some((md5, checksum)) if md5 == written.etag => Some(checksum),
+            // An earlier attempt has copied another version.
+            _ if algorithm.is_some() => self.checksum_as(&written).await,
+            _ => None,
+        };
         Ok(document("CopyObjectResult", |xml| {
             xml.text("LastModified", xml_date(seconds(written.modified)));
             xml.text("ETag", quoted(&written.etag));
@@ -66,12 +58,69 @@ impl Call<'_> {
         }))
     }
 
+    /// With an `algorithm`, the original is hashed, and its MD5 and its checksum are returned, too.
+    async fn prepare_copy(
+        &self,
+        original: &Original,
+        name: &str,
+        mut attributes: Option<Attributes>,
+        algorithm: Option<Algorithm>,
+    ) -> S3Result<(Change, Option<(String, Checksum)>)> {
+        if original.name == name && attributes.is_none() && algorithm.is_none() {
+            self.reader(Access::Write).details(name).await.or_s3()?;
+            return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
+        }
+        let tests = Conditions::of(self.head, "")?.tests();
+        let (mut hashed, mut computed) = (None, None);
+        if algorithm.is_some() {
+            let file = hashed.insert(self.details_of(original).await?);
+            let (md5, checksum) = self.digests_of(file, 0..file.info.size, algorithm).await?;
+            let attributes = attributes.get_or_insert_with(|| file.attributes.clone());
+            attributes.modified = None;
+            attributes.etag = Some(md5.clone());
+            attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
+            computed = checksum.map(|checksum| (md5, checksum));
+        }
+        let copy = Command::Copy {
+            file: format!("/{}", original.name),
+            uuid: self.host.local().new_uuid(),
+            name: name.to_owned(),
+            replace: true,
+            attributes: attributes.map(Box::new),
+        };
+        let conditions = tests.map(|test| Condition::on(name, test));
+        Ok((self.copying(original, hashed.as_ref(), conditions, copy)?, computed))
+    }
+
+    /// The checksum of an object that an earlier attempt has written, if that is still there.
+    pub(super) async fn checksum_as(&self, written: &Written) -> Option<Checksum> {
+        let file = self.reader(Access::Write).details(written.file.name.as_str()).await.ok()?;
+        checksum_of(&file).filter(|_| file.info.uuid == written.file.uuid)
+    }
+
     pub(super) async fn upload_part_copy(&self) -> S3Result<Response> {
         let head = self.head;
         let (original, number) = (Original::of(head)?, part_number(head)?);
         let range = head.header("x-amz-copy-source-range").map(parse_range).transpose()?;
+        let prepared = self.prepare_part_copy(&original, number, range).await;
+        let Answer::Part(part) = self.change(number.to_string().as_bytes(), prepared).await? else {
+            return Err(unexpected());
+        };
+        Ok(document("CopyPartResult", |xml| {
+            xml.text("LastModified", xml_date(seconds(part.modified)));
+            xml.text("ETag", quoted(&part.label.etag));
+            Checksum::from_stored(part.label.checksum.as_deref()).inspect(|it| it.write(xml));
+        }))
+    }
+
+    async fn prepare_part_copy(
+        &self,
+        original: &Original,
+        number: u32,
+        range: Option<Range<u64>>,
+    ) -> S3Result<Change> {
         let info = self.upload_info().await?;
-        let file = self.details_of(&original).await?;
+        let file = self.details_of(original).await?;
         let range = range.unwrap_or(0..file.info.size);
         if range.end > file.info.size {
             let mut error = unsatisfiable(file.info.size);
@@ -83,22 +132,24 @@ impl Call<'_> {
         let (md5, checksum) = self.digests_of(&file, range.clone(), algorithm).await?;
         let mut label = PartLabel::new(number, md5);
         label.checksum = checksum.as_ref().map(Checksum::to_stored);
-        let writer = pinned(&self.copier(&original)?, &file);
         let range = (range != (0..file.info.size)).then_some(range);
-        let part = writer.copy_part(&info.upload, label, &original.name, range).await.or_s3()?;
-        Ok(document("CopyPartResult", |xml| {
-            xml.text("LastModified", xml_date(seconds(part.modified)));
-            xml.text("ETag", quoted(&part.label.etag));
-            checksum.inspect(|checksum| checksum.write(xml));
-        }))
+        let (upload, source) = (info.upload, format!("/{}", original.name));
+        let copy = Command::CopyPart { upload, label, file: source, range };
+        self.copying(original, Some(&file), [], copy)
     }
 
     /// Renames within the bucket, in one step, and replaces what has the new name.
     pub(super) async fn rename_object(&self) -> S3Result<Response> {
-        let (from, to) = (self.rename_source().await?, self.name()?);
-        let writer = Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
-        let writer = Conditions::of(self.head, "")?.on(writer, &to);
-        self.once(writer, &[]).rename(&from, &to).await.or_s3()?;
+        let name = self.name()?;
+        let prepared = async {
+            let from = self.rename_source().await?;
+            let writer =
+                Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
+            let writer = Conditions::of(self.head, "")?.on(writer, &name);
+            let command = Command::Move { file: format!("/{from}"), name, replace: true };
+            Ok(Change { writer, command, pinned: None })
+        };
+        self.change(&[], prepared.await).await?;
         Ok(empty(StatusCode::OK))
     }
 
@@ -116,10 +167,28 @@ impl Call<'_> {
         if is_missing(&found) { file_name(bucket, rest) } else { found.map(|_| name) }
     }
 
-    /// A writer that also demands the right to read the original, and the conditions on it.
-    fn copier(&self, original: &Original) -> S3Result<Client> {
+    /// A change that also demands the bucket of the original, the right to read it, the conditions on
+    /// it, and then these conditions.
+    ///
+    /// If the original was `hashed`, it must still be at that revision, which counts renames, too.
+    /// That refusal is no 412, so the client tries again.
+    fn copying(
+        &self,
+        original: &Original,
+        hashed: Option<&FileDetails>,
+        conditions: impl IntoIterator<Item = Condition>,
+        mut command: Command,
+    ) -> S3Result<Change> {
+        let pinned = hashed.map(|file| (file.info.uuid.to_string(), file.info.revision));
+        if let Some((file, revision)) = &pinned {
+            command = command.if_revision(file, *revision);
+        }
+        let bucket = Condition::Bucket { name: original.bucket.clone() };
+        let tests = Conditions::of(self.head, "x-amz-copy-source-")?.tests();
+        let tests = tests.map(|test| Condition::on(&original.name, test));
+        let command = command.when([bucket].into_iter().chain(tests).chain(conditions).collect());
         let writer = self.writer()?.granted(self.access_key, &original.bucket, Access::Read);
-        Ok(Conditions::of(self.head, "x-amz-copy-source-")?.on(writer, &original.name))
+        Ok(Change { writer, command, pinned })
     }
 
     async fn details_of(&self, original: &Original) -> S3Result<FileDetails> {
@@ -162,12 +231,6 @@ impl Original {
         })?;
         Ok(Self { name: file_name(&bucket, &key)?, bucket })
     }
-}
-
-/// Returns the client, whose change demands that a file is still what was hashed. Its revision
-/// counts renames, too. The refusal is no 412, so the client tries again.
-fn pinned(client: &Client, file: &FileDetails) -> Client {
-    client.if_revision(&file.info.uuid.to_string(), file.info.revision)
 }
 
 fn parse_range(text: &str) -> S3Result<Range<u64>> {

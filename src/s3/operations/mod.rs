@@ -9,10 +9,11 @@ mod download;
 mod get;
 mod list;
 mod multipart;
+mod once;
 mod put;
 
 use jangada_actors::Client;
-use jangada_files::{Access, FileName, IdempotencyKey, NameError, Timestamp};
+use jangada_files::{Access, FileName, NameError, Timestamp};
 use s3s::{S3Result, s3_error};
 
 use crate::error::overloaded;
@@ -107,37 +108,6 @@ impl Call<'_> {
         client.granted(self.access_key, bucket, access).in_bucket(bucket)
     }
 
-    /// Lets a retry of this request get the first answer, if the client says that it is one.
-    /// `content` stands for what the head does not have.
-    fn once(&self, client: Client, content: &[u8]) -> Client {
-        let token = self.head.header("x-amz-client-token");
-        let Some(id) = token.or_else(|| self.head.header("amz-sdk-invocation-id")) else {
-            return client;
-        };
-        let fingerprint = self.fingerprint(content);
-        // S3 refuses a token that is used again for another request. It promises nothing about ids
-        // of invocations, so there the other request counts on its own.
-        let scope = if token.is_some() { 0 } else { fingerprint };
-        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
-        let client_id = who | IdempotencyKey::ONE_SHOT;
-        client.with_key(IdempotencyKey { client: client_id, serial: 0, fingerprint })
-    }
-
-    /// Hashes what the request does. A retry may go to another server, at another time.
-    fn fingerprint(&self, content: &[u8]) -> u64 {
-        let head = self.head;
-        let matters = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
-            Some(rest) => !["date", "security-token", "user-agent"].contains(&rest),
-            None => name.starts_with("if-") || attributes::is_stored(name),
-        };
-        let mut headers: Vec<_> = head.all_headers().filter(matters).collect();
-        headers.sort_unstable();
-        let upload = head.parameter("uploadId").unwrap_or_default();
-        let request = [Operation::of(head).name(), &head.bucket, &head.key, upload];
-        let texts = request.into_iter().chain(headers.into_iter().flat_map(<[&str; 2]>::from));
-        hash(texts.map(str::as_bytes).chain([content]))
-    }
-
     /// The name of the file that is the object of the request.
     fn name(&self) -> S3Result<String> {
         file_name(&self.head.bucket, &self.head.key)
@@ -179,15 +149,4 @@ fn file_name(bucket: &str, key: &str) -> S3Result<String> {
 /// A time as S3 has it, in whole seconds since 1970. Files from before times were kept have 0.
 fn seconds(time: Option<Timestamp>) -> u64 {
     time.and_then(|time| time.seconds().try_into().ok()).unwrap_or(0)
-}
-
-/// Idempotency keys are stored, so this and what it is given must not change between releases.
-fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> u64 {
-    let mut hasher = blake3::Hasher::new();
-    for field in fields {
-        hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
-    }
-    let mut first = [0; 8];
-    hasher.finalize_xof().fill(&mut first);
-    u64::from_le_bytes(first)
 }

@@ -1,8 +1,10 @@
 //! Uploads in parts.
 
 use http::StatusCode;
+use jangada_actors::Client;
 use jangada_files::{
-    Access, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo, PartLabel, PartListing,
+    Access, Answer, Command, Completion, MAX_LISTING, MAX_PARTS, Multipart, MultipartInfo,
+    PartLabel, PartListing,
 };
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::xml::{DeError, DeResult, Deserializer};
@@ -10,12 +12,11 @@ use s3s::{S3ErrorCode, S3Result, s3_error};
 use uuid::Uuid;
 
 use super::conditions::{Conditions, unquoted};
-use super::get::checksum_of;
+use super::once::{Change, Received, answer, unexpected};
 use super::{Call, attributes, seconds};
 use crate::checksum::{Algorithm, Checksum, Kind};
 use crate::error::{OrS3, no_such_upload, precondition_failed};
 use crate::gate::Head;
-use crate::host::Direction;
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, document, empty, quoted, write_owner};
 use crate::text::{hex, number, parse_date, unhex, url_encode, xml_date};
@@ -65,21 +66,31 @@ impl Call<'_> {
     }
 
     pub(super) async fn upload_part(&self, mut payload: Payload) -> S3Result<Response> {
-        let number = part_number(self.head)?;
-        let info = self.upload_info().await?;
-        let planned = Plan::of(&info).map(|plan| plan.algorithm);
+        let (upload, number) = (self.upload()?, part_number(self.head)?);
+        let info = self.upload_info().await;
+        let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
         planned.inspect(|&algorithm| payload.also_compute(algorithm));
-        let _memory = self.reserve(Direction::Request, payload.memory()).await?;
-        let (writer, length) = (self.writer()?, payload.length());
         // Right for all parts but the last, if they are of one size.
-        let offset = length.unwrap_or(0).saturating_mul(u64::from(number - 1));
-        let content = writer.upload_part(offset, length, &mut payload).await.or_s3()?;
-        let digests = payload.digests()?;
+        let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
+        let send = async |writer: &Client, payload: &mut Payload| {
+            writer.upload_part(at, payload.length(), payload).await
+        };
+        let received =
+            self.receive(&mut payload, &number.to_string(), info.map(drop), send).await?;
         let sent = payload.checksum();
-        let kept = planned.and_then(|algorithm| digests.checksum(algorithm)).or(sent.clone());
-        let mut label = PartLabel::new(number, hex(&digests.md5));
-        label.checksum = kept.as_ref().map(Checksum::to_stored);
-        let part = writer.put_part(&info.upload, label, content).await.or_s3()?;
+        let answer = match received {
+            Received::Staged(writer, content, _memory) => {
+                let digests = payload.digests()?;
+                let kept = planned.and_then(|it| digests.checksum(it)).or(sent.clone());
+                let mut label = PartLabel::new(number, hex(&digests.md5));
+                label.checksum = kept.as_ref().map(Checksum::to_stored);
+                let put = |size, staged| Command::PutPart { upload, label, at, size, staged };
+                answer(writer.commit(content, put).await)?
+            }
+            Received::Answered(answer) => *answer,
+        };
+        let Answer::Part(part) = answer else { return Err(unexpected()) };
+        let kept = Checksum::from_stored(part.label.checksum.as_deref());
         let mut response = empty(StatusCode::OK).with("etag", &quoted(&part.label.etag));
         sent.iter().chain(&kept).for_each(|checksum| checksum.set_header(&mut response));
         Ok(response)
@@ -87,27 +98,16 @@ impl Call<'_> {
 
     pub(super) async fn complete_multipart_upload(&self, body: &[u8]) -> S3Result<Response> {
         let (head, upload, chosen) = (self.head, self.upload()?, parse_completion(body)?);
-        let reader = self.reader(Access::Write);
-        let listing = match reader.parts(&upload, 0, MAX_PARTS as u64).await.or_s3() {
-            // Only the command can tell whether this very request has completed it before.
-            Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => None,
-            listing => Some(listing?),
+        let prepared = self.prepare_completion(&upload, chosen).await;
+        let computed = prepared.as_ref().ok().and_then(|(_, checksum)| checksum.clone());
+        let prepared = prepared.map(|(change, _)| change);
+        let Answer::Written(written) = self.change(body, prepared).await? else {
+            return Err(unexpected());
         };
-        // If a part is replaced from now on, the command finds that its MD5 is another.
-        let checked = listing.as_ref().map(|listing| check_parts(head, listing, &chosen));
-        let mut checksum = checked.transpose()?.flatten();
-        let etag = joined_etag(&chosen);
-        let mut completion =
-            Completion::new(chosen.into_iter().map(|it| (it.number, it.etag)).collect());
-        completion.etag = Some(etag);
-        completion.checksum = checksum.as_ref().map(Checksum::to_stored);
-        completion.min_part_bytes = MIN_PART;
-        let writer = self.once(Conditions::of(head, "")?.on(self.writer()?, &upload.name), body);
-        let written = writer.complete_multipart(&upload, completion).await.or_s3()?;
-        if listing.is_none() {
-            let file = reader.details(&upload.name).await.ok();
-            checksum = file.filter(|it| it.info.uuid == upload.id).and_then(|it| checksum_of(&it));
-        }
+        let checksum = match computed {
+            Some(checksum) => checksum,
+            None => self.checksum_as(&written).await,
+        };
         Ok(document("CompleteMultipartUploadResult", |xml| {
             xml.text("Location", format_args!("/{}", url_encode(&upload.name)));
             xml.text("Bucket", &head.bucket);
@@ -117,13 +117,42 @@ impl Call<'_> {
         }))
     }
 
+    /// If the upload is still open, what is to be the checksum of its object is returned, too.
+    async fn prepare_completion(
+        &self,
+        upload: &Multipart,
+        chosen: Vec<Chosen>,
+    ) -> S3Result<(Change, Option<Option<Checksum>>)> {
+        let (head, reader) = (self.head, self.reader(Access::Write));
+        let listing = match reader.parts(upload, 0, MAX_PARTS as u64).await.or_s3() {
+            // Only the command can tell whether this very request has completed it before.
+            Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => None,
+            listing => Some(listing?),
+        };
+        // If a part is replaced from now on, the command finds that its MD5 is another.
+        let checksum = listing.map(|listing| check_parts(head, &listing, &chosen)).transpose()?;
+        let etag = joined_etag(&chosen);
+        let mut completion =
+            Completion::new(chosen.into_iter().map(|it| (it.number, it.etag)).collect());
+        completion.etag = Some(etag);
+        completion.checksum = checksum.as_ref().and_then(Option::as_ref).map(Checksum::to_stored);
+        completion.min_part_bytes = MIN_PART;
+        let writer = Conditions::of(head, "")?.on(self.writer()?, &upload.name);
+        let command = Command::CompleteMultipart { upload: upload.clone(), completion };
+        Ok((Change { writer, command, pinned: None }, checksum))
+    }
+
     pub(super) async fn abort_multipart_upload(&self) -> S3Result<Response> {
-        if let Some(time) = self.head.header("x-amz-if-match-initiated-time")
-            && parse_date(time) != Some(seconds(self.upload_info().await?.began))
-        {
-            return Err(precondition_failed());
-        }
-        self.once(self.writer()?, &[]).abort_multipart(&self.upload()?).await.or_s3()?;
+        let command = Command::AbortMultipart { upload: self.upload()? };
+        let prepared = async {
+            if let Some(time) = self.head.header("x-amz-if-match-initiated-time")
+                && parse_date(time) != Some(seconds(self.upload_info().await?.began))
+            {
+                return Err(precondition_failed());
+            }
+            Ok(Change { writer: self.writer()?, command, pinned: None })
+        };
+        self.change(&[], prepared.await).await?;
         Ok(empty(StatusCode::NO_CONTENT))
     }
 

@@ -2,14 +2,14 @@
 
 use http::StatusCode;
 use jangada_actors::{Client, Staged};
-use jangada_files::{Access, Answer, Attributes, CHUNK_BYTES, Command, Test};
+use jangada_files::{Access, Answer, Attributes, Command, Test};
 use s3s::{S3Result, s3_error};
 
 use super::conditions::Conditions;
+use super::once::{Received, answer, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
-use crate::error::{OrS3, failed, is_missing};
-use crate::host::Direction;
+use crate::error::{OrS3, is_missing};
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, empty, quoted};
 use crate::text::hex;
@@ -34,30 +34,39 @@ impl Call<'_> {
         if Kind::requested(head)? == Some(Kind::Composite) {
             return Err(s3_error!(InvalidRequest, "only an upload in parts has such a checksum"));
         }
-        let mode = self.mode(&name, &attributes).await?;
-        let length = payload.length();
-        if length.is_none_or(|length| length > CHUNK_BYTES as u64) {
-            self.admit_upload(length.unwrap_or(0)).await?;
-        }
-        let _memory = self.reserve(Direction::Request, payload.memory()).await?;
-        let writer = self.writer()?;
-        let content = match mode {
-            Mode::Append(_) => writer.upload_onto(&name, length, &mut payload).await,
-            _ => writer.upload(length, &mut payload).await,
+        let (mode, checked) = match self.mode(&name, &attributes).await {
+            Ok(mode) => (mode, Ok(())),
+            Err(error) => (Mode::Create, Err(error)),
         };
-        let content = content.or_s3()?;
-        let (md5, checksum) = (payload.digests()?.md5, payload.checksum());
-        attributes.etag = Some(hex(&md5));
-        attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
-        let writer = self.once(conditions.on(writer, &name), &md5);
-        let (etag, size) = commit(&writer, mode, name, content, attributes).await?;
+        let upload = async |writer: &Client, payload: &mut Payload| match mode {
+            Mode::Append(_) => writer.upload_onto(&name, payload.length(), payload).await,
+            _ => writer.upload(payload.length(), payload).await,
+        };
+        let received = self.receive(&mut payload, "", checked, upload).await?;
+        let checksum = payload.checksum();
+        let answer = match received {
+            Received::Staged(writer, content, _memory) => {
+                attributes.etag = Some(hex(&payload.digests()?.md5));
+                attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
+                commit(&conditions.on(writer, &name), mode, name, content, attributes).await?
+            }
+            Received::Answered(answer) => *answer,
+        };
+        // A retry gets the answer of the first attempt, which may have chosen another mode.
+        let (etag, size, is_whole) = match answer {
+            Answer::Written(written) => (written.etag, written.file.size, true),
+            Answer::Appended { uuid, revision, size, .. } => {
+                (format!("{}-{revision}", uuid.simple()), size, false)
+            }
+            _ => return Err(unexpected()),
+        };
         let mut response = empty(StatusCode::OK).with("etag", &quoted(&etag));
         if !matches!(mode, Mode::Replace) {
             response.set("x-amz-object-size", &size.to_string());
         }
         if let Some(checksum) = checksum {
             checksum.set_header(&mut response);
-            if !matches!(mode, Mode::Append(_)) {
+            if is_whole {
                 response.set("x-amz-checksum-type", Kind::FullObject.name());
             }
         }
@@ -84,9 +93,9 @@ impl Call<'_> {
         }
     }
 
-    /// Chunks carry no key, so the right to send them is checked before. The conditions are not:
-    /// this may be the retry of a request that has succeeded.
-    async fn admit_upload(&self, length: u64) -> S3Result {
+    /// Chunks carry no key, so the right to send them is checked before. A refusal from here does not
+    /// reach the retry of a request that has succeeded: see [`receive`](Self::receive).
+    pub(super) async fn admit_upload(&self, length: u64) -> S3Result {
         let most = self.reader(Access::Write).capacity().await.or_s3()?.capacity.file_bytes;
         if length > most {
             return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
@@ -95,15 +104,15 @@ impl Call<'_> {
     }
 }
 
-/// Makes the change, and returns the object's ETag and size.
+/// Makes the change.
 async fn commit(
     writer: &Client,
     mode: Mode,
     name: String,
     content: Staged,
     attributes: Attributes,
-) -> S3Result<(String, u64)> {
-    let done = match mode {
+) -> S3Result<Answer> {
+    answer(match mode {
         Mode::Append(offset) => {
             writer.when(&name, Test::Size(offset)).append_staged(&name, content).await
         }
@@ -115,13 +124,5 @@ async fn commit(
             let put = |size, upload| Command::Put { uuid, name, size, upload, replace, attributes };
             sized.as_ref().unwrap_or(writer).commit(content, put).await
         }
-    };
-    // A retry gets the answer of the first attempt, which may have chosen another mode.
-    match done.or_s3()?.answer {
-        Answer::Written(written) => Ok((written.etag, written.file.size)),
-        Answer::Appended { uuid, revision, size, .. } => {
-            Ok((format!("{}-{revision}", uuid.simple()), size))
-        }
-        _ => Err(failed(&"the cluster has given an answer of another kind")),
-    }
+    })
 }

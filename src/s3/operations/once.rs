@@ -1,0 +1,312 @@
+//! Gives every attempt at a write the answer of the first, if the client names the write by a token
+//! or by the id of its invocation.
+//!
+//! The store looks up the key of a command before anything else. What an operation finds out before
+//! its command depends on the state at that time. So such a refusal passes through here, and stands
+//! only if the key has no other answer.
+
+use http::StatusCode;
+use jangada_actors::{Client, ClientError, ClientResponse, Source, Staged};
+use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Refusal};
+use s3s::{S3Error, S3ErrorCode, S3Result};
+
+use super::{Call, attributes};
+use crate::error::{OrS3, failed};
+use crate::gate::Operation;
+use crate::host::{Direction, Reservation};
+use crate::payload::Payload;
+
+/// The code under which the store remembers that an attempt was allowed to upload its content.
+const ADMITTED: &str = "admitted";
+
+type Outcome = Result<ClientResponse, ClientError>;
+
+/// A command that an operation has prepared.
+pub(super) struct Change {
+    pub(super) writer: Client,
+    pub(super) command: Command,
+    /// The file and the revision that it was prepared from, if the command demands them.
+    pub(super) pinned: Option<(String, u64)>,
+}
+
+/// What has become of the content of a request.
+pub(super) enum Received {
+    /// It waits for its command. The writer has its key, and the reservation is for its memory.
+    Staged(Client, Staged, Option<Reservation>),
+    /// It was dropped, because an earlier attempt has got this answer.
+    Answered(Box<Answer>),
+}
+
+/// Why the command of a write is not sent.
+struct Failure {
+    error: S3Error,
+    /// What the store is to remember, unless the error says "try again".
+    refusal: Option<Refusal>,
+}
+
+impl Call<'_> {
+    /// Lets a retry of this request get the first answer, if the client says that it is one.
+    /// `content` stands for what the head does not have.
+    pub(super) fn once(&self, client: Client, content: &[u8]) -> Client {
+        match self.key(content) {
+            Some(key) => client.with_key(key),
+            None => client,
+        }
+    }
+
+    /// Makes a change once, or refuses it once if it could not be prepared.
+    pub(super) async fn change(
+        &self,
+        content: &[u8],
+        prepared: S3Result<Change>,
+    ) -> S3Result<Answer> {
+        let Some(mut key) = self.key(content) else {
+            let Change { writer, command, .. } = prepared?;
+            return answer(writer.change(command, &[]).await);
+        };
+        match prepared.map_err(Failure::from) {
+            Ok(Change { writer, command, pinned }) => loop {
+                let done = writer.with_key(key).change(command.clone(), &[]).await;
+                if !moves_on(&mut key, &done, pinned.as_ref()) {
+                    return answer(done);
+                }
+            },
+            Err(failure) => loop {
+                let Some(done) = self.settle(key, &failure).await? else {
+                    return Err(failure.error);
+                };
+                if !moves_on(&mut key, &done, None) {
+                    return answer(done);
+                }
+            },
+        }
+    }
+
+    /// Reads the content of a request and has it uploaded, if it passes what was `checked`. `part` is
+    /// the number of a part in text, and empty for an object.
+    ///
+    /// The key of a content covers its MD5, so it cannot be looked up before all is read. But a
+    /// large content is to be refused before it is sent. So the store also remembers whether the first
+    /// attempt was admitted, under a key for the head. Only then is a refused content read.
+    pub(super) async fn receive(
+        &self,
+        payload: &mut Payload,
+        part: &str,
+        checked: S3Result,
+        upload: impl AsyncFnOnce(&Client, &mut Payload) -> Result<Staged, ClientError>,
+    ) -> S3Result<Received> {
+        let length = payload.length();
+        let is_large = length.is_none_or(|length| length > CHUNK_BYTES as u64);
+        let head_key = if is_large { self.key_of_head(part, length) } else { None };
+        let checked = match checked {
+            Ok(()) if is_large => self.admit_upload(length.unwrap_or(0)).await,
+            checked => checked,
+        };
+        if let Err(error) = checked {
+            return Box::pin(self.refuse_content(payload, part, head_key, error.into())).await;
+        }
+        let memory = self.reserve(Direction::Request, payload.memory()).await?;
+        let writer = self.writer()?;
+        let (is_first, staged) = match head_key {
+            Some(key) => {
+                let both =
+                    async { tokio::join!(biased; admit(&writer, key), upload(&writer, payload)) };
+                Box::pin(both).await
+            }
+            None => (Ok(false), upload(&writer, payload).await),
+        };
+        match (is_first, staged) {
+            (Ok(_), Ok(staged)) => {
+                let writer = self.once(writer, &content_of(payload, part)?);
+                Ok(Received::Staged(writer, staged, memory))
+            }
+            (Err(refused), staged) => {
+                if let Ok(staged) = staged {
+                    Box::pin(staged.discard()).await;
+                }
+                Err(refused)
+            }
+            (Ok(is_first), Err(error)) => {
+                let failure = Failure::from(error);
+                if is_first && failure.refusal.is_none() {
+                    return Err(failure.error);
+                }
+                drop(memory);
+                Box::pin(self.refuse_content(payload, part, None, failure)).await
+            }
+        }
+    }
+
+    /// Refuses a content that was not read to its end, unless an earlier attempt has another answer.
+    /// With a `head_key`, it is not known yet whether an attempt was admitted.
+    async fn refuse_content(
+        &self,
+        payload: &mut Payload,
+        part: &str,
+        head_key: Option<IdempotencyKey>,
+        failure: Failure,
+    ) -> S3Result<Received> {
+        if self.id().is_none() || !failure.may_contradict() {
+            return Err(failure.error);
+        }
+        if let Some(key) = head_key {
+            let Some(first) = self.settle(key, &failure).await? else { return Err(failure.error) };
+            admission(first)?;
+        }
+        let _memory = self.reserve(Direction::Request, payload.memory()).await?;
+        while payload.next().await.map_err(ClientError::Source).or_s3()?.is_some() {}
+        let first = match self.key(&content_of(payload, part)?) {
+            Some(key) => self.settle(key, &failure).await?,
+            None => None,
+        };
+        Ok(Received::Answered(Box::new(answer(first.ok_or(failure.error)?)?)))
+    }
+
+    /// Returns the answer that stands for a key after a failure; `None` if it has none.
+    async fn settle(&self, key: IdempotencyKey, failure: &Failure) -> S3Result<Option<Outcome>> {
+        if !failure.may_contradict() {
+            return Ok(None);
+        }
+        let client = self.writer()?.with_key(key);
+        Ok(match &failure.refusal {
+            Some(refusal) => Some(client.decline(refusal.clone()).await),
+            None => client.recall().await,
+        })
+    }
+
+    /// The name that the client has given the write, and whether that is a token.
+    fn id(&self) -> Option<(&str, bool)> {
+        let token = self.head.header("x-amz-client-token");
+        Some((token.or_else(|| self.head.header("amz-sdk-invocation-id"))?, token.is_some()))
+    }
+
+    fn key(&self, content: &[u8]) -> Option<IdempotencyKey> {
+        let (id, is_token) = self.id()?;
+        let fingerprint = self.fingerprint(content);
+        // S3 refuses a token that is used again for another request. It promises nothing about ids
+        // of invocations, so there the other request counts on its own.
+        let scope = if is_token { 0 } else { fingerprint };
+        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
+        Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
+    }
+
+    /// The key for what is known of a request before its content is read.
+    fn key_of_head(&self, part: &str, length: Option<u64>) -> Option<IdempotencyKey> {
+        let (id, _) = self.id()?;
+        let (fingerprint, length) = (self.fingerprint(part.as_bytes()), length.unwrap_or(u64::MAX));
+        let [head, length] = [fingerprint, length].map(u64::to_le_bytes);
+        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &head, &length]);
+        Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
+    }
+
+    /// Hashes what the request does. A retry may go to another server, at another time.
+    fn fingerprint(&self, content: &[u8]) -> u64 {
+        let head = self.head;
+        let matters = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
+            Some(rest) => !["date", "security-token", "user-agent"].contains(&rest),
+            None => name.starts_with("if-") || attributes::is_stored(name),
+        };
+        let mut headers: Vec<_> = head.all_headers().filter(matters).collect();
+        headers.sort_unstable();
+        let upload = head.parameter("uploadId").unwrap_or_default();
+        let request = [Operation::of(head).name(), &head.bucket, &head.key, upload];
+        let texts = request.into_iter().chain(headers.into_iter().flat_map(<[&str; 2]>::from));
+        hash(texts.map(str::as_bytes).chain([content]))
+    }
+}
+
+impl Failure {
+    /// Whether a client would conclude from it that the write was not made.
+    fn may_contradict(&self) -> bool {
+        self.refusal.is_some() || self.error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE)
+    }
+}
+
+/// For what an operation has found out itself.
+impl From<S3Error> for Failure {
+    fn from(error: S3Error) -> Self {
+        let refusal = error.status_code().filter(StatusCode::is_client_error).map(|status| {
+            let code = format!("{} {}", status.as_u16(), error.code().as_str());
+            Refusal::Declined { code, detail: error.message().unwrap_or_default().to_owned() }
+        });
+        Self { error, refusal }
+    }
+}
+
+/// For an upload. If its body was at fault, the next attempt may bring a sound one.
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let refusal = match &error {
+            ClientError::Refused(refusal) if refusal.is_final() => Some(refusal.clone()),
+            _ => None,
+        };
+        Self { error: to_s3(error), refusal }
+    }
+}
+
+/// Records that an attempt may upload its content, unless an earlier one was refused. Returns
+/// whether no attempt was admitted before.
+async fn admit(writer: &Client, key: IdempotencyKey) -> S3Result<bool> {
+    let attempt = writer.new_uuid().to_string();
+    let admitted = Refusal::Declined { code: ADMITTED.to_owned(), detail: attempt.clone() };
+    Ok(admission(writer.with_key(key).decline(admitted).await)? == attempt)
+}
+
+/// Returns the attempt that was admitted first, from the answer to the key of a head.
+fn admission(first: Outcome) -> S3Result<String> {
+    match first {
+        Err(ClientError::Refused(Refusal::Declined { code, detail })) if code == ADMITTED => {
+            Ok(detail)
+        }
+        Err(error) => Err(to_s3(error)),
+        Ok(_) => Err(unexpected()),
+    }
+}
+
+/// Goes on to the next serial number of a key if its answer is that the file which another attempt
+/// had pinned has changed. That attempt was told to try again, but the store remembers the refusal.
+/// All attempts go through the same numbers, so only one of them is applied.
+fn moves_on(key: &mut IdempotencyKey, done: &Outcome, pinned: Option<&(String, u64)>) -> bool {
+    let Err(ClientError::Refused(Refusal::RevisionChanged { file, expected, .. })) = done else {
+        return false;
+    };
+    key.serial += 1;
+    key.serial < KEY_WINDOW && pinned != Some(&(file.clone(), *expected))
+}
+
+/// What stands for a content in its key. It must have been read to its end.
+fn content_of(payload: &Payload, part: &str) -> S3Result<Vec<u8>> {
+    Ok([&payload.digests()?.md5[..], part.as_bytes()].concat())
+}
+
+/// Returns the answer to a write, which may be a refusal that was remembered.
+pub(super) fn answer(done: Outcome) -> S3Result<Answer> {
+    done.map(|done| done.answer).map_err(to_s3)
+}
+
+pub(super) fn unexpected() -> S3Error {
+    failed(&"the cluster has given an answer of another kind")
+}
+
+fn to_s3(error: ClientError) -> S3Error {
+    if let ClientError::Refused(Refusal::Declined { code, detail }) = &error
+        && let Some((status, code)) = code.split_once(' ')
+        && let (Ok(status), Some(code)) = (status.parse(), S3ErrorCode::from_bytes(code.as_bytes()))
+    {
+        let mut error = S3Error::with_message(code, detail.clone());
+        error.set_status_code(status);
+        return error;
+    }
+    Err::<(), _>(error).or_s3().expect_err("invariant: an error stays one")
+}
+
+/// Idempotency keys are stored, so this and what it is given must not change between releases.
+fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut hasher = blake3::Hasher::new();
+    for field in fields {
+        hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
+    }
+    let mut first = [0; 8];
+    hasher.finalize_xof().fill(&mut first);
+    u64::from_le_bytes(first)
+}
