@@ -1,6 +1,5 @@
 //! Request bodies, read chunk by chunk, with limits on size and time.
 
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -35,26 +34,48 @@ pub(super) struct Body {
     limits: Limits,
     began: Instant,
     read: u64,
+    has_ended: bool,
     /// Received, but not consumed yet.
     rest: Bytes,
     /// Those of the connection, if there is one.
     requests: Option<Rc<RequestTracker>>,
 }
 
-/// A body as the source of an upload, after its first chunk has been read.
+/// A body as the source of an upload.
 pub(super) struct Upload {
+    /// The first chunk, if it has been read already.
     pub(super) first: Option<Bytes>,
     pub(super) body: Body,
     /// Hashes the content on its way, if the hash is needed.
-    pub(super) hasher: Option<Rc<RefCell<blake3::Hasher>>>,
+    hasher: Option<Box<blake3::Hasher>>,
 }
 
 impl Body {
-    /// The body of a request, with at most `limit` bytes.
+    /// The body of a request, with at most `limit` bytes. That is the same on all servers, so a retry
+    /// passes wherever the first attempt did.
     ///
     /// # Errors
     /// If the headers announce more bytes, a content encoding, a form, or a partial content.
     pub(super) fn new(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+        limit: u64,
+    ) -> Result<Self, Problem> {
+        let body = Self::of_any_length(request, payload, limits, limit)?;
+        body.check_length()?;
+        Ok(body)
+    }
+
+    /// Fails if more bytes are announced than its limit allows.
+    pub(super) fn check_length(&self) -> Result<(), Problem> {
+        match self.length {
+            Some(length) if length > self.limits.body => Err(too_large(self.limits.body)),
+            _ => Ok(()),
+        }
+    }
+
+    fn of_any_length(
         request: &HttpRequest,
         payload: Payload,
         limits: &Limits,
@@ -80,11 +101,8 @@ impl Body {
             return Err(Problem::new(Code::BadHeader, detail));
         }
         let mut body = Self::raw(request, payload, limits);
-        body.limits.body = limits.body.min(limit);
-        match body.length {
-            Some(length) if length > body.limits.body => Err(too_large(body.limits.body)),
-            _ => Ok(body),
-        }
+        body.limits.body = limit;
+        Ok(body)
     }
 
     /// The body of a request, of any size and whatever its headers say. Only its time is limited.
@@ -93,10 +111,11 @@ impl Body {
         let limits = Limits { body: u64::MAX, ..limits.clone() };
         let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
         let (began, rest) = (Instant::now(), Bytes::new());
-        Self { payload, length, limits, began, read: 0, rest, requests }
+        Self { payload, length, limits, began, read: 0, has_ended: false, rest, requests }
     }
 
-    /// The body of a request that writes or appends a content.
+    /// The body of a request that writes or appends a content. Its length is
+    /// [yet to be checked](Self::check_length), because the request may be a retry.
     ///
     /// # Errors
     /// As [`new`](Self::new), and if the request has no body at all, not even an empty one: a
@@ -115,8 +134,7 @@ impl Body {
         // The replicated limit of a file refuses an announced length at once, and is the same on
         // all servers. So this one counts only if an operator has lowered it.
         let is_free = content_length(headers).is_some() && limits.body >= Limits::default().body;
-        let body = if is_free { u64::MAX } else { limits.body };
-        Self::new(request, payload, &Limits { body, ..limits.clone() }, u64::MAX)
+        Self::of_any_length(request, payload, limits, if is_free { u64::MAX } else { limits.body })
     }
 
     /// The memory needed to read it, in bytes.
@@ -163,7 +181,9 @@ impl Body {
             if whole.len() == most {
                 return Ok(whole.freeze());
             }
-            match self.next_part().await? {
+            // What was received is kept, so that the body can still be hashed.
+            let keep = |rest: &Bytes| [&whole[..], rest].concat().into();
+            match self.next_part().await.inspect_err(|_| self.rest = keep(&self.rest))? {
                 Some(part) if whole.is_empty() && self.length == Some(self.read) => {
                     // Most bodies arrive in one piece, which is not copied.
                     if part.len() <= most {
@@ -185,7 +205,7 @@ impl Body {
     /// Waits for the next piece, of any size; `None` at the end.
     pub(super) async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
         // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
-        if self.read > 0 && self.length == Some(self.read) {
+        if self.has_ended || self.read > 0 && self.length == Some(self.read) {
             return Ok(None);
         }
         let silence = self.limits.silence;
@@ -202,7 +222,10 @@ impl Body {
         let part = match timeout(silence, next).await {
             Ok(Some(Ok(part))) => part,
             Ok(Some(Err(error))) => return Err(payload_problem(&error)),
-            Ok(None) => return Ok(None),
+            Ok(None) => {
+                self.has_ended = true;
+                return Ok(None);
+            }
             Err(_) => {
                 let seconds = silence.as_secs_f64();
                 let detail = format!("no part of the body arrived for {seconds} s: send it again");
@@ -212,6 +235,7 @@ impl Body {
         self.read += part.len() as u64;
         let limit = self.length.unwrap_or(self.limits.body);
         if self.read > limit {
+            self.rest = part;
             return Err(too_large(limit));
         }
         if let (Some(length), Some(requests)) = (self.length, &self.requests) {
@@ -259,16 +283,36 @@ fn payload_problem(error: &PayloadError) -> Problem {
     Problem::new(Code::Incomplete, format!("the body is incomplete: {reason}; send it again"))
 }
 
-impl Source for Upload {
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+impl Upload {
+    /// A source of all of a body, which computes its hash if that `is_needed`.
+    pub(super) fn new(body: Body, is_needed: bool) -> Self {
+        Self { first: None, body, hasher: is_needed.then(Box::default) }
+    }
+
+    /// Returns the hash of the content, if it is needed. What has not been read yet is read and
+    /// dropped, whatever its size.
+    pub(super) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
+        self.body.limits.body = u64::MAX;
+        while self.next_chunk().await?.is_some() {}
+        Ok(self.hasher.as_ref().map(|hasher| hasher.finalize()))
+    }
+
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         let chunk = match self.first.take() {
             Some(first) => first,
-            None => self.body.chunk(CHUNK_BYTES).await.map_err(io::Error::other)?,
+            None => self.body.chunk(CHUNK_BYTES).await?,
         };
-        if let Some(hasher) = &self.hasher {
-            hasher.borrow_mut().update(&chunk);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&chunk);
         }
         Ok((!chunk.is_empty()).then_some(chunk))
+    }
+}
+
+/// It is borrowed, because its hash is needed after the upload.
+impl Source for &mut Upload {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        self.next_chunk().await.map_err(io::Error::other)
     }
 }
 

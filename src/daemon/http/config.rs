@@ -48,7 +48,7 @@ pub struct Limits {
     /// larger download with 512 KiB. Responses up to 32 KiB do not count. Requests and responses
     /// may each use at most three quarters, and one token 144 MiB.
     pub body_memory: usize,
-    /// Bytes in the body of one request; more are refused with 413. From 1 GiB on, the default, it
+    /// Bytes of the content in one request; more are refused with 413. From 1 GiB on, the default, it
     /// leaves a content of announced length to the cluster's limit of a file.
     pub body: u64,
     /// Requests per second of one token, or of all clients without a token together; more are

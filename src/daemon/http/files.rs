@@ -1,7 +1,5 @@
 //! The API that changes files: put, append, copy, rename, delete, and new attributes.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
@@ -13,11 +11,13 @@ use jangada_actors::{Client, ClientResponse};
 use jangada_client::api::attributes::to_parameters;
 use jangada_client::api::{Appended, Deleted, File, Names, Renamed, Version, etag, file_location};
 use jangada_files::{
-    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, LockToken, MAX_DELETIONS, Removal,
+    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, IdempotencyKey, LockToken,
+    MAX_DELETIONS, Removal,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::answers::{or_earlier_refusal, settle, settle_content};
 use super::attributes;
 use super::auth::AuthContext;
 use super::body::{Body, Upload};
@@ -30,7 +30,7 @@ use super::prefer::with_wait;
 use super::problem::{Code, Problem};
 use super::route::checked_name;
 use super::tokens::Token;
-use super::worker::{MemoryPermits, Worker};
+use super::worker::{MemoryPermits, Shared, Worker};
 
 /// The new name of a file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -135,28 +135,63 @@ impl NewName {
 
 impl ContentChange {
     /// The command. It refers to the upload, or its content is sent with it if there is none.
-    fn command(self, uuid: Uuid, size: u64, upload: Option<Uuid>) -> Command {
+    fn command(&mut self, uuid: Uuid, size: u64, upload: Option<Uuid>) -> Command {
         let file = self.file.clone();
-        let command = match (self.create, upload) {
-            (Some((name, replace)), upload) => match self.attributes {
+        let command = match (self.create.clone(), upload) {
+            (Some((name, replace)), upload) => match self.attributes.take() {
                 Some(attributes) => Command::Put { uuid, name, size, upload, replace, attributes },
                 None => Command::Create { uuid, name, size, upload, replace },
             },
             (None, Some(upload)) => Command::AppendStaged { file, upload, size },
             (None, None) => Command::Append { file },
         };
-        self.headers.sender.guard(self.headers.conditions.guard(&self.file, command))
+        self.headers.sender.guard(self.headers.conditions.clone().guard(&self.file, command))
     }
 
-    /// The client to make this change with: under the request's idempotency key, if it has one.
-    /// `content` is the hash of the content, which only a key needs.
-    fn client(&self, client: Client, content: Option<blake3::Hash>) -> Client {
-        let Some((request_id, content)) = self.headers.sender.request_id.zip(content) else {
-            return client;
-        };
+    fn is_keyed(&self) -> bool {
+        self.headers.sender.request_id.is_some()
+    }
+
+    /// Its idempotency key, if the request has one, and the content has this hash.
+    fn key(&self, content: blake3::Hash) -> Option<IdempotencyKey> {
+        let request_id = self.headers.sender.request_id?;
         let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
         let given = to_parameters(&self.given);
-        client.with_key(request_id.key_for_content(&self.file, create, conditions, content, &given))
+        Some(request_id.key_for_content(&self.file, create, conditions, content, &given))
+    }
+
+    /// The client to make this change with. `content` is the hash, which only a key needs.
+    fn client(&self, client: Client, content: Option<blake3::Hash>) -> Client {
+        match content.and_then(|content| self.key(content)) {
+            Some(key) => client.with_key(key),
+            None => client,
+        }
+    }
+
+    /// Uploads a content of several chunks, and makes the change.
+    async fn upload(
+        mut self,
+        client: Client,
+        mut content: Upload,
+        shared: &Shared,
+    ) -> Result<ClientResponse, Problem> {
+        let length = content.body.length();
+        let onto = match &self.create {
+            Some(_) => None,
+            None => client.append_target(&self.file, self.is_keyed()).await?,
+        };
+        let (upload, size) = match client.stage(length, onto, &mut content, |_| {}).await {
+            Ok(staged) => staged,
+            Err(error) => {
+                return settle_content(&client, |it| self.key(it), &mut content, error.into())
+                    .await;
+            }
+        };
+        shared.metrics.received.inc_by(size - CHUNK_BYTES as u64);
+        let client = self.client(client, content.hash().await?);
+        let command = self.command(client.new_uuid(), size, Some(upload));
+        let done = client.use_upload(upload, command).await;
+        or_earlier_refusal(&client, |it| self.key(it), length, done).await
     }
 }
 
@@ -171,11 +206,14 @@ impl Worker {
         let (given, Put { replace, fenced, redirect, .. }) = attributes::from_request(request)?;
         let headers = self.change_headers(request, auth, fenced).await?;
         self.check_redirect(request, redirect)?;
-        let attributes = self.attributes_to_store(request, name, &given).await?;
+        let (attributes, checked) = match self.attributes_to_store(request, name, &given).await {
+            Ok(attributes) => (attributes, Ok(())),
+            Err(problem) => (None, Err(problem)),
+        };
         let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
         let has_date = headers.conditions.if_unmodified_since.is_some();
         let change = ContentChange { file, headers, create, given, attributes };
-        let done = self.store_body(request, payload, auth.token.as_deref(), change).await;
+        let done = self.store_body(request, payload, auth.token.as_deref(), change, checked).await;
         written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
     }
 
@@ -249,7 +287,7 @@ impl Worker {
         let (file, given) = (file_reference(name, by), Attributes::default());
         let change = ContentChange { file, headers, create: None, given, attributes: None };
         self.check_redirect(request, redirect)?;
-        let done = self.store_body(request, payload, auth.token.as_deref(), change).await?;
+        let done = self.store_body(request, payload, auth.token.as_deref(), change, Ok(())).await?;
         let index = done.index.0;
         let Answer::Appended { uuid, name, size, revision, added } = done.answer else {
             return Err(unexpected());
@@ -260,50 +298,54 @@ impl Worker {
         Ok(json(response, &Appended { uuid, name, size, revision, added, index }))
     }
 
-    /// Uploads a body and applies the change. A body of at most one chunk travels with the command.
+    /// Uploads a body and applies the change, unless it has failed what was `checked` before. A body
+    /// of at most one chunk travels with the command.
     async fn store_body(
         &self,
         request: &HttpRequest,
         payload: Payload,
         token: Option<&Token>,
-        change: ContentChange,
+        mut change: ContentChange,
+        checked: Result<(), Problem>,
     ) -> Result<ClientResponse, Problem> {
-        let limits = &self.shared.config.limits;
-        let mut body = Body::content(request, payload, limits)?;
-        if let Some(length) = body.length() {
-            let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
-            self.check_limits(&change.file, growth, length).await?;
-        }
-        let memory = self.shared.reserve_for_request(token, body.memory()).await?;
-        let first = body.chunk(CHUNK_BYTES).await?;
+        let mut body = Body::content(request, payload, &self.shared.config.limits)?;
+        let length = body.length();
+        let admitted = async {
+            checked?;
+            body.check_length()?;
+            if let Some(length) = length {
+                let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
+                self.check_limits(&change.file, growth, length).await?;
+            }
+            let memory = self.shared.reserve_for_request(token, body.memory()).await?;
+            Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))
+        };
+        let (memory, first) = match admitted.await {
+            Ok(admitted) => admitted,
+            Err(problem) if change.is_keyed() => {
+                let (client, mut content) =
+                    (with_wait(self.writer()?, request), Upload::new(body, true));
+                return settle_content(&client, |it| change.key(it), &mut content, problem).await;
+            }
+            Err(problem) => return Err(problem),
+        };
         // Not before, because a client may take long to send it, and others need writers, too.
         let client = with_wait(self.writer()?, request);
         self.shared.metrics.received.inc_by(first.len() as u64);
         if first.len() < CHUNK_BYTES || body.is_complete() {
-            let hash = change.headers.sender.request_id.map(|_| blake3::hash(&first));
-            let client = change.client(client, hash);
+            let client = change.client(client, change.is_keyed().then(|| blake3::hash(&first)));
             let command = change.command(client.new_uuid(), first.len() as u64, None);
-            return Ok(client.change(command, &first).await?);
+            let done = client.change(command, &first).await;
+            return or_earlier_refusal(&client, |it| change.key(it), length, done).await;
         }
-        let shared = Arc::clone(&self.shared);
+        let (shared, mut content) =
+            (Arc::clone(&self.shared), Upload::new(body, change.is_keyed()));
+        content.first = Some(first);
         // In its own task, so that it continues if the client disconnects: it must discard the
         // staged data then.
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
-            let keyed = change.headers.sender.request_id.is_some();
-            let onto = match &change.create {
-                Some(_) => None,
-                None => client.append_target(&change.file, keyed).await?,
-            };
-            let size = body.length();
-            let hasher =
-                change.headers.sender.request_id.map(|_| Rc::<RefCell<blake3::Hasher>>::default());
-            let source = Upload { first: Some(first), body, hasher: hasher.clone() };
-            let (upload, size) = client.stage(size, onto, source, |_| {}).await?;
-            shared.metrics.received.inc_by(size - CHUNK_BYTES as u64);
-            let client = change.client(client, hasher.as_ref().map(|it| it.borrow().finalize()));
-            let command = change.command(client.new_uuid(), size, Some(upload));
-            Ok(client.use_upload(upload, command).await?)
+            change.upload(client, content, &shared).await
         });
         task.await.unwrap_or_else(|_| Err(unexpected()))
     }
@@ -432,12 +474,26 @@ impl Worker {
         command: Command,
         body: &[u8],
     ) -> Result<ClientResponse, Problem> {
-        self.require_attributes().await?;
+        if let Err(problem) = self.require_attributes().await {
+            return self.refuse_as_requested(request, sender, problem, body).await;
+        }
         let mut client = with_wait(self.writer()?, request);
         if let Some(request_id) = sender.request_id {
             client = client.with_key(request_id.key_for_request(request, body));
         }
         Ok(client.change(sender.guard(command), &[]).await?)
+    }
+
+    /// Refuses such a request, unless its key has an answer already.
+    pub(super) async fn refuse_as_requested(
+        &self,
+        request: &HttpRequest,
+        sender: Sender,
+        problem: Problem,
+        body: &[u8],
+    ) -> Result<ClientResponse, Problem> {
+        let key = sender.request_id.map(|request_id| request_id.key_for_request(request, body));
+        settle(&with_wait(self.writer()?, request), key, problem).await
     }
 }
 

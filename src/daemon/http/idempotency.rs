@@ -85,8 +85,20 @@ impl RequestId {
         Self { fence, ..self }
     }
 
-    /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt. The
-    /// cluster's keys would not do: it remembers a refusal, and a lock that has long expired.
+    /// The key for the first command of a request for the lock with this uuid. A request that waits
+    /// sends several, so it is a client of its own, and numbers them.
+    pub(super) fn key_for_lock(self, uuid: Uuid) -> IdempotencyKey {
+        let client = hash(&[b"lock", uuid.as_bytes()]) | IdempotencyKey::ONE_SHOT;
+        Self { client, serial: 0, ..self }.key(&[])
+    }
+
+    /// The key for a request that creates an access key with this name.
+    pub(super) fn key_for_access_key(self, label: &str) -> IdempotencyKey {
+        self.key(&[encode_access_key(label).as_bytes()])
+    }
+
+    /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt, even
+    /// when the cluster has forgotten its key.
     pub(super) fn uuid_for_lock(self, name: &str, value: &[u8]) -> Uuid {
         let (client, serial) = (self.client.to_le_bytes(), self.serial.to_le_bytes());
         let half = |which: &[u8]| hash(&[which, &client, &serial, name.as_bytes(), value]);
@@ -162,7 +174,7 @@ fn encode_command(command: &Command) -> Option<String> {
             format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
         }
         Command::Release { token } => format!("Release {{ token: {token} }}"),
-        Command::PutAccessKey { key, .. } => format!("PutAccessKey {{ label: {:?} }}", key.label),
+        Command::PutAccessKey { key, .. } => encode_access_key(&key.label),
         Command::RevokeAccessKey { id } => format!("RevokeAccessKey {{ id: {id:?} }}"),
         Command::IfVersion { file, versions, is, command } => format!(
             "IfVersion {{ file: {file:?}, versions: {}, is: {is}, command: {} }}",
@@ -178,6 +190,10 @@ fn encode_command(command: &Command) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+fn encode_access_key(label: &str) -> String {
+    format!("PutAccessKey {{ label: {label:?} }}")
 }
 
 fn encode_versions(versions: &[Version]) -> String {

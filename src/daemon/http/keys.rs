@@ -8,10 +8,12 @@ use jangada_client::api::{AccessKey, AccessKeys, KeyRequest};
 use jangada_files::Command;
 use uuid::Uuid;
 
+use super::answers::settle;
 use super::auth::AuthContext;
 use super::files::{Sender, json};
 use super::parameters::{self, NoParameters};
 use super::problem::{Code, Problem};
+use super::s3::S3Port;
 use super::worker::Worker;
 
 impl Worker {
@@ -26,17 +28,9 @@ impl Worker {
         let body = self.small_body(request, payload).await?;
         let wanted: KeyRequest = parameters::json(&body)?;
         wanted.check().map_err(|why| Problem::new(Code::BadBody, why))?;
-        let Some(port) = &self.shared.config.s3 else {
-            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
-            return Err(Problem::new(Code::Refused, detail));
-        };
         let reader = self.reader(Consistency::Linearizable);
         let mut keys = reader.access_keys().await?;
-        // Otherwise no server would take all keys.
-        if let Some(mismatch) = port.secret.mismatch(&port.secret.foreign(&keys)) {
-            let detail = format!("{}: {mismatch}", self.shared.config.server);
-            return Err(Problem::new(Code::Refused, detail));
-        }
+        let port = self.port_for(&keys);
         // A retry knows the key of an earlier attempt by the front of its id. The rest is drawn
         // anew, so that no request can bring back a key that was revoked.
         let of_request =
@@ -44,23 +38,55 @@ impl Worker {
         let front = format!("JG{}", letters(of_request));
         let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
         if !keys.iter().any(is_own) {
-            if keys.iter().any(|other| other.label == wanted.name) {
+            let is_taken = keys.iter().any(|other| other.label == wanted.name);
+            let name_exists = || {
                 let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
-                return Err(Problem::new(Code::NameExists, detail));
-            }
-            let mut key = port.secret.new_key(&format!("{front}{}", letters(Uuid::new_v4())));
-            (key.grants, key.label) = (wanted.grants(), wanted.name);
-            self.change(request, sender, Command::PutAccessKey { key, replace: false }).await?;
+                Problem::new(Code::NameExists, detail)
+            };
+            match port.clone().and_then(|port| if is_taken { Err(name_exists()) } else { Ok(port) })
+            {
+                Ok(port) => {
+                    let id = format!("{front}{}", letters(Uuid::new_v4()));
+                    let mut key = port.secret.new_key(&id);
+                    (key.grants, key.label) = (wanted.grants(), wanted.name);
+                    let put = Command::PutAccessKey { key, replace: false };
+                    self.change(request, sender, put).await?
+                }
+                Err(problem) => {
+                    let key = sender.request_id.map(|id| id.key_for_access_key(&wanted.name));
+                    settle(&self.writer()?, key, problem).await?
+                }
+            };
             let unknown =
                 |error: ClientError| Problem::new(Code::OutcomeUnknown, error.to_string());
             keys = reader.access_keys().await.map_err(unknown)?;
         }
         let key = keys.into_iter().find(is_own).ok_or_else(|| {
-            Problem::new(Code::Refused, "the key that this request made has been revoked since")
+            let detail = "the key that was made under this `Idempotency-Key` has been revoked \
+                          since, or was made with other rights";
+            Problem::new(Code::Refused, detail)
+        })?;
+        let port = port.map_err(|problem| {
+            let detail = format!("the key was made, but ask another server: {}", problem.detail);
+            Problem::new(Code::OutcomeUnknown, detail)
         })?;
         let mut response = HttpResponse::Created();
         response.insert_header((CACHE_CONTROL, "no-store"));
         Ok(json(response, &AccessKey::new(&key, Some(port.secret.of_key(&key.id)))))
+    }
+
+    /// The S3 port of this server, if it can make a key in addition to these.
+    fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
+        let Some(port) = &self.shared.config.s3 else {
+            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
+            return Err(Problem::new(Code::Refused, detail));
+        };
+        // Otherwise no server would take all keys.
+        if let Some(mismatch) = port.secret.mismatch(&port.secret.foreign(keys)) {
+            let detail = format!("{}: {mismatch}", self.shared.config.server);
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        Ok(port)
     }
 
     pub(super) async fn keys(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {

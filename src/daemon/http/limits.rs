@@ -133,5 +133,5 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
     } else {
         return None;
     };
-    Some(Problem::new(code, format!("{what} (see `jangada limits`)")))
+    Some(Problem::by_store(code, format!("{what} (see `jangada limits`)")))
 }

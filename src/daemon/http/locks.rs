@@ -1,18 +1,23 @@
 //! The API for locks: acquire, renew, release, and see who holds one.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
+use jangada_actors::{Client, ClientError, ClientResponse, Consistency, NotDone};
 use jangada_client::api::{Holder, MAX_VALUE_BYTES};
-use jangada_files::{Answer, Command, FileName, LockInfo, MIN_TTL, Query, Refusal};
+use jangada_files::{
+    Answer, Command, FileName, IdempotencyKey, LockInfo, LockToken, MIN_TTL, Query, Refusal,
+};
+use jangada_raft::Refusal::DiskFull;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
+use super::answers::to_refusal;
 use super::auth::AuthContext;
 use super::body::Body;
 use super::connection::{RequestTracker, Waiting};
@@ -25,6 +30,9 @@ use super::watch::Subscription;
 use super::worker::{Wait, Worker};
 
 /// A request for a lock.
+///
+/// With an idempotency key, its commands are numbered, and the last may be a refusal. Every attempt
+/// at the request goes through the same numbers, so it learns what the others were told.
 struct Claim<'a> {
     worker: &'a Worker,
     request: &'a HttpRequest,
@@ -33,6 +41,18 @@ struct Claim<'a> {
     uuid: Uuid,
     command: Command,
     value: Bytes,
+    /// The key for its next command.
+    key: Cell<Option<IdempotencyKey>>,
+}
+
+/// What has become of one command of a [`Claim`].
+enum Step {
+    /// It has the lock, with all of its time.
+    Held(LockInfo),
+    /// The name was taken.
+    Taken,
+    /// It got the lock in an earlier attempt, and that is gone; or its answer is forgotten.
+    Outdated,
 }
 
 /// What has a name.
@@ -71,8 +91,9 @@ impl Worker {
             None => self.reader(Consistency::Linearizable).new_uuid(),
         };
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
-        let claim = Claim { worker: self, request, name, uuid, command, value };
-        let lock = claim.pursue(if replace { Duration::ZERO } else { wait }).await?;
+        let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
+        let claim = Claim { worker: self, request, name, uuid, command, value, key };
+        let lock = claim.decide(if replace { Duration::ZERO } else { wait }).await?;
         Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
     }
 
@@ -164,6 +185,25 @@ impl Worker {
 }
 
 impl Claim<'_> {
+    /// [Pursues](Self::pursue) the lock. If it gives up, it logs that under its key, so that a
+    /// delayed attempt does not take a lock that nobody waits for.
+    async fn decide(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
+        loop {
+            let problem = match self.pursue(std::mem::take(&mut wait)).await {
+                Err(problem) if matches!(problem.code, Code::LockHeld | Code::NameExists) => {
+                    problem
+                }
+                decided => return decided,
+            };
+            let Some(key) = self.key.get() else { return Err(problem) };
+            let client = with_wait(self.worker.writer()?, self.request).with_key(key);
+            // Unless this fails with the refusal, another attempt has got further.
+            if let Step::Held(lock) = self.step(client.decline(to_refusal(&problem)).await).await? {
+                return Ok(lock);
+            }
+        }
+    }
+
     /// Takes the lock, and waits for it at most this long. A waiter holds nothing: the time to live
     /// begins with the attempt that succeeds.
     async fn pursue(&self, wait: Duration) -> Result<LockInfo, Problem> {
@@ -196,14 +236,49 @@ impl Claim<'_> {
     /// Returns `None` if the name is taken.
     async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
         let client = with_wait(self.worker.writer()?, self.request);
-        match client.change(self.command.clone(), &self.value).await.map(|done| done.answer) {
-            Ok(Answer::Acquired { lock, .. }) => Ok(Some(lock)),
-            Ok(_) => Err(unexpected()),
-            Err(ClientError::Refused(Refusal::NameExists { .. } | Refusal::UuidExists { .. })) => {
-                Ok(None)
+        loop {
+            let key = self.key.get();
+            let done = match (client.request(self.command.clone(), &self.value, key).await, key) {
+                // This very entry has made the lock, so it needs no renewal.
+                (Ok(ClientResponse { index, answer: Answer::Acquired { lock, .. } }), _)
+                    if key.is_none() || lock.token.index() == index.0 =>
+                {
+                    return Ok(Some(lock));
+                }
+                (
+                    Err(full @ ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. })),
+                    Some(key),
+                ) => client.with_key(key).recall().await.unwrap_or(Err(full)),
+                (done, _) => done,
+            };
+            match self.step(done).await? {
+                Step::Held(lock) => return Ok(Some(lock)),
+                Step::Taken => return Ok(None),
+                Step::Outdated => {}
             }
-            Err(error) => Err(error.into()),
         }
+    }
+
+    /// Takes the answer to a command, which may be that to an earlier attempt, and goes on to the
+    /// next key.
+    async fn step(&self, done: Result<ClientResponse, ClientError>) -> Result<Step, Problem> {
+        let mut next = self.key.get().map_or(0, |key| key.serial + 1);
+        let step = match done.map(|done| done.answer) {
+            Ok(Answer::Acquired { lock, .. }) => {
+                self.renewed(lock.token).await?.map_or(Step::Outdated, Step::Held)
+            }
+            Ok(_) => return Err(unexpected()),
+            Err(ClientError::Refused(Refusal::NameExists { .. } | Refusal::UuidExists { .. })) => {
+                Step::Taken
+            }
+            Err(ClientError::Refused(Refusal::KeyForgotten { first, .. })) => {
+                next = first;
+                Step::Outdated
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.key.set(self.key.get().map(|key| IdempotencyKey { serial: next, ..key }));
+        Ok(step)
     }
 
     /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken it.
@@ -211,16 +286,25 @@ impl Claim<'_> {
     /// # Errors
     /// If the occupant never expires.
     async fn reclaim(&self, occupant: &Occupant) -> Result<Option<LockInfo>, Problem> {
-        let token = match occupant {
-            Occupant::Lock(lock, _) if lock.uuid == self.uuid => lock.token,
-            Occupant::File => return Err(no_lock(self.name)),
-            _ => return Ok(None),
-        };
+        match occupant {
+            Occupant::Lock(lock, _) if lock.uuid == self.uuid => self.renewed(lock.token).await,
+            Occupant::File => Err(no_lock(self.name)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns a lock with all of its time; `None` if it is gone.
+    async fn renewed(&self, token: LockToken) -> Result<Option<LockInfo>, Problem> {
         match self.worker.sessionless(self.request).renew(token).await.map(|done| done.answer) {
             Ok(Answer::Renewed(lock)) => Ok(Some(lock)),
             Ok(_) => Err(unexpected()),
             Err(ClientError::Refused(Refusal::LockLost { .. })) => Ok(None),
-            Err(error) => Err(error.into()),
+            Err(error) => {
+                let detail = format!(
+                    "an earlier attempt has taken the lock, which cannot be renewed: {error}"
+                );
+                Err(Problem::new(Code::OutcomeUnknown, detail))
+            }
         }
     }
 

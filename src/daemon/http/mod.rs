@@ -14,6 +14,7 @@
 //!   watches, and the time that a slow client may take.
 
 mod admin;
+mod answers;
 mod attributes;
 mod auth;
 mod body;

@@ -169,6 +169,9 @@ pub(crate) struct Details {
     /// What else the answer says.
     #[serde(skip)]
     headers: Vec<(HeaderName, String)>,
+    /// For `store_full`: whether a limit of the store is the reason, and not a disk.
+    #[serde(skip)]
+    is_over_limit: bool,
 }
 
 /// The media type of problem details.
@@ -232,10 +235,28 @@ impl Problem {
             leader: None,
             retry_after: code.retry_after(),
             headers: Vec::new(),
+            is_over_limit: false,
         }));
         match code {
             Code::Unauthorized => problem.with_header(WWW_AUTHENTICATE, "Bearer realm=\"jangada\""),
             _ => problem,
+        }
+    }
+
+    /// The same for a refusal by the rules of the store. With `store_full`, that is one of its limits.
+    pub(super) fn by_store(code: Code, detail: impl Into<String>) -> Self {
+        let mut problem = Self::new(code, detail);
+        problem.0.is_over_limit = true;
+        problem
+    }
+
+    /// Whether a change that is refused for this reason stays refused under its idempotency key.
+    /// Otherwise it says "try again", or the request has not arrived whole.
+    pub(super) fn is_final(&self) -> bool {
+        match self.code {
+            Code::StoreFull => self.is_over_limit,
+            Code::Unauthorized | Code::TooSlow | Code::Incomplete | Code::TooManyRequests => false,
+            code => code.status().is_client_error(),
         }
     }
 
@@ -331,7 +352,7 @@ impl Problem {
             _ => unreachable!("invariant: the lint finds a variant that is not listed"),
         };
         if let ClientError::Refused(refusal) = error {
-            return Self::new(code, refusal_detail(refusal));
+            return Self::by_store(code, refusal_detail(refusal));
         }
         Self::new(code, error.to_string())
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use jangada_actors::{Client, Sandbox, SandboxOptions};
 use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
+use jangada_files::FeatureLevel;
 use jangada_raft::ServerId;
 
 use super::admin::{Admin, AdminFuture, HealthResult, Leader};
@@ -18,6 +19,8 @@ use super::worker::{Shared, Worker};
 pub(super) struct StubAdmin {
     unready: AtomicBool,
     stopping: AtomicBool,
+    /// The feature level that the server has heard of, if it says.
+    level: Option<FeatureLevel>,
 }
 
 impl StubAdmin {
@@ -55,6 +58,12 @@ pub(super) fn worker(client: Client) -> Rc<Worker> {
     steered(client).0
 }
 
+/// A worker with these limits, of a server that has heard of this feature level.
+pub(super) fn worker_at(client: Client, limits: Limits, level: FeatureLevel) -> Rc<Worker> {
+    let admin = StubAdmin { level: Some(level), ..StubAdmin::default() };
+    Rc::new(Worker::new(shared_with(limits, Arc::new(admin)), client))
+}
+
 /// A worker, and the state of its server.
 pub(super) fn steered(client: Client) -> (Rc<Worker>, Arc<StubAdmin>) {
     let admin = Arc::<StubAdmin>::default();
@@ -84,7 +93,8 @@ impl Admin for StubAdmin {
     }
 
     fn level(&self) -> AdminFuture<'_, ClusterLevel> {
-        ended()
+        let Some(level) = self.level.map(FeatureLevel::get) else { return ended() };
+        Box::pin(async move { Ok(ClusterLevel::new(level, level, Vec::new())) })
     }
 
     fn raise_level(&self, _: u32) -> AdminFuture<'_, ()> {

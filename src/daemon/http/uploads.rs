@@ -1,7 +1,5 @@
 //! The API for uploads in parts: begin, part, list, complete, abort.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
@@ -13,6 +11,7 @@ use jangada_files::{
     Answer, Command, Completion, FileName, MAX_PARTS, Multipart, PartLabel, Selection,
 };
 
+use super::answers::{or_earlier_refusal, settle_content};
 use super::attributes;
 use super::auth::AuthContext;
 use super::body::{Body, Upload};
@@ -35,12 +34,20 @@ impl Worker {
     ) -> Result<HttpResponse, Problem> {
         let (attributes, Begin { size, fenced }) = attributes::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
-        self.require_attributes().await?;
         let file = file_reference(name, By::Name);
-        self.check_limits(&file, Growth::Replace, size.unwrap_or(0)).await?;
-        let upload = Multipart::new(name.as_str(), self.writer()?.new_uuid());
-        let command = Command::BeginMultipart { upload, attributes: Box::new(attributes.clone()) };
-        let done = self.change_as_requested(request, sender, command, &[]).await?;
+        let checked = async {
+            self.require_attributes().await?;
+            self.check_limits(&file, Growth::Replace, size.unwrap_or(0)).await
+        };
+        let done = match checked.await {
+            Ok(()) => {
+                let upload = Multipart::new(name.as_str(), self.writer()?.new_uuid());
+                let begin =
+                    Command::BeginMultipart { upload, attributes: Box::new(attributes.clone()) };
+                self.change_as_requested(request, sender, begin, &[]).await?
+            }
+            Err(problem) => self.refuse_as_requested(request, sender, problem, &[]).await?,
+        };
         let Answer::Begun(Multipart { name, id, .. }) = done.answer else {
             return Err(unexpected());
         };
@@ -64,33 +71,44 @@ impl Worker {
         }
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
-        let (length, mut client) = (body.length(), with_wait(self.writer()?, request));
-        self.require_attributes().await?;
+        let (length, client) = (body.length(), with_wait(self.writer()?, request));
         // Before the body is sent for nothing.
-        client.parts(&upload, 0, 0).await?;
-        let file = format!("/{}", upload.name);
-        self.check_limits(&file, Growth::Replace, length.unwrap_or(0)).await?;
+        let admitted = async {
+            body.check_length()?;
+            self.require_attributes().await?;
+            client.parts(&upload, 0, 0).await?;
+            let file = format!("/{}", upload.name);
+            self.check_limits(&file, Growth::Replace, length.unwrap_or(0)).await?;
+            self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await
+        };
+        let admitted = admitted.await;
         // If all parts before it are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
-        let memory = self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await?;
         let (shared, request) = (Arc::clone(&self.shared), request.clone());
         // In its own task, so that the staged data is discarded if the client disconnects.
         let task = actix_web::rt::spawn(async move {
-            let (_memory, hasher) = (memory, Rc::<RefCell<blake3::Hasher>>::default());
-            let mut source = Upload { first: None, body, hasher: Some(Rc::clone(&hasher)) };
-            let staged = client.upload_part(at, length, &mut source).await?;
+            let key_for = |hash: blake3::Hash| {
+                sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
+            };
+            let mut content = &mut Upload::new(body, true);
+            let staged = async {
+                let memory = admitted?;
+                Ok((client.upload_part(at, length, &mut content).await?, memory))
+            };
+            let (staged, _memory) = match staged.await {
+                Ok(staged) => staged,
+                Err(problem) => return settle_content(&client, key_for, content, problem).await,
+            };
             shared.metrics.received.inc_by(staged.size());
-            let hash = hasher.borrow().finalize();
-            if let Some(request_id) = sender.request_id {
-                client = client.with_key(request_id.key_for_request(&request, hash.as_bytes()));
-            }
+            let hash = content.hash().await?.ok_or_else(unexpected)?;
+            let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
             let mut label = PartLabel::new(number, hash.to_string());
             label.checksum = s3_checksum;
             let put =
                 |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
-            Ok(client.commit(staged, put).await?)
+            or_earlier_refusal(&client, key_for, length, client.commit(staged, put).await).await
         });
-        let done: Result<_, Problem> = task.await.unwrap_or_else(|_| Err(unexpected()));
+        let done = task.await.unwrap_or_else(|_| Err(unexpected()));
         let Answer::Part(part) = done?.answer else { return Err(unexpected()) };
         Ok(json(HttpResponse::Ok(), &Part::from(part)))
     }
