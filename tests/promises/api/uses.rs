@@ -157,6 +157,7 @@ macro_rules! same_items {
         $(same_items!(@$first [$($other)*] $names);)*
     };
     (@[$($first:tt)*] [$($other:tt)*] $names:tt) => {
+        #[deny(ambiguous_glob_imports)]
         const _: () = {
             mod first { pub(crate) use $($first)*::$names; }
             mod other { pub(crate) use $($other)*::$names; }
