@@ -170,9 +170,9 @@ impl Refusal {
     }
 
     /// Whether the cluster itself has rejected the change. Then no earlier attempt was applied
-    /// either, as its answer would have been returned instead. Two codes are not final, because a
-    /// server may refuse before it looks for an earlier attempt: `store_full` if its disk is full,
-    /// and `too_large` if its `http-body` is lower than that of the others.
+    /// either, as its answer would have been returned instead. `store_full` is not among them,
+    /// because full disks cannot record a refusal. Nor are `too_large` and `needs_upgrade`, which an
+    /// older server says before it looks for an earlier attempt.
     pub(super) fn is_final(&self) -> bool {
         let code = self.code.as_str();
         [

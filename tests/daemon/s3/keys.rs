@@ -94,6 +94,17 @@ fn a_repeated_request_makes_one_key_and_revives_none() {
 }
 
 #[test]
+fn a_request_that_was_refused_for_its_name_makes_no_key_later() {
+    let (cluster, key) = start(1, &[]);
+    let create = r#"curl -sS --noproxy '*' -H 'Idempotency-Key: 1' -d '{"name":"all","read":["*"]}' \
+        "$JANGADA_ENDPOINTS/v1/keys""#;
+    let first = at(&cluster, 1, create);
+    assert!(first.contains("name_exists"), "{first}");
+    assert_eq!(at(&cluster, 1, &format!("jangada key revoke {}", key.id)).lines().count(), 1);
+    assert_eq!(at(&cluster, 1, create), first);
+}
+
+#[test]
 fn a_server_with_another_secret_says_so() {
     let (mut cluster, key) = start(2, &[]);
     cluster.kill(2);
