@@ -122,12 +122,13 @@ pub mod blackbox {
 /// [`jangada_client`] has the introduction.
 pub mod client {
     pub use jangada_client::{
-        AccessKey, Appended, Archive, Backup, BackupEntry, Change, ChangeMembers, Client,
-        ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download, Endpoint, EndpointError,
-        Error, FileDetails, FileInfo, FileList, Holder, KeyRequest, ListPage, Lock, Member,
-        MemberLevel, Membership, NewLimits, NewMember, Options, Part, Precondition, Priority,
-        Progress, PutOptions, ReadOptions, Refusal, Renamed, RestoreSummary, Status, StoreLimits,
-        Upload, Watch, for_each, read_token, run,
+        AccessKey, Appended, Archive, Backup, BackupEntry, BackupSource, Change, ChangeMembers,
+        Client, ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download, Endpoint,
+        EndpointError, Error, FailedFile, FileDetails, FileInfo, FileList, Holder, KeyRequest,
+        LeftOut, ListPage, Lock, Loss, Member, MemberLevel, Membership, NewLimits, NewMember,
+        Options, Part, Precondition, Priority, Progress, PutOptions, ReadOptions, Refusal, Renamed,
+        RestoreReport, RestoreSummary, Status, StoreLimits, Upload, Verification, Watch, for_each,
+        read_token, run,
     };
 
     /// The same for programs that are not async.

@@ -140,17 +140,19 @@ impl Content {
         Ok(hasher.finalize())
     }
 
-    /// Cuts it into pieces of `most` bytes, and a last one.
-    pub(super) fn split(&self, most: u64) -> Vec<Self> {
-        let piece = |number: u64| {
-            let (at, size) = (number * most, most.min(self.size - number * most));
+    /// Cuts it into pieces of these sizes, which must not add up to more than it has.
+    pub(super) fn split(&self, sizes: &[u64]) -> Vec<Self> {
+        let mut end = 0;
+        let piece = |&size: &u64| {
+            let at = end;
+            end += size;
             let source = match &self.source {
                 Source::Memory(all) => Source::Memory(all.slice(at as usize..(at + size) as usize)),
                 Source::File(file, start) => Source::File(Arc::clone(file), start + at),
             };
             Self { source, size, ..self.clone() }
         };
-        (0..self.size.div_ceil(most)).map(piece).collect()
+        sizes.iter().map(piece).collect()
     }
 
     /// Whether somebody has touched its file since it was opened.

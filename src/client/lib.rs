@@ -80,7 +80,10 @@ mod retry;
 mod uploads;
 mod watch;
 
-pub use backup::{Archive, Backup, BackupEntry, RestoreSummary};
+pub use backup::{
+    Archive, Backup, BackupEntry, BackupSource, FailedFile, LeftOut, Loss, RestoreReport,
+    RestoreSummary, Verification,
+};
 pub use call::{Client, Options};
 pub use concurrent::for_each;
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use http::header::CONTENT_TYPE;
 use jangada_files::{Attributes, MAX_PARTS};
 
 use super::FileInfo;
-use super::api::{Part, Upload};
+use super::api::{FilePart, Part, Upload};
 use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
@@ -30,10 +30,13 @@ pub struct PutOptions {
     /// A larger content is sent in parts of this size, 64 MiB by default. It is rounded up to whole
     /// MiB, and so that there are at most 10,000 parts.
     pub part_bytes: u64,
+    /// The parts that the file is to have, whatever its size. Their sizes must add up to that.
+    pub(crate) layout: Vec<FilePart>,
 }
 
 /// The refusals after which nobody will go on with an upload.
-const FUTILE: [&str; 4] = ["name_exists", "precondition_failed", "too_large", "http_413"];
+const FUTILE: [&str; 6] =
+    ["name_exists", "precondition_failed", "too_large", "http_413", "store_full", "needs_upgrade"];
 
 impl Default for PutOptions {
     fn default() -> Self {
@@ -42,6 +45,7 @@ impl Default for PutOptions {
             attributes: Attributes::default(),
             guessed_type: None,
             part_bytes: 64 << 20,
+            layout: Vec::new(),
         }
     }
 }
@@ -51,6 +55,15 @@ impl PutOptions {
     fn part_bytes_for(&self, size: u64) -> u64 {
         let least = size.div_ceil(MAX_PARTS as u64);
         self.part_bytes.min(size).max(least).max(1).next_multiple_of(1 << 20)
+    }
+
+    /// The sizes of the parts of a content of this size.
+    fn part_sizes(&self, size: u64) -> Vec<u64> {
+        if !self.layout.is_empty() {
+            return self.layout.iter().map(|part| part.size).collect();
+        }
+        let most = self.part_bytes_for(size);
+        (0..size.div_ceil(most)).map(|number| most.min(size - number * most)).collect()
     }
 }
 
@@ -97,6 +110,9 @@ impl Client {
     ) -> Result<FileInfo, Error> {
         let whole = with_attributes(&target(name, "")?, &options.attributes)?;
         let mut whole = self.creating(Method::PUT, &whole, options.precondition)?;
+        if !options.layout.is_empty() {
+            return self.put_in_parts(name, content, options, meter).await;
+        }
         if content.size() > options.part_bytes_for(content.size()) {
             match self.put_in_parts(name, content, options, meter).await {
                 // One request does it, or its refusal names the limit.
@@ -129,9 +145,9 @@ impl Client {
     ) -> Result<FileInfo, Error> {
         let mut attributes = options.attributes.clone();
         attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
-        let pieces = content.split(options.part_bytes_for(content.size()));
+        let pieces = content.split(&options.part_sizes(content.size()));
         let complete = async |upload: &Upload, sent: &[Part]| {
-            let parts = self.send_parts(upload, &pieces, sent, meter).await?;
+            let parts = self.send_parts(upload, &pieces, &options.layout, sent, meter).await?;
             if content.may_have_changed() {
                 check_unchanged(&pieces, &parts).await?;
             }
@@ -187,14 +203,16 @@ impl Client {
         &self,
         upload: &Upload,
         pieces: &[Content],
+        layout: &[FilePart],
         sent: &[Part],
         meter: &Meter,
     ) -> Result<Vec<Part>, Error> {
         let (mut parts, mut at) = (Vec::new(), 0);
         for (number, piece) in (1..).zip(pieces) {
+            let checksum = layout.get(parts.len()).and_then(|part| part.s3_checksum.clone());
             parts.push(match sent.iter().find(|part| part.number == number) {
                 Some(part) if is_same(part, piece).await? => part.clone(),
-                _ => self.send_part(upload, number, at, piece, &meter.after(at)).await?,
+                _ => self.send_part(upload, number, at, checksum, piece, &meter.after(at)).await?,
             });
             at += piece.size();
             meter.set(at);

@@ -43,7 +43,7 @@ impl Client {
         progress: impl Fn(u64) + 'static,
     ) -> Result<Part, Error> {
         let meter = Meter::default();
-        meter.report(progress, self.send_part(upload, number, at, content, &meter)).await
+        meter.report(progress, self.send_part(upload, number, at, None, content, &meter)).await
     }
 
     pub(super) async fn send_part(
@@ -51,10 +51,15 @@ impl Client {
         upload: &Upload,
         number: u32,
         at: u64,
+        checksum: Option<String>,
         content: &Content,
         meter: &Meter,
     ) -> Result<Part, Error> {
-        let place = [("part", Some(number.to_string())), ("at", Some(at.to_string()))];
+        let place = [
+            ("part", Some(number.to_string())),
+            ("at", Some(at.to_string())),
+            ("s3_checksum", checksum),
+        ];
         let request = self.changing(Method::PUT, with_query(&target(upload)?, &place));
         let answer = self.call_new(request.content(content, meter)).await?;
         let part: Part = answer.json()?;

@@ -197,6 +197,13 @@ pub enum Query {
         /// The serial number of the request.
         serial: u64,
     },
+    /// The parts that a file was joined from, as of an index; answered with `Layout`.
+    LayoutAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+    },
 }
 
 /// The first byte of an encoded [`Query::Turn`].

@@ -558,6 +558,10 @@ impl FileStore {
                 let file = catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
                 Ok(Answer::Layout(file.attributes.layout()))
             }
+            Query::LayoutAt { file, index } => {
+                let (_, version) = self.versions().at(&file, index, self.applied)?;
+                Ok(Answer::Layout(version.attributes.layout()))
+            }
             Query::Granted { key, bucket, access, query } => {
                 self.files.access_keys.check(&key, &bucket, access)?;
                 self.answer(*query)

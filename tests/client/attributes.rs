@@ -81,7 +81,7 @@ fn a_file_without_a_hash_is_fetched_saved_and_restored() {
         curl -fsS $upload | curl -fsS -d @- $upload; truncate -s +1 a
         test -z "$(jangada stat a | grep blake3)"; jangada cat a | cmp - a
         jangada backup saved; jangada restore saved 2>&1 | grep '1 already there'
-        jangada rm a; jangada restore saved; jangada stat a | grep $(ls saved/contents)"#);
+        jangada rm a; jangada restore saved; jangada cat a | cmp - a"#);
 }
 
 #[test]

@@ -324,7 +324,7 @@ fn backup_and_restore_round_trip() {
 }
 
 #[test]
-fn a_backup_with_a_file_that_is_too_large_is_not_restored_in_part() {
+fn a_file_that_is_too_large_for_the_servers_is_the_only_one_not_restored() {
     let cluster = Cluster::alone(&["--http-body", "1MiB"]);
     let folder = tempfile::tempdir().unwrap();
     let files = [("a", 10), ("b", (1 << 20) + 1), ("c", 20)];
@@ -335,7 +335,7 @@ fn a_backup_with_a_file_that_is_too_large_is_not_restored_in_part() {
     for part in ["`b` cannot be restored: ", "`http-body`"] {
         assert!(refused.error.contains(part), "{}", refused.error);
     }
-    assert_eq!(run(&["ls", "--names"]).good().text(), "");
+    assert_eq!(run(&["ls", "--names"]).good().text(), "a\nc\n");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -11,8 +10,7 @@ use jangada::actors::Consistency;
 use jangada::client::{Client, Options, Precondition};
 
 use crate::fake_servers::{
-    WATCH, answer_of, answering, headers_of, lossy, message, mute, nobody, refuse, refusing,
-    server, website,
+    WATCH, answer_of, answering, lossy, message, mute, nobody, refuse, refusing, server, website,
 };
 use crate::process::{Cluster, PATIENCE, until};
 use crate::support::{all_endpoints, client_command, http, listen, run, run_anywhere};
@@ -345,140 +343,6 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     assert!(output.text().contains("created"), "{}", output.text());
 }
 
-/// A proxy for a server with a short history: `a` and `b` change when `b` is first read, and their
-/// old versions are then gone.
-fn forgetful(behind: &str) -> String {
-    let behind = behind.to_owned();
-    let (mut changed, mut forgotten) = (false, false);
-    server(move |client, request| {
-        let line = String::from_utf8_lossy(request).lines().next().unwrap().to_owned();
-        if !changed && line.starts_with("GET /v1/files/b") {
-            changed = true;
-            for name in ["a", "b"] {
-                let put = format!(
-                    "PUT /v1/files/{name} HTTP/1.1\r\nHost: localhost\r\n\
-                     Content-Length: 5\r\n\r\nnew {name}"
-                );
-                answer_of(&behind, put.as_bytes());
-            }
-        }
-        if line.contains("at=") && !std::mem::replace(&mut forgotten, true) {
-            refuse(client, 410, "history_gone");
-        } else {
-            let _ = client.write_all(&answer_of(&behind, request));
-        }
-    })
-}
-
-/// The backup starts over at a later index, and keeps the content that it already has.
-#[test]
-fn backup_restarts_when_history_is_gone() {
-    let cluster = Cluster::alone(&[]);
-    let folder = tempfile::tempdir().unwrap();
-    for (name, content) in [("a", "old a"), ("b", "old b"), ("c", "old c")] {
-        run(&http(&cluster, 1), folder.path(), &["put", "-", name], content.as_bytes()).good();
-    }
-    let proxy = forgetful(&http(&cluster, 1));
-    run(&proxy, folder.path(), &["backup", "saved"], b"").good();
-    let read = |entry: std::io::Result<std::fs::DirEntry>| {
-        std::fs::read_to_string(entry.unwrap().path()).unwrap()
-    };
-    let contents = std::fs::read_dir(folder.path().join("saved/contents")).unwrap().map(read);
-    let mut contents: Vec<_> = contents.collect();
-    contents.sort();
-    assert_eq!(contents, ["new a", "new b", "old c"]);
-}
-
-/// A proxy for a server without a history, at which `hot` is replaced just before each of the first
-/// `times` requests for it. It reports the paths that are requested.
-fn without_history(behind: &str, mut times: usize) -> (String, mpsc::Receiver<String>) {
-    let (behind, (report, paths)) = (behind.to_owned(), mpsc::channel());
-    let proxy = server(move |client, request| {
-        let path = String::from_utf8_lossy(request).split(' ').nth(1).unwrap().to_owned();
-        if path == "/v1/files/hot" && times > 0 {
-            times -= 1;
-            let content = times.to_string();
-            run_anywhere(&behind, &["put", "-", "hot"], content.as_bytes()).good();
-        }
-        let is_old = path.contains("at=");
-        // Otherwise the client uses the connection again, fails, and lets later requests overtake.
-        let request =
-            String::from_utf8_lossy(request).replacen("\r\n", "\r\nConnection: close\r\n", 1);
-        report.send(path).unwrap();
-        match is_old {
-            true => refuse(client, 410, "history_gone"),
-            false => drop(client.write_all(&answer_of(&behind, request.as_bytes()))),
-        }
-    });
-    (proxy, paths)
-}
-
-/// A pass that ended at the first version that was gone saved only as much as the history lasts,
-/// and a large store could never be saved while it was in use.
-#[test]
-fn backup_begins_with_the_latest_changes_and_finishes_each_pass() {
-    let cluster = Cluster::alone(&[]);
-    let endpoint = http(&cluster, 1);
-    let cold: Vec<_> = (0..30).map(|number| format!("cold{number}")).collect();
-    for name in cold.iter().map(String::as_str).chain(["hot"]) {
-        run_anywhere(&endpoint, &["put", "-", name], name.as_bytes()).good();
-    }
-    let (proxy, paths) = without_history(&endpoint, 1);
-    run_anywhere(&proxy, &["backup", "saved"], b"").good();
-    let paths: Vec<_> = paths.try_iter().collect();
-    let passes: Vec<_> = paths.split(|path| path.starts_with("/v1/files?")).skip(1).collect();
-    let [first, second] = passes[..] else { panic!("{paths:?}") };
-    let place = |name: &str| first.iter().position(|path| *path == format!("/v1/files/{name}"));
-    assert!(place("hot").unwrap() < place("cold0").unwrap(), "{first:?}");
-    assert!(cold.iter().all(|name| place(name).is_some()), "{first:?}");
-    assert_eq!(second, ["/v1/files/hot"]);
-}
-
-#[test]
-fn backup_gives_up_if_no_pass_is_complete() {
-    let cluster = Cluster::alone(&[]);
-    run_anywhere(&http(&cluster, 1), &["put", "-", "hot"], b"hot").good();
-    let (proxy, _paths) = without_history(&http(&cluster, 1), usize::MAX);
-    let output = run_anywhere(&proxy, &["backup", "saved"], b"");
-    assert_eq!((output.code, output.error.contains("less busy")), (4, true), "{}", output.error);
-}
-
-/// Files on the first page have changed when the last one is read.
-#[test]
-fn backup_has_the_changes_that_were_made_while_it_listed() {
-    let cluster = Cluster::alone(&[]);
-    let (endpoint, folder) = (http(&cluster, 1), tempfile::tempdir().unwrap());
-    for name in ["appended", "deleted", "kept", "moved", "replaced", "twice", "z"] {
-        run_anywhere(&endpoint, &["put", "-", name], name.as_bytes()).good();
-    }
-    let behind = endpoint.clone();
-    let proxy = server(move |client, request| {
-        let request = String::from_utf8_lossy(request).replace("limit=500", "limit=6");
-        if request.starts_with("GET /v1/files?after=") {
-            let changes = "append - appended, rm deleted, mv moved new, put - replaced, \
-                           mv twice gone, rm gone, put - twice, put - created, append - z";
-            for change in changes.split(", ") {
-                run_anywhere(&behind, &change.split(' ').collect::<Vec<_>>(), b"+").good();
-            }
-        }
-        let mut upstream = TcpStream::connect(behind.strip_prefix("http://").unwrap()).unwrap();
-        upstream.write_all(request.as_bytes()).unwrap();
-        if request.starts_with("GET /v1/watch") {
-            let mut client = client.try_clone().unwrap();
-            thread::spawn(move || std::io::copy(&mut upstream, &mut client));
-        } else {
-            client.write_all(&message(&mut upstream).unwrap()).unwrap();
-        }
-    });
-    run(&proxy, folder.path(), &["backup", "during"], b"").good();
-    run(&endpoint, folder.path(), &["backup", "after"], b"").good();
-    let [during, after] = ["during", "after"].map(|name| {
-        std::fs::read_to_string(folder.path().join(name).join("manifest.json")).unwrap()
-    });
-    assert!(after.contains("\"created\""), "{after}");
-    assert_eq!(during, after);
-}
-
 /// A proxy for a server at which somebody else replaces `b` just before each of the first `times`
 /// requests to do so.
 fn contested(behind: &str, times: usize) -> String {
@@ -647,34 +511,6 @@ fn answers_of_servers_do_not_control_the_terminal() {
     let (endpoint, _) = answering("X-Jangada-Index: 1".to_owned(), [("200 OK", file.len(), file)]);
     let output = run_anywhere(&endpoint, &["stat", "a"], b"").good();
     assert!(output.text().contains("blake3    \\u{1b}[2J\n"), "{}", output.text());
-}
-
-/// The hash of a file is the name of its content, unless the server lies.
-#[test]
-fn backup_fetches_a_file_whose_hash_is_a_path() {
-    let page = r#"{"files":[{"uuid":"4f4c0f3a-0000-4000-8000-000000000001","name":"a","size":1,
-                   "hash":"/","revision":1,"index":1}],"next":null,"index":1}"#;
-    let answers = [("200 OK", page.len(), page), ("200 OK", 1, "x")];
-    let (endpoint, _) = answering(headers_of("x"), answers);
-    let folder = tempfile::tempdir().unwrap();
-    run(&endpoint, folder.path(), &["backup", "saved"], b"").good();
-    let name = blake3::hash(b"x").to_string();
-    assert!(folder.path().join("saved/contents").join(name).exists());
-}
-
-/// On a quiet cluster, nothing else comes for 10 s.
-#[test]
-fn backup_waits_for_no_change_after_its_last_page() {
-    let first = r#"{"files":[],"next":"a","index":1}"#;
-    let last = r#"{"files":[],"next":null,"index":2}"#;
-    let change = "id: 2\ndata: {\"index\":2,\"kind\":\"deleted\",\"name\":\"a\",\"revision\":1,\
-                  \"uuid\":\"4f4c0f3a-0000-4000-8000-000000000001\"}\n\n";
-    let answers = [("200 OK", first), ("200 OK", last), (WATCH, change)]
-        .map(|(status, body)| (status, body.len(), body));
-    let (endpoint, serving) = answering("Cache-Control: no-store".to_owned(), answers);
-    run_anywhere(&endpoint, &["backup", "saved"], b"").good();
-    let [.., watched] = serving.join().unwrap();
-    assert!(watched.starts_with("get /v1/watch?from=1 "), "{watched}");
 }
 
 /// Otherwise the answer could be a page of hundreds of files.

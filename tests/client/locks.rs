@@ -145,7 +145,7 @@ fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
     for name in ["m", "n"] {
         jangada(&real, &format!("put - {name}")).good();
     }
-    let behind = real.clone();
+    let (behind, mut is_deleted) = (real.clone(), false);
     let proxy = server(move |client, request| {
         let request = String::from_utf8_lossy(request).replace("limit=500", "limit=1");
         let meanwhile = |change: &str| {
@@ -153,8 +153,10 @@ fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
             assert!(answer_of(&behind, head.as_bytes()).starts_with(b"HTTP/1.1 20"));
         };
         if request.contains("/v1/watch") {
-            meanwhile("DELETE /v1/files/b");
             return stream(&behind, request.as_bytes(), client);
+        }
+        if request.contains("/b/stat ") && !std::mem::replace(&mut is_deleted, true) {
+            meanwhile("DELETE /v1/files/b");
         }
         if request.contains("after=m") {
             let changes = ["PUT /v1/locks/a?ttl=1h", "PUT /v1/locks/b?ttl=1h", "PUT /v1/files/c"];

@@ -13,6 +13,7 @@ mod process;
 
 mod archives;
 mod attributes;
+mod backups;
 mod blocking;
 mod commands;
 mod downloads;
@@ -27,6 +28,7 @@ mod nginx;
 mod patterns;
 mod program;
 mod races;
+mod restores;
 mod runtimes;
 mod shell;
 mod signals;

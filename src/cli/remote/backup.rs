@@ -1,14 +1,16 @@
 //! `jangada backup` and `jangada restore`.
 
+mod report;
+
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use jangada::client::{self, Archive, Client, Error};
+use jangada::client::{self, BackupSource, Client, Error, Verification};
 use serde_json::json;
 
 use super::options::ConsistencyArguments;
@@ -22,6 +24,13 @@ pub(crate) struct Backup {
     /// standard output
     #[arg(value_parser = file())]
     dir: PathBuf,
+    /// Save nothing, but check the backup in this folder or tar archive, or with `-` on standard
+    /// input; no server is asked
+    #[arg(long)]
+    verify: bool,
+    /// What `--verify` has found in an archive.
+    #[arg(skip)]
+    verified: Option<Verification>,
     /// Where the archive goes, and its name in messages.
     #[arg(skip)]
     archive: Option<(File, String)>,
@@ -35,8 +44,8 @@ pub(crate) struct Restore {
     #[arg(value_parser = file())]
     dir: PathBuf,
     #[arg(skip)]
-    archive: Option<Archive>,
-    /// Replace existing files that have other contents
+    archive: Option<BackupSource>,
+    /// Replace existing files that have other contents or attributes
     #[arg(long)]
     replace: bool,
 }
@@ -63,7 +72,17 @@ impl Backup {
 }
 
 impl ClientCommand for Backup {
+    fn reads_standard_input(&self) -> bool {
+        self.verify && jangada_text::is_standard(&self.dir)
+    }
+
     fn prepare(&mut self) -> Result<(), Failure> {
+        if self.verify {
+            if let Some((file, what)) = open_archive(&self.dir)? {
+                self.verified = Some(Verification::of_archive(file, &what)?);
+            }
+            return Ok(());
+        }
         let (file, what) = if is_standard_output(&self.dir) {
             (io::stdout().as_fd().try_clone_to_owned().map(File::from), "standard output".into())
         } else if is_stream(&self.dir) {
@@ -76,6 +95,15 @@ impl ClientCommand for Backup {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        if self.verify {
+            let what = jangada_text::name(&self.dir);
+            return match &self.verified {
+                Some(archive) => report::verification(screen, &what, archive),
+                None => {
+                    report::verification(screen, &what, &Verification::of_folder(&self.dir).await?)
+                }
+            };
+        }
         let bar = screen.files("backup");
         let done = self.write(client, &bar).await;
         bar.finish_and_clear();
@@ -105,30 +133,36 @@ impl ClientCommand for Restore {
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
-        let file = if self.reads_standard_input() {
-            io::stdin().as_fd().try_clone_to_owned().map(File::from)
-        } else if self.dir.metadata().is_ok_and(|there| !there.is_dir()) {
-            File::open(&self.dir)
-        } else {
-            return Ok(());
-        };
-        let what = jangada_text::name(&self.dir);
-        self.archive = Some(Archive::read(no_terminal(file, &what)?, &what)?);
+        if let Some((file, what)) = open_archive(&self.dir)? {
+            self.archive = Some(BackupSource::archive(file, &what)?);
+        }
         Ok(())
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let bar = screen.files("restore");
-        let done = match &self.archive {
-            Some(archive) => client.restore_archive(archive, self.replace, progress_on(&bar)).await,
-            None => client.restore(&self.dir, self.replace, progress_on(&bar)).await,
+        let source = match &self.archive {
+            Some(archive) => archive,
+            None => &BackupSource::folder(&self.dir).await?,
         };
+        let bar = screen.files("restore");
+        let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
         bar.finish_and_clear();
-        let restored = done?;
-        let (stored, present) = (restored.stored, restored.present);
-        screen.show(&restored, format!("{} restored, {present} already there", files(stored)))?;
-        Ok(())
+        report::restore(screen, &done?)
     }
+}
+
+/// Opens the archive that a path names, and returns its name for messages, too. Returns `None` if
+/// the path is to be a folder.
+fn open_archive(path: &Path) -> Result<Option<(File, String)>, Failure> {
+    let file = if jangada_text::is_standard(path) {
+        io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else if path.metadata().is_ok_and(|there| !there.is_dir()) {
+        File::open(path)
+    } else {
+        return Ok(None);
+    };
+    let what = jangada_text::name(path).into_owned();
+    Ok(Some((no_terminal(file, &what)?, what)))
 }
 
 fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {

@@ -6,7 +6,7 @@
 //! there may be contents of earlier passes that the manifest does not list. The manifest has a
 //! format of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
@@ -19,24 +19,19 @@ use tar::{EntryType, Header};
 use tempfile::SpooledTempFile;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, PASSES, Target};
+use super::source::{Offsets, Place, find};
+use super::{
+    Backup, BackupSource, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, PASSES, Target,
+    Verification,
+};
 use crate::call::Client;
 use crate::concurrent::locked;
-use crate::content::Content;
 use crate::download::Download;
 use crate::error::Error;
 
 /// A backup in a tar archive, which has been checked.
 #[derive(Debug)]
-pub struct Archive {
-    pub(super) manifest: Manifest,
-    file: Arc<File>,
-    what: String,
-    contents: Contents,
-}
-
-/// Where each content is in the file of an archive, and its size, by hash.
-type Contents = BTreeMap<[u8; blake3::OUT_LEN], (u64, u64)>;
+pub struct Archive(pub(super) BackupSource);
 
 /// Passes contents to the thread that writes the archive. If this thread waited for a slow reader,
 /// the downloads that are under way would run into their timeouts.
@@ -58,7 +53,7 @@ const MODIFIED: u64 = 946_684_800;
 
 impl Client {
     /// Does what [`backup`](Self::backup) does, but writes a tar archive, on a thread of its own.
-    /// Up to ten contents at a time wait in the directory for temporary files. `what` names `to` in
+    /// Up to 18 contents at a time wait in the directory for temporary files. `what` names `to` in
     /// errors.
     ///
     /// # Errors
@@ -156,97 +151,173 @@ fn write_entry(out: &mut impl Write, path: &str, size: u64, bytes: impl Read) ->
 }
 
 impl Archive {
-    /// Reads and checks an archive that [`Client::backup_to_archive`] has written, or that `tar`
-    /// has made of a backup directory. Blocks until that is done. A pipe is copied to an unnamed
-    /// file in the directory for temporary files, because nothing is restored before all is known
-    /// to be sound. `what` names the file in errors.
+    /// Does what [`BackupSource::archive`] does, but takes only a backup that is sound.
     ///
     /// # Errors
     /// If it is no such archive, is cut short, or a content is damaged or missing.
     pub fn read(file: File, what: &str) -> Result<Self, Error> {
-        let failed = |error| Error::Local { what: what.to_owned(), error };
-        let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
-            let start = (&file).stream_position().map_err(failed)?;
-            let found = scan(&file);
-            (file, start, found)
-        } else {
-            let copy = tempfile::tempfile().map_err(temporary)?;
-            let found = scan(Tee { from: &file, to: &copy });
-            if found.is_ok() {
-                // `tar` pads its output, and would fail to write that to a closed pipe.
-                let _ = io::copy(&mut file.take(IN_MEMORY as u64), &mut io::sink());
-            }
-            (copy, 0, found)
-        };
-        let (manifest, mut contents) = found.map_err(failed)?;
-        contents.values_mut().for_each(|(at, _)| *at += start);
-        let manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
-        let archive = Self { manifest, file: Arc::new(file), what: what.to_owned(), contents };
-        for entry in &archive.backup().files {
-            if archive.content(&entry.hash).is_none_or(|content| content.size() != entry.size) {
-                return Err(entry.damaged(what));
-            }
-        }
-        Ok(archive)
+        BackupSource::archive(file, what)?.sound().map(Self)
     }
 
     /// Its manifest.
     pub fn backup(&self) -> &Backup {
-        &self.manifest.backup
-    }
-
-    pub(super) fn content(&self, hash: &str) -> Option<Content> {
-        let (at, size) = *self.contents.get(blake3::Hash::from_hex(hash).ok()?.as_bytes())?;
-        Some(Content::from_part(Arc::clone(&self.file), at, size, self.what.clone()))
+        self.0.backup()
     }
 }
 
-/// Reads an archive to its end, and returns its manifest and its contents. These are known by their
-/// hashes, whatever their paths are. Nothing is ever created under a path of the archive.
-fn scan(input: impl Read) -> io::Result<(String, Contents)> {
-    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-    let most_entries = Capacity::default().files as usize * PASSES as usize;
-    let (mut manifest, mut contents) = (None, Contents::new());
-    let mut archive = tar::Archive::new(BufReader::with_capacity(64 << 10, input));
-    // Raw: otherwise a long name of any size would be read into memory.
-    for (number, entry) in archive.entries()?.raw(true).enumerate() {
-        let mut entry = entry.map_err(|error| match error.kind() {
-            io::ErrorKind::Other if number == 0 => {
-                invalid("it is not a tar archive; if it is compressed, decompress it".to_owned())
-            }
-            io::ErrorKind::Other => invalid(format!("it is damaged or cut short: {error}")),
-            _ => error,
-        })?;
-        if number == most_entries {
-            return Err(invalid(format!("it has more than {most_entries} entries")));
-        }
-        let path = entry.header().path()?.into_owned();
-        let is = |name: &str| path.file_name().map(Path::new) == Some(Path::new(name));
-        if !entry.header().entry_type().is_file() {
-            continue;
-        } else if is(MANIFEST) {
-            let text = jangada_text::read_from(&mut entry, MAX_MANIFEST_BYTES);
-            let text = text.map_err(|error| invalid(format!("{MANIFEST}: {error}")))?;
-            if manifest.replace(text).is_some() {
-                return Err(invalid("it has more than one backup".to_owned()));
-            }
-        } else if is(FORMAT_ENTRY) {
-            let mut line = Vec::new();
-            entry.take(64).read_to_end(&mut line)?;
-            let found = String::from_utf8_lossy(line.trim_ascii());
-            if found != FORMAT {
-                return Err(invalid(format!(
-                    "its format is {found:?}; this version reads {FORMAT}"
-                )));
-            }
+impl BackupSource {
+    /// Reads and checks an archive that [`Client::backup_to_archive`] has written, or that `tar`
+    /// has made of a backup directory. Blocks until that is done. A pipe is copied to an unnamed
+    /// file in the directory for temporary files, because the names of the files come last. `what`
+    /// names the file in errors.
+    ///
+    /// # Errors
+    /// If it is no such archive, or is cut short.
+    pub fn archive(file: File, what: &str) -> Result<Self, Error> {
+        let failed = |error| Error::Local { what: what.to_owned(), error };
+        let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
+            let start = (&file).stream_position().map_err(failed)?;
+            let found = check(&file, what);
+            (file, start, found)
         } else {
-            let mut hasher = blake3::Hasher::new();
-            hasher.update_reader(&mut entry)?;
-            contents.insert(hasher.finalize().into(), (entry.raw_file_position(), hasher.count()));
+            let copy = tempfile::tempfile().map_err(temporary)?;
+            let found = check(Tee { from: &file, to: &copy }, what);
+            (copy, 0, found)
+        };
+        let (manifest, mut contents) = found?;
+        contents.values_mut().for_each(|(at, _)| *at += start);
+        let place = Place::Archive { file: Arc::new(file), what: what.to_owned(), contents };
+        Ok(Self { manifest, place })
+    }
+}
+
+impl Verification {
+    /// Checks an archive as it is read, without a temporary file. Blocks until that is done.
+    ///
+    /// # Errors
+    /// As for [`BackupSource::archive`].
+    pub fn of_archive(input: impl Read, what: &str) -> Result<Self, Error> {
+        check(input, what).map(|(manifest, _)| Self::of(manifest))
+    }
+}
+
+/// Reads an archive to its end, and compares its manifest with its contents.
+fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error> {
+    let failed = |error| Error::Local { what: what.to_owned(), error };
+    let Found { manifest, contents, first_damage, .. } = scan(&mut input).map_err(failed)?;
+    let lacking = || invalid(format!("it has no {MANIFEST}: it is cut short, or not a backup"));
+    let manifest = manifest.ok_or_else(lacking).map_err(failed)?;
+    // `tar` pads its output, and would fail to write that to a closed pipe.
+    let _ = io::copy(&mut input.take(IN_MEMORY as u64), &mut io::sink());
+    let mut manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
+    manifest.check_contents(|hash| Some(find(&contents, hash)?.1), |_| what.to_owned());
+    let damage = first_damage.map(|at| format!("the archive is damaged before its byte {at}"));
+    manifest.doubt = manifest.doubt.or(damage);
+    Ok((manifest, contents))
+}
+
+/// Reads an archive to its end. Behind a damaged header, it goes on at the next sound one.
+fn scan(input: impl Read) -> io::Result<Found> {
+    let mut input =
+        Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
+    let (mut found, mut sound_until) = (Found::default(), 0);
+    while input.at - sound_until <= Capacity::default().file_bytes {
+        let (start, entries) = (input.at, found.entries);
+        let outcome = found.read_entries(&mut input, start);
+        let is_astray = found.entries == entries && start > 0;
+        sound_until = if is_astray { sound_until } else { input.at };
+        match outcome {
+            Err(error) if error.kind() != io::ErrorKind::Other => return Err(error),
+            Err(_) if found.entries == 0 => {
+                return Err(invalid("it is not a tar archive; if it is compressed, decompress it"));
+            }
+            _ if input.has_ended || found.entries == 0 => break,
+            // Zeros mark the end, unless they are in a content or in place of a header.
+            Ok(()) if found.manifest.is_some() && !is_astray => break,
+            _ => found.first_damage = found.first_damage.or(Some(input.at)),
         }
     }
-    let lacking = || invalid(format!("it has no {MANIFEST}: it is cut short, or not a backup"));
-    Ok((manifest.ok_or_else(lacking)?, contents))
+    Ok(found)
+}
+
+/// What has been found in an archive so far.
+#[derive(Default)]
+struct Found {
+    manifest: Option<String>,
+    contents: Offsets,
+    entries: usize,
+    /// Where the first damaged header ends.
+    first_damage: Option<u64>,
+}
+
+impl Found {
+    /// Reads entries up to a block that is no header. `start` is the offset of the first. Contents
+    /// are known by their hashes, whatever their paths are. Nothing is ever created under a path of
+    /// the archive.
+    ///
+    /// # Errors
+    /// Of the kind `Other` if that block is not made of zeros.
+    fn read_entries(&mut self, input: impl Read, start: u64) -> io::Result<()> {
+        let most_entries = Capacity::default().files as usize * PASSES as usize;
+        // Raw: otherwise a long name of any size would be read into memory.
+        for entry in tar::Archive::new(input).entries()?.raw(true) {
+            let mut entry = entry?;
+            self.entries += 1;
+            if self.entries > most_entries {
+                return Err(invalid(format!("it has more than {most_entries} entries")));
+            }
+            let path = entry.header().path()?.into_owned();
+            let is = |name: &str| path.file_name().map(Path::new) == Some(Path::new(name));
+            if !entry.header().entry_type().is_file() {
+                continue;
+            } else if is(MANIFEST) {
+                let text = jangada_text::read_from(&mut entry, MAX_MANIFEST_BYTES);
+                let text = text.map_err(|error| invalid(format!("{MANIFEST}: {error}")))?;
+                if self.manifest.replace(text).is_some() {
+                    return Err(invalid("it has more than one backup"));
+                }
+            } else if is(FORMAT_ENTRY) {
+                let mut line = Vec::new();
+                entry.take(64).read_to_end(&mut line)?;
+                let found = String::from_utf8_lossy(line.trim_ascii());
+                if found != FORMAT {
+                    return Err(invalid(format!(
+                        "its format is {found:?}; this version reads {FORMAT}"
+                    )));
+                }
+            } else {
+                let mut hasher = blake3::Hasher::new();
+                hasher.update_reader(&mut entry)?;
+                let place = (start + entry.raw_file_position(), hasher.count());
+                self.contents.insert(hasher.finalize().into(), place);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+/// Counts the bytes that are read.
+struct Counted<R> {
+    from: R,
+    at: u64,
+    has_ended: bool,
+}
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // An error of the kind `Other` would be taken for a damaged header.
+        let count = self.from.read(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::Other => invalid(error.to_string()),
+            _ => error,
+        })?;
+        self.at += count as u64;
+        self.has_ended |= count == 0 && !buffer.is_empty();
+        Ok(count)
+    }
 }
 
 /// Writes what is read to a temporary file, too.
@@ -268,8 +339,11 @@ impl Read for Tee<'_> {
 mod tests {
     use jangada_files::{Attributes, Timestamp};
 
+    use super::super::LeftOut;
+    use super::super::manifest::Saved;
     use super::*;
-    use crate::BackupEntry;
+    use crate::NewLimits;
+    use crate::api::FilePart;
 
     /// Never change the files there: archives like them exist.
     const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/backup/1.tar");
@@ -281,42 +355,105 @@ mod tests {
         Archive::read(file, "a.tar").map_err(|error| error.to_string())
     }
 
-    /// Checks that a backup of one file is written and read as in a golden file.
-    fn assert_golden(path: &str, name: &str, attributes: Attributes) {
-        let hash = blake3::hash(b"set sail\n").to_string();
-        let (name, uuid) = (name.to_owned(), uuid::Uuid::from_u128(7));
-        let entry = BackupEntry { name, size: 9, hash: hash.clone(), uuid, revision: 2 };
-        let manifest = Manifest::new(5, vec![(entry, attributes)]);
-        let mut entries = [format!("{CONTENTS}/{hash}"), MANIFEST.to_owned()]
-            .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
-        entries[0].1.write_all(b"set sail\n").unwrap();
-        manifest.write(&mut entries[1].1).unwrap();
-        let mut written = Vec::new();
-        write_archive(&mut written, entries.into_iter()).unwrap();
-        if env::var_os("JANGADA_BLESS").is_some() && !Path::new(path).exists() {
-            std::fs::write(path, &written).unwrap();
-        }
-        let golden = std::fs::read(path).unwrap();
-        assert!(written == golden);
-        let archive = read(&golden).unwrap();
-        assert_eq!(archive.manifest, manifest);
-        assert_eq!(archive.content(&hash).unwrap().read(4, 99).unwrap(), "sail\n");
+    fn golden(version: &str) -> String {
+        GOLDEN.replace("/1.tar", &format!("/{version}.tar"))
     }
 
-    #[test]
-    fn format_1_is_written_and_read_as_in_its_golden_file() {
-        assert_golden(GOLDEN, "notes/\u{e4}.txt", Attributes::default());
-    }
-
-    #[test]
-    fn format_2_is_written_and_read_as_in_its_golden_file() {
+    fn all_attributes() -> Attributes {
         let mut attributes = Attributes::default();
         attributes.modified = Some(Timestamp::from_nanos(1_777_636_800_000_000_007));
         (attributes.mode, attributes.content_type) = (Some(0o750), Some("text/plain".into()));
         attributes.metadata.insert("author".into(), "Zo\u{eb}".into());
         attributes.headers.insert("cache-control".into(), "no-store".into());
         (attributes.etag, attributes.checksum) = (Some("ab-2".into()), Some("CRC32 x".into()));
-        assert_golden(&GOLDEN.replace("/1.tar", "/2.tar"), "notes/", attributes);
+        attributes
+    }
+
+    /// Checks that a golden file has one file with this name and these attributes, and returns it.
+    fn assert_read(version: &str, name: &str, attributes: &Attributes) -> Manifest {
+        let Archive(source) = read(&std::fs::read(golden(version)).unwrap()).unwrap();
+        let [entry] = &source.backup().files[..] else { panic!("{source:?}") };
+        assert_eq!((&*entry.name, entry.uuid.as_u128(), entry.revision), (name, 7, 2));
+        assert_eq!(source.content(entry).unwrap().read(0, 99).unwrap(), "set sail\n");
+        assert_eq!(source.manifest.attributes(name).unwrap_or(&Attributes::default()), attributes);
+        assert_eq!((source.backup().index, &source.manifest.doubt), (5, &None));
+        source.manifest
+    }
+
+    /// Checks that a backup of one file is written and read as in a golden file.
+    fn assert_golden(
+        version: &str,
+        name: &str,
+        (attributes, layout): (Attributes, Vec<FilePart>),
+        left_out: LeftOut,
+    ) {
+        let hash = blake3::hash(b"set sail\n").to_string();
+        let saved = Saved { size: 9, hash: hash.clone(), attributes: attributes.clone(), layout };
+        let files = vec![(name.to_owned(), (uuid::Uuid::from_u128(7), 2), saved)];
+        let manifest = Manifest::new(5, files, left_out, None);
+        let mut entries = [format!("{CONTENTS}/{hash}"), MANIFEST.to_owned()]
+            .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
+        entries[0].1.write_all(b"set sail\n").unwrap();
+        manifest.write(&mut entries[1].1).unwrap();
+        let (mut written, path) = (Vec::new(), golden(version));
+        write_archive(&mut written, entries.into_iter()).unwrap();
+        if env::var_os("JANGADA_BLESS").is_some() && !Path::new(&path).exists() {
+            std::fs::write(&path, &written).unwrap();
+        }
+        assert!(written == std::fs::read(path).unwrap());
+        assert_eq!(assert_read(version, name, &attributes), manifest);
+    }
+
+    #[test]
+    fn formats_1_and_2_are_read_from_their_golden_files() {
+        assert_read("1", "notes/\u{e4}.txt", &Attributes::default());
+        assert_eq!(*assert_read("2", "notes/", &all_attributes()).left_out(), LeftOut::default());
+    }
+
+    #[test]
+    fn format_1_1_is_written_and_read_as_in_its_golden_file() {
+        assert_golden("1.1", "notes/\u{e4}.txt", Default::default(), LeftOut::default());
+    }
+
+    #[test]
+    fn format_2_1_is_written_and_read_as_in_its_golden_file() {
+        let part = |size, sum: Option<&str>| FilePart { size, s3_checksum: sum.map(str::to_owned) };
+        let layout = vec![part(4, Some("CRC32 y")), part(0, None), part(5, None)];
+        let [locks, uploads, keys] = ["master", "big", "ci"].map(|it| Some(vec![it.to_owned()]));
+        let limits = Some(NewLimits { files: Some(9), ..NewLimits::default() });
+        let left_out = LeftOut { locks, uploads, keys, limits };
+        assert_golden("2.1", "notes/", (all_attributes(), layout), left_out);
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_a_manifest_unnoticed() {
+        let sound = std::fs::read(golden("2.1")).unwrap();
+        let (expected, _) = check(&sound[..], "").unwrap();
+        let end = sound.iter().rposition(|byte| *byte == b'}').unwrap();
+        for place in 5 * BLOCK as usize..end {
+            let mut changed = sound.clone();
+            changed[place] ^= 1 << (place % 8);
+            if let Ok((found, _)) = check(&changed[..], "") {
+                assert!(found == expected || !Verification::of(found).is_sound(), "{place}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_damaged_header_costs_only_its_content() {
+        let golden = std::fs::read(golden("1.1")).unwrap();
+        let (format, rest) = golden.split_at(2 * BLOCK as usize);
+        for damage in [0, 0xff] {
+            // Behind the header is a content of zeros, which are no end.
+            let lost =
+                [[damage; BLOCK as usize], [0; BLOCK as usize], [0; BLOCK as usize]].concat();
+            let Archive(source) = read(&[format, &lost, rest].concat()).unwrap();
+            assert_eq!(
+                source.content(&source.backup().files[0]).unwrap().read(0, 3).unwrap(),
+                "set"
+            );
+            assert!(source.manifest.doubt.unwrap().ends_with("before its byte 1536"));
+        }
     }
 
     #[test]
@@ -329,7 +466,7 @@ mod tests {
         for (from, to, reason) in [
             ("sail", "soil", "the content of `notes/\u{e4}.txt` is damaged"),
             ("archive-1", "archive-2", "this version reads jangada-archive-1"),
-            ("contents/", "Contents/", "it is damaged or cut short"),
+            ("contents/", "Contents/", "the content of `notes/\u{e4}.txt` is damaged"),
             ("format", "\u{1f}ormat", "not a tar archive"),
         ] {
             let changed = String::from_utf8(golden.clone()).unwrap().replacen(from, to, 1);

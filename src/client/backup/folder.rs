@@ -3,7 +3,7 @@
 //! Until it is finished, it has a `manifest.new`, which says that another attempt may continue with
 //! the contents that are there. Like a data directory, it is for its owner alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -13,7 +13,10 @@ use jangada_actors::Consistency;
 use tempfile::NamedTempFile;
 use tokio::task::yield_now;
 
-use super::{Backup, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, Target};
+use super::source::Place;
+use super::{
+    Backup, BackupSource, CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, Manifest, Target, Verification,
+};
 use crate::call::Client;
 use crate::download::Download;
 use crate::error::Error;
@@ -90,12 +93,35 @@ impl Backup {
     /// # Errors
     /// If there is no valid manifest, or a content is damaged or missing.
     pub async fn open(folder: &Path) -> Result<Self, Error> {
-        Ok(Manifest::open(folder).await?.backup)
+        Ok(BackupSource::folder(folder).await?.sound()?.manifest.backup)
+    }
+}
+
+impl BackupSource {
+    /// Reads the manifest of a backup in a directory, and checks every content.
+    ///
+    /// # Errors
+    /// If there is no valid manifest, or the backup may not be read.
+    pub async fn folder(folder: &Path) -> Result<Self, Error> {
+        Ok(Self {
+            manifest: Manifest::open(folder).await?,
+            place: Place::Folder(folder.to_owned()),
+        })
+    }
+}
+
+impl Verification {
+    /// Checks a backup in a directory.
+    ///
+    /// # Errors
+    /// As for [`BackupSource::folder`].
+    pub async fn of_folder(folder: &Path) -> Result<Self, Error> {
+        Manifest::open(folder).await.map(Self::of)
     }
 }
 
 impl Manifest {
-    pub(super) async fn open(folder: &Path) -> Result<Self, Error> {
+    async fn open(folder: &Path) -> Result<Self, Error> {
         let path = folder.join(MANIFEST);
         let wrong = |reason: String| Error::local(&path, io::Error::other(reason));
         let read = || Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?);
@@ -110,19 +136,22 @@ impl Manifest {
             };
             wrong(format!("{error}; {what}"))
         })?;
-        let manifest = Self::parse(&text).map_err(wrong)?;
+        let mut manifest = Self::parse(&text).map_err(wrong)?;
         drop(text);
-        let mut checked = BTreeSet::new();
-        for entry in manifest.backup.files.iter().filter(|entry| checked.insert(&entry.hash)) {
-            let path = folder.join(CONTENTS).join(&entry.hash);
-            match hash_file(&path).await {
-                Ok((size, hash)) if size == entry.size && *hash.to_hex() == *entry.hash => {}
+        let path_of = |hash: &str| folder.join(CONTENTS).join(hash);
+        let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
+        let mut sizes = BTreeMap::new();
+        for hash in hashes {
+            match hash_file(&path_of(&hash)).await {
+                Ok((size, found)) if *found.to_hex() == *hash => drop(sizes.insert(hash, size)),
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    return Err(Error::local(&path, error));
+                    return Err(Error::local(&path_of(&hash), error));
                 }
-                _ => return Err(entry.damaged(path.display())),
+                _ => {}
             }
         }
+        let place_of = |hash: &str| path_of(hash).display().to_string();
+        manifest.check_contents(|hash| sizes.get(hash).copied(), place_of);
         Ok(manifest)
     }
 }

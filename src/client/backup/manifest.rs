@@ -2,16 +2,19 @@
 //!
 //! Format 1 lists names and contents. Format 2 adds `attributes`, by name, and allows the names of
 //! feature level 3. A backup that needs neither is written in format 1, for older programs.
+//!
+//! A minor version adds fields that a program may ignore, so that older ones still restore the
+//! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::io::{self, Write};
 
-use jangada_files::{Attributes, FileName};
+use jangada_files::{Attributes, FileName, MAX_PARTS};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::api::attributes;
+use super::{FailedFile, LeftOut};
+use crate::api::{FilePart, Version, attributes};
 use crate::error::Error;
 
 /// The manifest of a backup, `manifest.json`.
@@ -44,44 +47,104 @@ pub struct BackupEntry {
     pub revision: u64,
 }
 
-/// All of a manifest.
+/// What is saved of a file, besides its name and its version.
+#[derive(Clone)]
+pub(super) struct Saved {
+    pub(super) size: u64,
+    pub(super) hash: String,
+    pub(super) attributes: Attributes,
+    pub(super) layout: Vec<FilePart>,
+}
+
+/// All of a manifest, and what was found to be wrong with the backup when it was read.
 #[derive(PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Manifest {
     #[serde(flatten)]
     pub(super) backup: Backup,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    attributes: BTreeMap<String, Fields>,
+    #[serde(flatten)]
+    additions: Additions,
+    /// Why files cannot be restored, by their places in the list.
+    #[serde(skip)]
+    faults: BTreeMap<usize, String>,
+    /// Why the manifest may not be what was written.
+    #[serde(skip)]
+    pub(super) doubt: Option<String>,
 }
 
-/// What format 2 adds. It is parsed on its own: `flatten` would hold all of the JSON in memory.
-#[derive(Deserialize)]
+/// What came after format 1. It is parsed on its own: `flatten` would hold all of the JSON in
+/// memory.
+#[derive(PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 struct Additions {
-    #[serde(default)]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     attributes: BTreeMap<String, Fields>,
+    minor_version: u32,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    layouts: BTreeMap<String, Vec<FilePart>>,
+    left_out: LeftOut,
+    /// The BLAKE3 hash of all other fields, as compact JSON: it does not depend on blanks or on the
+    /// encoding of the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum: Option<String>,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Fields(#[serde(with = "attributes")] Attributes);
 
 const FORMATS: [&str; 2] = ["jangada-backup-1", "jangada-backup-2"];
+const MINOR_VERSION: u32 = 1;
 
 impl Manifest {
-    pub(super) fn new(index: u64, saved: Vec<(BackupEntry, Attributes)>) -> Self {
-        let (mut files, mut attributes) = (Vec::new(), BTreeMap::new());
-        for (entry, own) in saved {
-            if own != Attributes::default() {
-                attributes.insert(entry.name.clone(), Fields(own));
+    /// The manifest of these files, which are sorted by name.
+    pub(super) fn new(
+        index: u64,
+        saved: Vec<(String, Version, Saved)>,
+        left_out: LeftOut,
+        incomplete: Option<String>,
+    ) -> Self {
+        let mut additions =
+            Additions { minor_version: MINOR_VERSION, left_out, ..Additions::default() };
+        let mut files = Vec::new();
+        for (name, (uuid, revision), Saved { size, hash, attributes, layout }) in saved {
+            if attributes != Attributes::default() {
+                additions.attributes.insert(name.clone(), Fields(attributes));
             }
-            files.push(entry);
+            if !layout.is_empty() {
+                additions.layouts.insert(name.clone(), layout);
+            }
+            files.push(BackupEntry { name, size, hash, uuid, revision });
         }
-        files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let has_new_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
-        let format = FORMATS[usize::from(has_new_names || !attributes.is_empty())].to_owned();
-        Self { backup: Backup { format, index, files, incomplete: None }, attributes }
+        let format = FORMATS[usize::from(has_new_names || !additions.attributes.is_empty())].into();
+        let backup = Backup { format, index, files, incomplete };
+        let mut manifest = Self { backup, additions, faults: BTreeMap::new(), doubt: None };
+        manifest.additions.checksum = Some(manifest.checksum());
+        manifest
+    }
+
+    /// The hash of a manifest that does not have its checksum.
+    fn checksum(&self) -> String {
+        let mut hasher = blake3::Hasher::new();
+        serde_json::to_writer(io::BufWriter::new(&mut hasher), self)
+            .expect("invariant: a manifest serializes, and a hasher takes all bytes");
+        hasher.finalize().to_string()
     }
 
     pub(super) fn attributes(&self, name: &str) -> Option<&Attributes> {
-        self.attributes.get(name).map(|fields| &fields.0)
+        self.additions.attributes.get(name).map(|fields| &fields.0)
+    }
+
+    pub(super) fn layout(&self, name: &str) -> &[FilePart] {
+        self.additions.layouts.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether it says which files were joined from parts.
+    pub(super) fn has_layouts(&self) -> bool {
+        self.additions.minor_version > 0
+    }
+
+    pub(super) fn left_out(&self) -> &LeftOut {
+        &self.additions.left_out
     }
 
     pub(super) fn write(&self, to: impl Write) -> io::Result<()> {
@@ -91,44 +154,95 @@ impl Manifest {
         writer.flush()
     }
 
-    /// Parses and checks a manifest.
+    /// Parses and checks a manifest. A fault in the entry of one file concerns only that file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let read = |text: &str| -> serde_json::Result<(Backup, Additions)> {
             Ok((serde_json::from_str(text)?, serde_json::from_str(text)?))
         };
         let parsed = read(text).or_else(|_| read(&jangada_text::plain_blanks(text)));
-        let (mut backup, Additions { attributes }) =
+        let (backup, additions) =
             parsed.map_err(|error| format!("the manifest is invalid: {error}"))?;
         if !FORMATS.contains(&backup.format.as_str()) {
             let (found, known) = (backup.format.escape_debug(), FORMATS.join(" and "));
             return Err(format!("its format is `{found}`; this version reads {known}"));
         }
-        let mut names = BTreeSet::new();
-        for BackupEntry { name, hash, .. } in &mut backup.files {
-            if let Err(reason) = FileName::extended(name) {
-                let name = name.escape_debug();
-                return Err(format!("`{name}` is not a valid file name: {reason}"));
-            }
-            // It is used as a file name, so it must be a hash and not a path.
-            blake3::Hash::from_hex(&*hash).map_err(|error| format!("{name}: {error}"))?;
-            hash.make_ascii_lowercase();
-            if let Some(Fields(own)) = attributes.get(name) {
-                own.check().map_err(|refusal| format!("{name}: {refusal}"))?;
-            }
-            if !names.insert(&*name) {
-                return Err(format!("`{name}` is listed twice"));
+        let mut manifest = Self { backup, additions, faults: BTreeMap::new(), doubt: None };
+        manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
+        manifest.doubt = manifest.check_checksum().err();
+        let (mut names, mut faults) = (BTreeSet::new(), BTreeMap::new());
+        for (place, entry) in manifest.backup.files.iter().enumerate() {
+            let fault = match manifest.check_entry(entry) {
+                Ok(()) if names.insert(&entry.name) => continue,
+                Ok(()) => "it is listed twice".to_owned(),
+                Err(fault) => fault,
+            };
+            let name = entry.name.escape_debug();
+            faults.insert(place, format!("the manifest is wrong about `{name}`: {fault}"));
+        }
+        Ok(Self { faults, ..manifest })
+    }
+
+    fn check_checksum(&mut self) -> Result<(), String> {
+        let found = self.additions.checksum.take();
+        let is_right = found.as_ref().map(|found| *found == self.checksum());
+        self.additions.checksum = found;
+        match (self.additions.minor_version, is_right) {
+            (_, Some(true)) | (0, None) => Ok(()),
+            (0..=MINOR_VERSION, _) => Err(
+                "the manifest does not match its checksum: it was edited or is damaged, so names \
+                 and attributes may be wrong, and files may be missing from it"
+                    .to_owned(),
+            ),
+            (newer, _) => Err(format!(
+                "the manifest has the minor version {newer}, and this program knows \
+                 {MINOR_VERSION}: it ignores what is new, and cannot verify the checksum"
+            )),
+        }
+    }
+
+    fn check_entry(
+        &self,
+        BackupEntry { name, size, hash, .. }: &BackupEntry,
+    ) -> Result<(), String> {
+        FileName::extended(name).map_err(|why| format!("that is not a valid file name: {why}"))?;
+        // It is used as a file name, so it must be a hash and not a path.
+        blake3::Hash::from_hex(hash).map_err(|error| format!("its hash is invalid: {error}"))?;
+        self.attributes(name).map_or(Ok(()), Attributes::check).map_err(|it| it.to_string())?;
+        let layout = self.layout(name);
+        let sum = layout.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
+        match layout.is_empty() || (sum == Some(*size) && layout.len() <= MAX_PARTS) {
+            true => Ok(()),
+            false => Err(format!("its {} parts cannot make a file of {size} bytes", layout.len())),
+        }
+    }
+
+    /// Marks the files whose contents are damaged or missing. `size_of` returns the size of the
+    /// sound content with a hash, and `place_of` says where that should be.
+    pub(super) fn check_contents(
+        &mut self,
+        size_of: impl Fn(&str) -> Option<u64>,
+        place_of: impl Fn(&str) -> String,
+    ) {
+        for (place, BackupEntry { name, size, hash, .. }) in self.backup.files.iter().enumerate() {
+            if !self.faults.contains_key(&place) && size_of(hash) != Some(*size) {
+                let fault = format!("the content of `{name}` is damaged or missing");
+                self.faults.insert(place, format!("{}: {fault}", place_of(hash)));
             }
         }
-        Ok(Self { backup, attributes })
     }
-}
 
-impl BackupEntry {
-    /// The error if its content is not at this `place`.
-    pub(super) fn damaged(&self, place: impl Display) -> Error {
-        Error::Damaged(format!(
-            "{place}: the content of `{}` is damaged or missing; nothing was restored",
-            self.name
-        ))
+    /// The files in which no fault has been found.
+    pub(super) fn sound_files(&self) -> impl Iterator<Item = &BackupEntry> {
+        let files = self.backup.files.iter().enumerate();
+        files.filter(|(place, _)| !self.faults.contains_key(place)).map(|(_, entry)| entry)
+    }
+
+    /// The others.
+    pub(super) fn damaged(&self) -> Vec<FailedFile> {
+        let failed = |(place, fault): (&usize, &String)| FailedFile {
+            name: self.backup.files[*place].name.clone(),
+            error: Error::Damaged(fault.clone()),
+        };
+        self.faults.iter().map(failed).collect()
     }
 }

@@ -4,12 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use jangada_actors::Consistency;
+use jangada_files::{Attributes, FeatureLevel, FileName};
 use serde::Serialize;
 
-use super::{Archive, BackupEntry, CONTENTS, Manifest};
+use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest};
+use crate::api::FilePart;
+use crate::api::attributes::for_older_server;
 use crate::call::Client;
 use crate::concurrent::{for_each_index, locked};
 use crate::content::Content;
@@ -26,24 +29,77 @@ pub struct RestoreSummary {
     pub present: usize,
 }
 
+/// What a restore has brought back, and what it has not.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct RestoreReport {
+    /// The number of files that were stored.
+    pub stored: usize,
+    /// The number of files that existed already, with the same content.
+    pub present: usize,
+    /// The files that are damaged in the backup, or could not be stored, by name.
+    pub failed: Vec<FailedFile>,
+    /// The number of files that were not tried, because the cluster had stopped taking any.
+    pub not_tried: usize,
+    /// The files that have their saved content, but not all else that was saved, by name. The
+    /// cluster is too old to keep it, or the file existed already.
+    pub losses: Vec<Loss>,
+    /// The empty files that mark folders and buckets, if the cluster is too old to have them.
+    pub skipped_markers: Vec<String>,
+    /// What the saved cluster had besides its files.
+    pub left_out: LeftOut,
+    /// Why the backup may differ from what the saved cluster had, if it may.
+    pub doubts: Vec<String>,
+}
+
+/// What a restored file does not have as it was saved.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The name of the file.
+    pub name: String,
+    /// Some of `modified`, `mode`, `content_type`, `metadata`, `s3_headers`, `s3_etag`,
+    /// `s3_checksum`, `layout` and `part_checksums`.
+    pub lacks: Vec<&'static str>,
+}
+
+/// What a file has besides its name and its content.
+#[derive(Clone, PartialEq, Default)]
+struct Shape {
+    attributes: Attributes,
+    layout: Vec<FilePart>,
+}
+
+/// A restore that is storing files.
+struct Restoring<'a> {
+    client: &'a Client,
+    source: &'a BackupSource,
+    precondition: Precondition,
+    /// Whether the cluster has turned out to be below feature level 3.
+    keeps_only_contents: AtomicBool,
+}
+
+/// A restore ends after this many failures in a row that are not about the file: twice as many as
+/// there are files under way.
+const MAX_FAILURES_IN_A_ROW: usize = 16;
+
 impl Client {
     /// Stores all files of a backup in the cluster. Stores nothing if the backup is damaged, or if
     /// files of the same names have other contents and `replace` is not set. `progress` is called
     /// before each file with the number of files done and their total.
+    /// [`restore_from`](Self::restore_from) also takes a damaged backup, and tells more.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if there are such files. An interrupted restore can be repeated: it
-    /// skips files that are there.
+    /// [`Error::Conflict`] if there are such files. Otherwise that of the first file that could not
+    /// be stored. An interrupted restore can be repeated: it skips files that are there.
     pub async fn restore(
         &self,
         folder: &Path,
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
-        let manifest = Manifest::open(folder).await?;
-        let open =
-            |entry: &BackupEntry| Content::from_file(&folder.join(CONTENTS).join(&entry.hash));
-        self.restore_from(&manifest, open, replace, progress).await
+        let source = BackupSource::folder(folder).await?.sound()?;
+        self.restore_from(&source, replace, progress).await?.summary()
     }
 
     /// Does what [`restore`](Self::restore) does, with a backup in an archive.
@@ -56,33 +112,89 @@ impl Client {
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
-        let open = |entry: &BackupEntry| {
-            Ok(archive.content(&entry.hash).expect("invariant: the archive has been checked"))
-        };
-        self.restore_from(&archive.manifest, open, replace, progress).await
+        self.restore_from(&archive.0, replace, progress).await?.summary()
     }
 
-    async fn restore_from(
+    /// Stores as much of a backup as the cluster takes. A file that is damaged or refused does not
+    /// keep the others from being stored, and an older cluster gets the files without what it
+    /// cannot keep. The report names all of that. `progress` is called before each file with the
+    /// number of files done and their total.
+    ///
+    /// # Errors
+    /// If the files of the cluster cannot be listed. [`Error::Conflict`] if files of the same names
+    /// have other contents and `replace` is not set. Nothing is stored then.
+    pub async fn restore_from(
         &self,
-        manifest: &Manifest,
-        open: impl Fn(&BackupEntry) -> Result<Content, Error>,
+        source: &BackupSource,
         replace: bool,
         progress: impl Fn(usize, usize),
-    ) -> Result<RestoreSummary, Error> {
-        let backup = &manifest.backup;
+    ) -> Result<RestoreReport, Error> {
+        let manifest = &source.manifest;
+        let mut report = RestoreReport::about(manifest);
+        let missing = self.missing_files(manifest, replace, &mut report).await?;
+        let restoring = Restoring {
+            client: self,
+            source,
+            precondition: if replace { Precondition::Always } else { Precondition::Absent },
+            keeps_only_contents: AtomicBool::new(false),
+        };
+        let (count, in_a_row) = (manifest.backup.files.len(), AtomicUsize::new(0));
+        report.not_tried = missing.len();
+        // With the mutex, a closure that is `Send` need not be `Sync`.
+        let (progress, shared) = (Mutex::new(progress), Mutex::new(report));
+        let all = for_each_index(missing.len(), async |number| {
+            let (entry, left) = (missing[number], locked(&shared).not_tried);
+            locked(&progress)(count - left, count);
+            let outcome = restoring.restore_file(entry).await;
+            match &outcome {
+                Err(error) if !is_about_the_file(error) => in_a_row.fetch_add(1, Relaxed),
+                _ => in_a_row.swap(0, Relaxed),
+            };
+            locked(&shared).record(&entry.name, outcome);
+            if in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
+        });
+        let has_given_up = all.await.is_err();
+        let mut report = std::mem::take(&mut *locked(&shared));
+        report.failed.sort_by(|one, other| one.name.cmp(&other.name));
+        report.losses.sort_by(|one, other| one.name.cmp(&other.name));
+        report.skipped_markers.sort();
+        if !has_given_up
+            && report.left_out.limits.is_some_and(|limits| limits != Default::default())
+            && let Ok(limits) = self.limits().await
+        {
+            report.left_out.without_limits_of(limits);
+        }
+        Ok(report)
+    }
+
+    /// Returns the sound files of a backup that are to be stored, the largest first, and adds those
+    /// that the cluster has to the report.
+    async fn missing_files<'a>(
+        &self,
+        manifest: &'a Manifest,
+        replace: bool,
+        report: &mut RestoreReport,
+    ) -> Result<Vec<&'a BackupEntry>, Error> {
         // Each with whether another file has its name. The cluster's list is read page by page: it
         // may be far longer than that of the backup.
-        let mut missing: BTreeMap<_, _> =
-            backup.files.iter().map(|entry| (entry.name.as_str(), (entry, false))).collect();
+        let mut missing = BTreeMap::new();
+        missing.extend(manifest.sound_files().map(|entry| (entry.name.as_str(), (entry, false))));
         let mut list = self.list("", Consistency::Linearizable);
         while let Some(page) = list.next_page().await? {
-            for FileDetails { file, attributes, .. } in page.files {
+            for FileDetails { file, attributes, parts, .. } in page.files {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
-                let is_as_saved =
-                    manifest.attributes(&file.name).is_none_or(|it| *it == attributes);
-                if (replace && !is_as_saved) || !self.has_content(&file, entry).await? {
-                    missing.insert(&entry.name, (entry, true));
+                // An older backup knows no layouts, and may know no attributes.
+                let saved = manifest.attributes(&entry.name);
+                let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
+                if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
+                    lacks.push("layout");
                 }
+                if (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await? {
+                    missing.insert(&entry.name, (entry, true));
+                    continue;
+                }
+                report.present += 1;
+                report.losses.extend((!lacks.is_empty()).then(|| Loss { name: file.name, lacks }));
             }
         }
         let mut others = missing.values().filter_map(|(entry, exists)| exists.then_some(entry));
@@ -95,26 +207,7 @@ impl Client {
         }
         let mut missing: Vec<_> = missing.into_values().map(|(entry, _)| entry).collect();
         missing.sort_by_key(|entry| Reverse(entry.size));
-        let count = backup.files.len();
-        let present = count - missing.len();
-        // With the mutex, a closure that is `Send` need not be `Sync`.
-        let (progress, done) = (Mutex::new(progress), AtomicUsize::new(present));
-        let precondition = if replace { Precondition::Always } else { Precondition::Absent };
-        // The largest alone: if it is too large for the servers, nothing has been stored yet.
-        let (largest, smaller) = missing.split_at(missing.len().min(1));
-        for entries in [largest, smaller] {
-            for_each_index(entries.len(), async |number| {
-                let entry = entries[number];
-                locked(&progress)(done.load(Ordering::Relaxed), count);
-                let attributes = manifest.attributes(&entry.name).cloned().unwrap_or_default();
-                let options = PutOptions { precondition, attributes, ..PutOptions::default() };
-                let restored = self.restore_file(entry, &open(entry)?, &options).await;
-                done.fetch_add(1, Ordering::Relaxed);
-                restored
-            })
-            .await?;
-        }
-        Ok(RestoreSummary { stored: missing.len(), present })
+        Ok(missing)
     }
 
     /// Whether a file has the content of an entry. One without a hash has to be read.
@@ -126,29 +219,189 @@ impl Client {
         while download.next().await?.is_some() {}
         Ok(download.hash().to_string() == entry.hash)
     }
+}
 
-    async fn restore_file(
+impl Restoring<'_> {
+    /// Stores a file with as much as the cluster keeps. Returns what it lacks, or `None` for the
+    /// marker of a folder that the cluster cannot have.
+    async fn restore_file(&self, entry: &BackupEntry) -> Result<Option<Vec<&'static str>>, Error> {
+        let (saved, content) =
+            (Shape::of(&self.source.manifest, entry), self.source.content(entry)?);
+        let has_old_name = FileName::new(&entry.name).is_ok();
+        let mut shapes = vec![saved.clone(), saved.for_older_server()];
+        shapes.dedup();
+        if !self.keeps_only_contents.load(Relaxed) {
+            for shape in &shapes {
+                match self.store(entry, &content, shape).await {
+                    Err(error) if error.code() == "needs_upgrade" => {}
+                    Err(error) if error.code() == "bad_name" && !has_old_name => {}
+                    stored => return stored.map(|()| Some(saved.lacking_in(shape))),
+                }
+            }
+            // One server of a cluster that has just been founded or raised may not know its level.
+            if self.client.level().await?.level >= FeatureLevel::ATTRIBUTES.get() {
+                return self.store(entry, &content, &saved).await.map(|()| Some(Vec::new()));
+            }
+            self.keeps_only_contents.store(true, Relaxed);
+        }
+        if has_old_name {
+            self.store(entry, &content, &Shape::default()).await?;
+            return Ok(Some(saved.lacking_in(&Shape::default())));
+        }
+        if entry.name.ends_with('/') && entry.size == 0 {
+            return Ok(None);
+        }
+        let detail = "a name that ends in `/` or has more than 1,024 bytes needs feature level 3";
+        Err(Refusal::foreseen(409, "needs_upgrade", detail))
+    }
+
+    async fn store(
         &self,
         entry: &BackupEntry,
         content: &Content,
-        options: &PutOptions,
+        shape: &Shape,
     ) -> Result<(), Error> {
-        let name = &entry.name;
-        let stored = self.put_with(name, content, options, |_| {}).await;
-        let stored = stored.map_err(|error| match error {
-            Error::Refused(refusal) if refusal.code == "too_large" => {
-                let detail = format!(
-                    "`{name}` cannot be restored: {refusal}. Raise the limit (`jangada limits`, or \
-                     the servers' `http-body`), then restore again"
-                );
-                Error::Refused(Refusal { detail, ..refusal })
-            }
-            error => error,
-        })?;
-        if stored.hash.as_ref() != Some(&entry.hash) {
-            let reason = format!("`{name}` changed on this disk while it was restored");
-            return Err(Error::Damaged(reason));
+        let Shape { attributes, layout } = shape.clone();
+        let options = PutOptions {
+            precondition: self.precondition,
+            attributes,
+            layout,
+            ..PutOptions::default()
+        };
+        let stored = self.client.put_with(&entry.name, content, &options, |_| {}).await?;
+        let hash = match stored.hash.clone() {
+            Some(hash) => hash,
+            // Its parts have been verified, but are of sizes whose hashes cannot be joined.
+            None => content.hash().await?.to_string(),
+        };
+        if hash != entry.hash {
+            return Err(Error::Damaged("it changed on this disk while it was restored".to_owned()));
+        }
+        if shape.layout.is_empty() && entry.size > options.part_bytes {
+            self.forget_parts(&stored, &shape.attributes).await?;
         }
         Ok(())
+    }
+
+    /// Makes one piece of a file that was sent in parts only because it is large.
+    async fn forget_parts(&self, file: &FileInfo, attributes: &Attributes) -> Result<(), Error> {
+        let (client, name) = (self.client, &file.name);
+        // Every file from parts gets an ETag. Below feature level 3, it was sent in one request.
+        if client.details(name, None, Consistency::Linearizable).await?.attributes.etag.is_none() {
+            return Ok(());
+        }
+        // An append drops the layout, but also the ETag, the checksum and the time.
+        let (nothing, stored) =
+            (Content::from_bytes(""), Precondition::Version(file.uuid, file.revision));
+        let appended = client.append(name, &nothing, stored, |_| {}).await?;
+        let appended = Precondition::Version(appended.uuid, appended.revision);
+        client.set_attributes(name, attributes, appended).await.map(drop)
+    }
+}
+
+impl Shape {
+    fn of(manifest: &Manifest, entry: &BackupEntry) -> Self {
+        let attributes = manifest.attributes(&entry.name).cloned().unwrap_or_default();
+        Self { attributes, layout: manifest.layout(&entry.name).to_vec() }
+    }
+
+    /// What the servers of the first release with feature level 3 take of it.
+    fn for_older_server(&self) -> Self {
+        let layout = self.layout.iter().map(|part| FilePart { size: part.size, s3_checksum: None });
+        Self { attributes: for_older_server(&self.attributes), layout: layout.collect() }
+    }
+
+    fn lacking_in(&self, stored: &Self) -> Vec<&'static str> {
+        let mut lacks = differences(&self.attributes, &stored.attributes);
+        if self.layout != stored.layout {
+            lacks.push(if stored.layout.is_empty() { "layout" } else { "part_checksums" });
+        }
+        lacks
+    }
+}
+
+impl RestoreReport {
+    /// What can be told of a backup before anything is restored.
+    fn about(manifest: &Manifest) -> Self {
+        let incomplete = manifest.backup.incomplete.iter();
+        let incomplete =
+            incomplete.map(|why| format!("the backup may lack acknowledged writes: {why}"));
+        Self {
+            failed: manifest.damaged(),
+            left_out: manifest.left_out().clone(),
+            doubts: incomplete.chain(manifest.doubt.clone()).collect(),
+            ..Self::default()
+        }
+    }
+
+    fn record(&mut self, name: &str, outcome: Result<Option<Vec<&'static str>>, Error>) {
+        let name = name.to_owned();
+        self.not_tried -= 1;
+        match outcome {
+            Ok(Some(lacks)) => {
+                self.stored += 1;
+                self.losses.extend((!lacks.is_empty()).then_some(Loss { name, lacks }));
+            }
+            Ok(None) => self.skipped_markers.push(name),
+            Err(error) => self.failed.push(FailedFile { error: explained(&name, error), name }),
+        }
+    }
+
+    fn summary(self) -> Result<RestoreSummary, Error> {
+        if let Some(FailedFile { error, .. }) = self.failed.into_iter().next() {
+            return Err(error);
+        }
+        let lacking = self.losses.len() + self.skipped_markers.len();
+        if lacking > 0 {
+            log::warn!("{lacking} files and folders do not have all that was saved of them");
+        }
+        self.doubts.iter().for_each(|doubt| log::warn!("{doubt}"));
+        Ok(RestoreSummary { stored: self.stored, present: self.present })
+    }
+}
+
+/// Names the saved attributes that a file does not have. A cluster may give it a time and an ETag.
+fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
+    let all = [
+        ("modified", saved.modified.is_some() && saved.modified != found.modified),
+        ("mode", saved.mode != found.mode),
+        ("content_type", saved.content_type != found.content_type),
+        ("metadata", saved.metadata != found.metadata),
+        ("s3_headers", saved.headers != found.headers),
+        ("s3_etag", saved.etag.is_some() && saved.etag != found.etag),
+        ("s3_checksum", saved.checksum != found.checksum),
+    ];
+    all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+}
+
+/// Whether other files may fare better. They do not if no server answers or accepts the client, or
+/// if its lock is lost.
+fn is_about_the_file(error: &Error) -> bool {
+    match error {
+        // A proxy may have limits for bodies and URLs.
+        Error::Refused(it) if it.code.starts_with("http_") => matches!(it.status, 413 | 414 | 431),
+        Error::Refused(it) => it.code != "lock_lost" && !matches!(it.status, 401 | 403 | 421),
+        Error::Local { .. } | Error::Damaged(_) | Error::Conflict(_) | Error::InvalidRequest(_) => {
+            true
+        }
+        _ => false,
+    }
+}
+
+/// Adds the name of the file to a refusal, and what to do about it.
+fn explained(name: &str, error: Error) -> Error {
+    let advice = match error.code() {
+        "too_large" => {
+            ". Raise the limit (`jangada limits`, or the servers' `http-body`), then restore again"
+        }
+        _ => "",
+    };
+    match error {
+        Error::Refused(refusal) => {
+            let detail = format!("`{name}` cannot be restored: {refusal}{advice}");
+            Error::Refused(Refusal { detail, ..refusal })
+        }
+        Error::Damaged(reason) => Error::Damaged(format!("`{name}` cannot be restored: {reason}")),
+        error => error,
     }
 }

@@ -192,8 +192,9 @@ impl Worker {
             None => find(&client, file.clone(), 0, 0).await?,
         };
         let layout = match at {
+            Some(index) => earlier_layout(&client, file, index).await?,
             None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
-            _ => Vec::new(),
+            None => Vec::new(),
         };
         stat.parts = stat.parts.max(layout.len() as u32);
         let version = (stat.file.uuid, stat.file.revision);
@@ -308,6 +309,19 @@ async fn current_layout(client: &Client, found: &Stat) -> Result<Vec<FilePart>, 
             Err(Problem::new(Code::Unavailable, "the file has changed while it was read"))
         }
         Err(error) => Err(error.into()),
+    }
+}
+
+/// The parts that a file had after the log entry `index`; none if the leader is too old to say.
+async fn earlier_layout(
+    client: &Client,
+    file: String,
+    index: u64,
+) -> Result<Vec<FilePart>, Problem> {
+    match client.query(Query::LayoutAt { file, index }).await.map(|done| done.answer) {
+        Ok(Answer::Layout(layout)) => Ok(layout.into_iter().map(FilePart::from).collect()),
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => Ok(Vec::new()),
+        other => Err(other.map_or_else(Problem::from, |_| unexpected())),
     }
 }
 

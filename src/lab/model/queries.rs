@@ -90,6 +90,9 @@ impl Model {
                 let attributes = Box::new(it.attributes.clone());
                 Answer::VersionAttributes { version: version(it), attributes }
             }),
+            Query::LayoutAt { file, index } => {
+                return Some(at(file, *index)?.map(|it| Seen::Layout(it.layout.clone())));
+            }
             Query::ReadAt { file, index, offset, limit } => {
                 at(file, *index)?.map(|file| page(file, *offset, *limit))
             }
@@ -110,6 +113,7 @@ fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State
         (
             Query::StatAt { index, .. }
             | Query::AttributesAt { index, .. }
+            | Query::LayoutAt { index, .. }
             | Query::ReadAt { index, .. },
             _,
         ) => match refusal {

@@ -95,6 +95,9 @@ impl AllCommands {
                 )
             }
             (2, _) => self.kind("stat at", Query::StatAt { file, index }),
+            (3, Some(known)) if !known.layout.is_empty() => {
+                self.kind("layout", Query::LayoutAt { file, index })
+            }
             (3, _) => self.kind("attributes at", Query::AttributesAt { file, index }),
             _ => self.kind("range at", Query::ReadAt { file, index, offset, limit }),
         }

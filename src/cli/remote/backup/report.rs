@@ -1,0 +1,128 @@
+//! What `restore` and `backup --verify` say at their end.
+
+use std::collections::BTreeMap;
+
+use jangada::client::{Error, FailedFile, LeftOut, NewLimits, RestoreReport, Verification};
+use serde_json::json;
+
+use super::super::failure::{FAILED, code_of};
+use super::super::{Failure, Screen, print_error};
+use super::files;
+
+/// How many names a message has. JSON has all of them.
+const EXAMPLES: usize = 3;
+
+pub(super) fn verification(
+    screen: &Screen,
+    what: &str,
+    found: &Verification,
+) -> Result<(), Failure> {
+    let Verification { backup, damaged, doubt, .. } = found;
+    print_failures(damaged);
+    doubt.iter().for_each(|doubt| warn(format!("{what}: {doubt}")));
+    if let Some(why) = &backup.incomplete {
+        warn(format!("{what} may lack acknowledged writes: {why}"));
+    }
+    let (count, index) = (backup.files.len(), backup.index);
+    let bytes = backup.files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
+    let summary = json!({
+        "sound": found.is_sound(), "index": index, "files": count, "bytes": bytes,
+        "damaged": damaged, "doubt": doubt, "incomplete": backup.incomplete,
+    });
+    let message = match found.is_sound() {
+        true => format!("{what} is sound: {} as of index {index}, {bytes} bytes", files(count)),
+        false => format!("{what} is not sound: {} of {} damaged", damaged.len(), files(count)),
+    };
+    screen.show(&summary, message)?;
+    if found.is_sound() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
+}
+
+pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
+    let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
+    report.doubts.iter().for_each(warn);
+    let mut lacking = BTreeMap::<_, Vec<_>>::new();
+    for loss in &report.losses {
+        loss.lacks.iter().for_each(|what| lacking.entry(*what).or_default().push(&loss.name));
+    }
+    for (what, names) in &lacking {
+        warn(format!("not restored: `{what}` of {}: {}", files(names.len()), some_of(names)));
+    }
+    if !skipped_markers.is_empty() {
+        warn(format!(
+            "not restored: the markers of folders and buckets: {}",
+            some_of(skipped_markers)
+        ));
+    }
+    if !lacking.is_empty() || !skipped_markers.is_empty() {
+        warn(
+            "a cluster keeps attributes and markers from feature level 3 on, and some only with \
+             this release; a file that was already there gets them only with --replace",
+        );
+    }
+    if !screen.is_json() {
+        left_out(&report.left_out).for_each(|it| screen.say(format!("not part of a backup: {it}")));
+    }
+    print_failures(failed);
+    let mut message = format!("{} restored, {present} already there", files(*stored));
+    if !failed.is_empty() {
+        message += &format!(", {} failed", failed.len());
+    }
+    if *not_tried > 0 {
+        message += &format!(", {not_tried} not tried: repeat the command to go on");
+    }
+    screen.show(report, message)?;
+    let mut codes = failed.iter().map(|file| code_of(&file.error));
+    match codes.next() {
+        None => Ok(()),
+        Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),
+        Some(_) => Err(Failure::AlreadyReported(FAILED)),
+    }
+}
+
+/// Describes each kind of thing that the saved cluster had, or may have had.
+fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
+    let named = |kind: &str, names: &Option<Vec<String>>| match names {
+        None => Some(format!("{kind}, if there were any")),
+        Some(names) => (!names.is_empty()).then(|| format!("the {kind} {}", some_of(names))),
+    };
+    let limits = match found.limits {
+        None => Some("limits, if they were changed".to_owned()),
+        Some(NewLimits { file_bytes, store_bytes, files, .. }) => {
+            let all = [("file-size", file_bytes), ("store-size", store_bytes), ("files", files)];
+            let flags = all.into_iter().filter_map(|(flag, it)| Some(format!(" --{flag} {}", it?)));
+            let flags = Some(flags.collect::<String>()).filter(|flags| !flags.is_empty());
+            flags.map(|flags| format!("the limits, which `jangada limits{flags}` sets again"))
+        }
+    };
+    let all = [
+        named("locks", &found.locks),
+        named("unfinished uploads", &found.uploads),
+        named("access keys", &found.keys),
+        limits,
+    ];
+    all.into_iter().flatten()
+}
+
+fn print_failures(failed: &[FailedFile]) {
+    for FailedFile { name, error, .. } in failed {
+        match error {
+            // These name the file themselves.
+            Error::Refused(_) | Error::Damaged(_) => warn(error),
+            _ => warn(format!("`{name}`: {error}")),
+        }
+    }
+}
+
+/// Prints on standard error, also with `--quiet`.
+fn warn(message: impl std::fmt::Display) {
+    print_error(&format!("jangada: {message}"));
+}
+
+fn some_of(names: &[impl AsRef<str>]) -> String {
+    let first: Vec<_> =
+        names.iter().take(EXAMPLES).map(|it| format!("`{}`", it.as_ref())).collect();
+    match names.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more (`-o json` names all)", first.join(", ")),
+    }
+}

@@ -1,0 +1,376 @@
+//! Reads all files as of one log index, from a cluster that stays in use.
+//!
+//! The servers keep changes and old versions only for a while, and a backup may take much longer.
+//! So it follows the changes from the first page of its list on, in a [`Mirror`]. Then it makes a
+//! pass over the files at one index, and fetches each file that changes meanwhile at once, while
+//! the servers still have the old version. If one was gone all the same, another pass at a later
+//! index fetches only what has changed. If changes were missed, because all servers were restarted
+//! for example, the files are listed again.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::mem;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_actors::Consistency;
+use serde::Deserialize;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::manifest::Saved;
+use super::mirror::{Files, Known, Mirror, Version};
+use super::{Manifest, PASSES, Target};
+use crate::api::FilePart;
+use crate::call::{Client, Request};
+use crate::concurrent::{for_each_index, locked};
+use crate::download::ReadOptions;
+use crate::error::Error;
+use crate::files::{consistency_parameter, target, with_query};
+use crate::list::{FileList, ListPage};
+use crate::watch::WatchEvent;
+use crate::{FileDetails, FileInfo};
+
+/// One list of the files, and the passes over it.
+struct Gathering<'a, T, P> {
+    client: &'a Client,
+    target: &'a T,
+    consistency: Consistency,
+    /// With the mutex, a closure that is `Send` need not be `Sync`.
+    progress: &'a Mutex<P>,
+    /// The number of passes and lists that have failed.
+    failures: &'a AtomicU32,
+    mirror: Mutex<Mirror>,
+    /// Why the changes could not be followed lately. It matters only to whoever waits for them: a
+    /// cluster without a leader refuses to be watched, and has no changes.
+    trouble: Mutex<Option<Error>>,
+    /// Tells that the mirror or the trouble has changed.
+    news: Notify,
+    /// Asks for a new watch.
+    reconnect: Notify,
+}
+
+/// How many files are fetched at a time. As many more are fetched if they have changed.
+const WORKERS: usize = 8;
+/// A watch says only now and then that entries have made no changes, but a new one says so at once.
+/// Whoever waits for an index asks for a new one after this much silence.
+const QUIET: Duration = Duration::from_millis(200);
+/// The pause after a watch has failed.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The refusals of a read that the history may still answer.
+const CHANGED: [&str; 3] = ["precondition_failed", "no_such_file", "changed"];
+
+impl Client {
+    /// Brings the contents of all files at one index to `target`, and returns the manifest.
+    pub(super) async fn gather(
+        &self,
+        target: &impl Target,
+        consistency: Consistency,
+        progress: impl Fn(usize, usize),
+    ) -> Result<Manifest, Error> {
+        // Stale reads of different servers need not be of the same state.
+        let one = match consistency {
+            Consistency::Stale => Some(self.pinned_to_one().await?),
+            _ => None,
+        };
+        let client = one.as_ref().unwrap_or(self);
+        let incomplete = match &one {
+            Some(one) => one.unready_reason().await?,
+            None => None,
+        };
+        let (progress, failures, mut files) =
+            (Mutex::new(progress), AtomicU32::new(0), Files::new());
+        let index = loop {
+            let mut list = client.list("", consistency);
+            let first = list.next_page().await?;
+            let gathering = Gathering {
+                client,
+                target,
+                consistency,
+                progress: &progress,
+                failures: &failures,
+                mirror: Mutex::new(Mirror::new(index_of(&list))),
+                trouble: Mutex::default(),
+                news: Notify::new(),
+                reconnect: Notify::new(),
+            };
+            let done = tokio::select! {
+                biased;
+                never = gathering.follow() => match never {},
+                done = gathering.list_and_save(list, first, &mut files) => done,
+            };
+            let (index, mut found) =
+                mem::replace(&mut *locked(&gathering.mirror), Mirror::new(0)).into_files();
+            match done {
+                Ok(()) => {
+                    files = found;
+                    break index;
+                }
+                Err(error) if error.is_history_gone() => gathering.count_failure()?,
+                Err(error) => return Err(error),
+            }
+            files.append(&mut found);
+        };
+        let (mut saved, mut locks) = (Vec::new(), Vec::new());
+        for (name, Version { uuid, revision, known, .. }) in files {
+            match mem::replace(&mut *locked(&known), Known::Nothing) {
+                Known::Saved(file) => saved.push((name.to_string(), (uuid, revision), *file)),
+                Known::Lock => locks.push(name.to_string()),
+                _ => unreachable!("invariant: a pass succeeds only if it has done all files"),
+            }
+        }
+        let left_out = client.left_out(locks, consistency).await;
+        Ok(Manifest::new(index, saved, left_out, incomplete))
+    }
+
+    /// Returns why the server is not ready, if it is not. It may be far behind the others, or still
+    /// be applying its own log.
+    async fn unready_reason(&self) -> Result<Option<String>, Error> {
+        match self.call(Request::get("/readyz")).await {
+            Err(Error::Refused(refusal)) if refusal.code == "not_ready" => Ok(Some(refusal.detail)),
+            answer => answer.map(|_| None),
+        }
+    }
+}
+
+impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
+    /// Keeps the mirror up to date.
+    async fn follow(&self) -> Infallible {
+        loop {
+            let error = tokio::select! {
+                biased;
+                Err(error) = self.read_changes() => error,
+                () = self.reconnect.notified() => continue,
+            };
+            let is_final = error.is_history_gone();
+            *locked(&self.trouble) = Some(error);
+            self.news.notify_waiters();
+            if is_final {
+                return pending().await;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn read_changes(&self) -> Result<Infallible, Error> {
+        let position = locked(&self.mirror).position();
+        let (mut watch, mut changes) = (self.client.watch(Some(position), "").await?, Vec::new());
+        loop {
+            if let WatchEvent::Change(change) = watch.next_event().await? {
+                changes.push(*change);
+            }
+            // The mirror never has a part of an entry.
+            if !watch.is_within_entry() {
+                locked(&self.mirror).follow(changes.drain(..), watch.last_index);
+                self.news.notify_waiters();
+            }
+        }
+    }
+
+    /// Waits until the mirror has the changes up to an index.
+    async fn catch_up(&self, index: u64) -> Result<(), Error> {
+        let mut has_reconnected = false;
+        // An earlier failure may be over.
+        locked(&self.trouble).take_if(|error| !error.is_history_gone());
+        loop {
+            let news = self.news.notified();
+            if locked(&self.mirror).position() >= index {
+                return Ok(());
+            }
+            locked(&self.trouble).take().map_or(Ok(()), Err)?;
+            if timeout(QUIET, news).await.is_err() && !mem::replace(&mut has_reconnected, true) {
+                self.reconnect.notify_one();
+            }
+        }
+    }
+
+    /// Reads the rest of a list, and makes passes until one has saved all files.
+    async fn list_and_save(
+        &self,
+        mut list: FileList<'static>,
+        mut page: Option<ListPage>,
+        earlier: &mut Files,
+    ) -> Result<(), Error> {
+        while let Some(ListPage { files, .. }) = page {
+            locked(&self.mirror).add_page(files, earlier);
+            let first = locked(&self.mirror).position();
+            page = list.next_page().await?;
+            if index_of(&list) < first {
+                // The server of stale reads was restarted, and is applying its log again.
+                return Err(Error::Gone { first });
+            }
+            if page.is_some() {
+                locked(&self.trouble).take_if(|it| it.is_history_gone()).map_or(Ok(()), Err)?;
+            }
+        }
+        earlier.clear();
+        self.catch_up(index_of(&list)).await?;
+        while !self.pass().await? {
+            self.count_failure()?;
+            let now = self.client.watch(None, "").await?.last_index;
+            self.catch_up(now).await?;
+        }
+        Ok(())
+    }
+
+    fn count_failure(&self) -> Result<(), Error> {
+        if self.failures.fetch_add(1, Relaxed) + 1 < PASSES {
+            return Ok(());
+        }
+        Err(Error::Unavailable(format!(
+            "the files change faster than they can be saved: in each of {PASSES} passes, the \
+             servers had forgotten a version before it was read. Repeat the backup when the \
+             cluster is less busy; a folder keeps what it has"
+        )))
+    }
+
+    /// Saves the files that the mirror has now, except those that are saved already. Returns
+    /// whether no version was gone. One that is gone does not keep the others from being saved.
+    async fn pass(&self) -> Result<bool, Error> {
+        let (done, count) = locked(&self.mirror).begin_pass();
+        let done = AtomicUsize::new(done);
+        let work = async |only_urgent| {
+            while let Some((name, version)) = self.next_file(only_urgent).await {
+                locked(self.progress)(done.load(Relaxed), count);
+                match self.save(&name, &version).await {
+                    Ok(known) => {
+                        *locked(&version.known) = known;
+                        done.fetch_add(1, Relaxed);
+                    }
+                    Err(error) if error.is_history_gone() || error.code() == "changed" => {}
+                    Err(error) => {
+                        locked(&self.mirror).abandon_pass();
+                        self.news.notify_waiters();
+                        return Err(error);
+                    }
+                }
+            }
+            Ok(())
+        };
+        // Large contents may keep all other workers busy for longer than the history lasts.
+        let (all, urgent) = tokio::join!(
+            for_each_index(WORKERS, |_| work(false)),
+            for_each_index(WORKERS, |_| work(true))
+        );
+        all.and(urgent).map(|()| done.load(Relaxed) == count)
+    }
+
+    /// Waits for the next file of the pass, or for one that has changed. Returns `None` when all
+    /// were handed out.
+    async fn next_file(&self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
+        loop {
+            let news = self.news.notified();
+            let next = locked(&self.mirror).next_file(only_urgent);
+            if !locked(&self.mirror).has_more() {
+                self.news.notify_waiters();
+                return next;
+            }
+            if next.is_some() {
+                return next;
+            }
+            news.await;
+        }
+    }
+
+    /// Saves a version, unless it has a time to live.
+    async fn save(&self, name: &str, version: &Version) -> Result<Known, Error> {
+        let known = locked(&version.known).clone();
+        let FileDetails { file, ttl_ms, attributes, parts } = match known {
+            Known::Listed(details) => *details,
+            _ => self.describe(name, version, false).await?.details,
+        };
+        if ttl_ms.is_some() {
+            return Ok(Known::Lock);
+        }
+        let layout = match parts {
+            0 => Vec::new(),
+            _ => self.describe(name, version, true).await?.layout,
+        };
+        let (size, hash) = match file {
+            // A server sent it, so it may be a path instead of a hash.
+            FileInfo { size, hash: Some(hash), .. }
+                if blake3::Hash::from_hex(&hash).is_ok() && self.target.has(&hash) =>
+            {
+                (size, hash)
+            }
+            _ => self.fetch(name, version).await?,
+        };
+        Ok(Known::Saved(Box::new(Saved { size, hash, attributes, layout })))
+    }
+
+    /// Asks for all about a version. The history is asked only if the file has changed again.
+    async fn describe(
+        &self,
+        name: &str,
+        version: &Version,
+        with_layout: bool,
+    ) -> Result<Described, Error> {
+        let is_wanted = |it: &FileInfo| (it.uuid, it.revision) == (version.uuid, version.revision);
+        match self.stat(name, None, with_layout).await {
+            Ok(now) if is_wanted(&now.details.file) => return Ok(now),
+            Err(error) if error.code() != "no_such_file" => return Err(error),
+            _ => {}
+        }
+        let at = locked(&self.mirror).last_seen(name);
+        match self.stat(name, Some(at), with_layout).await? {
+            then if is_wanted(&then.details.file) => Ok(then),
+            _ => Err(Error::Gone { first: at }),
+        }
+    }
+
+    async fn stat(
+        &self,
+        name: &str,
+        at: Option<u64>,
+        with_layout: bool,
+    ) -> Result<Described, Error> {
+        let parameters = [
+            ("at", at.map(|at| at.to_string())),
+            ("layout", with_layout.then(|| "true".to_owned())),
+            consistency_parameter(self.consistency),
+        ];
+        let target = with_query(&target(name, "/stat")?, &parameters);
+        let mut others = self.client.endpoints().len() - 1;
+        loop {
+            match self.client.call_new(Request::get(&target)).await {
+                // The server that has listed the file knows of layouts.
+                Err(error) if error.code() == "needs_upgrade" && others > 0 => others -= 1,
+                answer => return answer?.json(),
+            }
+            self.client.skip_server();
+        }
+    }
+
+    /// Downloads the content of a version, and keeps it under its hash. Returns its size and hash.
+    async fn fetch(&self, name: &str, version: &Version) -> Result<(u64, String), Error> {
+        let (version, consistency) = (Some((version.uuid, version.revision)), self.consistency);
+        let keep = async |at| -> Result<_, Error> {
+            let options = ReadOptions { at, version, consistency, range: None };
+            let mut download = self.client.read(name, options).await?;
+            self.target.keep(&mut download).await?;
+            Ok((download.length(), download.hash().to_string()))
+        };
+        match keep(None).await {
+            Err(error) if CHANGED.contains(&error.code()) => {
+                let at = locked(&self.mirror).last_seen(name);
+                keep(Some(at)).await
+            }
+            kept => kept,
+        }
+    }
+}
+
+/// The answer to `stat`.
+#[derive(Deserialize)]
+struct Described {
+    #[serde(flatten)]
+    details: FileDetails,
+    #[serde(default)]
+    layout: Vec<FilePart>,
+}
+
+/// The log index of the latest page of a list.
+fn index_of(list: &FileList<'_>) -> u64 {
+    list.indices().unwrap_or_default().1
+}

@@ -1,0 +1,75 @@
+//! What a cluster has besides its files.
+
+use jangada_actors::Consistency;
+use jangada_files::{Capacity, Limits};
+use serde::{Deserialize, Serialize};
+
+use crate::call::Client;
+use crate::error::Error;
+use crate::{NewLimits, StoreLimits};
+
+/// What a cluster had when it was saved, and a restore does not bring back. Nobody would renew the
+/// locks or finish the uploads. And a restore takes only the right to write files: it must neither
+/// bring back a revoked key nor set limits that were made for other disks.
+///
+/// A field is `None` if the backup does not say: an older version has written it, its reads were
+/// stale, or the token did not have the right to ask.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LeftOut {
+    /// The names of the files with a time to live.
+    pub locks: Option<Vec<String>>,
+    /// The names of the unfinished uploads.
+    pub uploads: Option<Vec<String>>,
+    /// The names of the access keys.
+    pub keys: Option<Vec<String>>,
+    /// The limits that an operator had changed.
+    pub limits: Option<NewLimits>,
+}
+
+impl Client {
+    /// Asks for what a backup leaves out. No backup fails for it.
+    pub(super) async fn left_out(&self, locks: Vec<String>, consistency: Consistency) -> LeftOut {
+        let locks = Some(locks);
+        // Only a leader can answer, and there may be none.
+        if consistency == Consistency::Stale {
+            return LeftOut { locks, ..LeftOut::default() };
+        }
+        let (uploads, keys, limits) = tokio::join!(self.uploads(""), self.keys(), self.limits());
+        let uploads = uploads.map(|all| all.into_iter().map(|upload| upload.name).collect());
+        let keys = keys.map(|all| all.into_iter().map(|key| key.name).collect());
+        let limits = limits.map(changed_limits);
+        LeftOut { locks, uploads: known(uploads), keys: known(keys), limits: known(limits) }
+    }
+}
+
+impl LeftOut {
+    /// Forgets the limits that a cluster has already.
+    pub(super) fn without_limits_of(&mut self, cluster: StoreLimits) {
+        let Some(NewLimits { file_bytes, store_bytes, files }) = &mut self.limits else { return };
+        file_bytes.take_if(|limit| *limit == cluster.file_bytes);
+        store_bytes.take_if(|limit| *limit == cluster.store_bytes);
+        files.take_if(|limit| *limit == cluster.files);
+    }
+}
+
+/// A cluster that is too old for something has none of it.
+fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
+    match answer {
+        Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_route") => {
+            Some(T::default())
+        }
+        answer => answer.ok(),
+    }
+}
+
+/// The limits that are neither the defaults of feature level 3, nor those below it.
+fn changed_limits(found: StoreLimits) -> NewLimits {
+    let (new, old) = (Capacity::default(), Limits::default());
+    let changed = |limit, defaults: [u64; 2]| (!defaults.contains(&limit)).then_some(limit);
+    NewLimits {
+        file_bytes: changed(found.file_bytes, [new.file_bytes, old.file_bytes]),
+        store_bytes: changed(found.store_bytes, [new.store_bytes, old.store_bytes]),
+        files: changed(found.files, [new.files, old.files as u64]),
+    }
+}

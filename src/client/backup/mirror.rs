@@ -1,0 +1,325 @@
+//! What a backup knows of the files of a cluster: their versions at one log index, and which of
+//! them have changed since. Its size depends on the number of files, not on that of changes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::sync::{Arc, Mutex};
+
+use uuid::Uuid;
+
+use super::manifest::Saved;
+use crate::concurrent::locked;
+use crate::{Change, FileDetails};
+
+/// The versions of files, by name.
+pub(super) type Files = BTreeMap<Arc<str>, Version>;
+
+/// A version of a file.
+#[derive(Clone)]
+pub(super) struct Version {
+    pub(super) uuid: Uuid,
+    pub(super) revision: u64,
+    /// The log index at which the file became this version.
+    index: u64,
+    /// It is shared with the versions that differ from this one only by a rename.
+    pub(super) known: Arc<Mutex<Known>>,
+}
+
+/// How far a backup has come with a version.
+#[derive(Clone)]
+pub(super) enum Known {
+    /// A change has told of it, which says too little.
+    Nothing,
+    Listed(Box<FileDetails>),
+    Saved(Box<Saved>),
+    /// It has a time to live, and is left out.
+    Lock,
+}
+
+/// What has become of a name since the index of the mirror.
+struct Later {
+    /// The log index of its first change.
+    since: u64,
+    /// The version that has the name now.
+    version: Option<Version>,
+}
+
+pub(super) struct Mirror {
+    /// The state at `index`. While the list is read, each page is of an index of its own.
+    files: Files,
+    index: u64,
+    /// The changes after `index`, up to `position`.
+    later: BTreeMap<Arc<str>, Later>,
+    position: u64,
+    /// Whether a page may still bring a file that has been deleted since.
+    is_listing: bool,
+    /// The files that are still to be saved in this pass, by the index of their last change.
+    waiting: BTreeSet<(u64, Arc<str>)>,
+    /// Those of them that have changed. The servers will soon forget their old versions.
+    urgent: VecDeque<Arc<str>>,
+}
+
+impl Version {
+    fn is_done(&self) -> bool {
+        matches!(*locked(&self.known), Known::Saved(_) | Known::Lock)
+    }
+
+    /// What is known of this version, if it is that revision of that file.
+    fn known_as(&self, uuid: Uuid, revision: u64) -> Option<Arc<Mutex<Known>>> {
+        ((self.uuid, self.revision) == (uuid, revision)).then(|| Arc::clone(&self.known))
+    }
+}
+
+impl Mirror {
+    /// An empty one, for a list whose first page is of this index.
+    pub(super) fn new(index: u64) -> Self {
+        let (files, later, waiting, urgent) = Default::default();
+        Self { files, index, later, position: index, is_listing: true, waiting, urgent }
+    }
+
+    /// The log index up to which it has the changes.
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Adds a page of the list. The page must not be older than the position was when the page
+    /// before it was added. What an `earlier` mirror has saved is kept.
+    pub(super) fn add_page(&mut self, page: Vec<FileDetails>, earlier: &mut Files) {
+        for details in page {
+            let (uuid, revision) = (details.file.uuid, details.file.revision);
+            let (name, index) = (Arc::from(details.file.name.as_str()), details.file.index);
+            let done = earlier.remove(&name).filter(Version::is_done);
+            let known = done.and_then(|version| version.known_as(uuid, revision));
+            let known = known.unwrap_or_else(|| Arc::new(Known::Listed(Box::new(details)).into()));
+            self.files.insert(name, Version { uuid, revision, index, known });
+        }
+        // Where they are older than the page, the changes that follow make up for that.
+        self.merge_changes();
+    }
+
+    /// Adds the changes up to a new position.
+    pub(super) fn follow(&mut self, changes: impl IntoIterator<Item = Change>, position: u64) {
+        for Change { name, from, kind, uuid, revision, index, .. } in changes {
+            let known_as = |name: &str, revision| self.current(name)?.known_as(uuid, revision);
+            let known = known_as(&name, revision)
+                .or_else(|| known_as(from.as_deref()?, revision.checked_sub(1)?))
+                .unwrap_or_else(|| Arc::new(Known::Nothing.into()));
+            if let Some(old_name) = from {
+                self.change(&old_name, None, index);
+            }
+            let version = Version { uuid, revision, index, known };
+            self.change(&name, (kind != "deleted").then_some(version), index);
+        }
+        self.position = position;
+    }
+
+    fn current(&self, name: &str) -> Option<&Version> {
+        self.later.get(name).map_or_else(|| self.files.get(name), |later| later.version.as_ref())
+    }
+
+    fn change(&mut self, name: &str, version: Option<Version>, index: u64) {
+        let old = self.files.get_key_value(name);
+        if let Some((name, old)) = old {
+            self.urgent.extend(self.waiting.take(&(old.index, Arc::clone(name))).map(|it| it.1));
+        }
+        if version.is_none() && old.is_none() && !self.is_listing {
+            self.later.remove(name);
+        } else if let Some(later) = self.later.get_mut(name) {
+            later.version = version;
+        } else {
+            self.later.insert(name.into(), Later { since: index, version });
+        }
+    }
+
+    fn merge_changes(&mut self) {
+        for (name, later) in mem::take(&mut self.later) {
+            match later.version {
+                Some(version) => self.files.insert(name, version),
+                None => self.files.remove(&name),
+            };
+        }
+        self.index = self.position;
+    }
+
+    /// Begins a pass over the state at the position, which must have reached the index of the last
+    /// page. Returns how many files are saved already, and how many there are.
+    pub(super) fn begin_pass(&mut self) -> (usize, usize) {
+        self.merge_changes();
+        self.is_listing = false;
+        let unsaved = self.files.iter().filter(|(_, version)| !version.is_done());
+        self.waiting = unsaved.map(|(name, version)| (version.index, Arc::clone(name))).collect();
+        self.urgent.clear();
+        (self.files.len() - self.waiting.len(), self.files.len())
+    }
+
+    /// Hands out the next file of the pass, or only one that has changed. Of the others, what has
+    /// changed lately comes first, because it is likely to change again.
+    pub(super) fn next_file(&mut self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
+        let name = match self.urgent.pop_front() {
+            None if !only_urgent => self.waiting.pop_last()?.1,
+            urgent => urgent?,
+        };
+        let version = self.files[&name].clone();
+        Some((name, version))
+    }
+
+    /// Whether the pass has files that were not handed out yet.
+    pub(super) fn has_more(&self) -> bool {
+        !self.waiting.is_empty() || !self.urgent.is_empty()
+    }
+
+    pub(super) fn abandon_pass(&mut self) {
+        (self.waiting, self.urgent) = Default::default();
+    }
+
+    /// The latest log index at which a file of the pass is known to have had its version. The
+    /// history reaches back to it long after it has lost the index of the pass.
+    pub(super) fn last_seen(&self, name: &str) -> u64 {
+        self.later.get(name).map_or(self.position, |later| later.since.saturating_sub(1))
+    }
+
+    /// Returns the index of the pass, and its files.
+    pub(super) fn into_files(self) -> (u64, Files) {
+        (self.index, self.files)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound::{Excluded, Unbounded};
+
+    use jangada_files::Attributes;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::FileInfo;
+
+    /// The uuid, the revision and the index of the last change, by name.
+    type State = BTreeMap<String, (Uuid, u64, u64)>;
+
+    /// A cluster in which each entry makes one change.
+    struct Store {
+        states: Vec<State>,
+        changes: Vec<Change>,
+    }
+
+    impl Store {
+        fn new() -> Self {
+            Self { states: vec![State::new()], changes: Vec::new() }
+        }
+
+        fn index(&self) -> u64 {
+            self.changes.len() as u64
+        }
+
+        /// Makes a change of this kind, or creates the file if that is not possible.
+        fn change(&mut self, kind: &str, name: &str, other: &str) {
+            let (index, mut state) = (self.index() + 1, self.states[self.changes.len()].clone());
+            let is_free = !state.contains_key(other);
+            let (kind, name, from, (uuid, revision)) = match (kind, state.remove(name)) {
+                ("deleted", Some((uuid, revision, _))) => (kind, name, None, (uuid, revision)),
+                ("appended", Some((uuid, revision, _))) => (kind, name, None, (uuid, revision + 1)),
+                ("renamed", Some((uuid, revision, _))) if is_free => {
+                    (kind, other, Some(name.to_owned()), (uuid, revision + 1))
+                }
+                _ => ("created", name, None, (Uuid::from_u128(index.into()), 1)),
+            };
+            if kind != "deleted" {
+                state.insert(name.to_owned(), (uuid, revision, index));
+            }
+            self.states.push(state);
+            let (kind, name, (size, added, replaced)) =
+                (kind.into(), name.into(), Default::default());
+            let change = Change { index, kind, uuid, name, revision, size, added, from, replaced };
+            self.changes.push(change);
+        }
+
+        fn page(&self, after: &str) -> Vec<FileDetails> {
+            let files =
+                self.states[self.changes.len()].range::<str, _>((Excluded(after), Unbounded));
+            let details = |(name, &(uuid, revision, index)): (&String, &(Uuid, u64, u64))| {
+                let (name, size, hash, replaced) = (name.clone(), 0, None, None);
+                let file = FileInfo { uuid, name, size, hash, revision, index, replaced };
+                FileDetails::new(file, None, Attributes::default())
+            };
+            files.take(2).map(details).collect()
+        }
+
+        /// Tells a mirror of up to `most` more changes.
+        fn tell(&self, mirror: &mut Mirror, most: u64) {
+            let (from, to) = (mirror.position, self.index().min(mirror.position + most));
+            mirror.follow(self.changes[from as usize..to as usize].to_vec(), to);
+        }
+    }
+
+    fn changes() -> impl Strategy<Value = Vec<(String, String, String)>> {
+        prop::collection::vec(("created|appended|renamed|deleted", "[a-h]", "[a-h]"), 0..12)
+    }
+
+    proptest! {
+        #[test]
+        fn pages_and_changes_in_any_order_give_the_state_at_one_index(
+            at_first in changes(),
+            between_pages in prop::collection::vec((changes(), changes(), 0..20_u64), 5),
+            during_the_pass in changes(),
+        ) {
+            let mut store = Store::new();
+            let make = |store: &mut Store, changes: &[(String, String, String)]| {
+                changes.iter().for_each(|(kind, name, other)| store.change(kind, name, other));
+            };
+            make(&mut store, &at_first);
+            let (mut mirror, mut after) = (Mirror::new(store.index()), String::new());
+            for (before_the_page, while_it_travels, told) in &between_pages {
+                make(&mut store, before_the_page);
+                let page = store.page(&after);
+                after = page.last().map_or("z", |last| &last.file.name).to_owned();
+                make(&mut store, while_it_travels);
+                store.tell(&mut mirror, *told);
+                mirror.add_page(page, &mut Files::new());
+            }
+            store.tell(&mut mirror, 1000);
+            mirror.begin_pass();
+            let expected = store.states[store.changes.len()].clone();
+            make(&mut store, &during_the_pass);
+            store.tell(&mut mirror, 1000);
+
+            let (mut found, now) = (State::new(), &store.states[store.changes.len()]);
+            for only_urgent in [true, false] {
+                while let Some((name, version)) = mirror.next_file(only_urgent) {
+                    let version = (version.uuid, version.revision, version.index);
+                    prop_assert_eq!(now.get(&*name) != Some(&version), only_urgent);
+                    let then = &store.states[mirror.last_seen(&name) as usize];
+                    prop_assert_eq!(then.get(&*name), Some(&version));
+                    prop_assert_eq!(found.insert(name.to_string(), version), None);
+                }
+            }
+            prop_assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn files_that_come_and_go_take_no_memory() {
+        let (mut store, mut mirror) = (Store::new(), Mirror::new(0));
+        mirror.begin_pass();
+        for number in 0..100 {
+            store.change("created", &number.to_string(), "");
+            store.change("deleted", &number.to_string(), "");
+        }
+        store.tell(&mut mirror, 1000);
+        assert_eq!((mirror.position(), mirror.later.len()), (200, 0));
+    }
+
+    #[test]
+    fn a_file_that_is_renamed_stays_done() {
+        let (mut store, mut mirror) = (Store::new(), Mirror::new(0));
+        store.change("created", "a", "");
+        store.tell(&mut mirror, 1);
+        assert_eq!(mirror.begin_pass(), (0, 1));
+        *locked(&mirror.next_file(false).unwrap().1.known) = Known::Lock;
+        for (kind, name, done) in [("renamed", "a", 1), ("appended", "b", 0)] {
+            store.change(kind, name, "b");
+            store.tell(&mut mirror, 1);
+            assert_eq!(mirror.begin_pass(), (done, 1));
+        }
+    }
+}

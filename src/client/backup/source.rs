@@ -1,0 +1,101 @@
+//! A backup that is read: where its contents are, and which of its files are damaged.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::{Serialize, Serializer};
+
+use super::{Backup, BackupEntry, CONTENTS, Manifest};
+use crate::content::Content;
+use crate::error::Error;
+
+/// A backup in a folder or an archive, all of which has been read and checked. Some of its files
+/// may be damaged. [`Client::restore_from`](crate::Client::restore_from) restores the others.
+#[derive(Debug)]
+pub struct BackupSource {
+    pub(super) manifest: Manifest,
+    pub(super) place: Place,
+}
+
+/// Where the contents of a backup are.
+#[derive(Debug)]
+pub(super) enum Place {
+    Folder(PathBuf),
+    Archive { file: Arc<File>, what: String, contents: Offsets },
+}
+
+/// Where each content is in the file of an archive, and its size, by hash.
+pub(super) type Offsets = BTreeMap<[u8; blake3::OUT_LEN], (u64, u64)>;
+
+/// What a check of a backup has found. It needs no cluster.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Verification {
+    /// The manifest.
+    pub backup: Backup,
+    /// The files that cannot be restored.
+    pub damaged: Vec<FailedFile>,
+    /// Set if the manifest or the archive may not be what was written, and says why.
+    pub doubt: Option<String>,
+}
+
+/// A file of a backup that is not restored.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct FailedFile {
+    /// Its name.
+    pub name: String,
+    /// The reason.
+    #[serde(serialize_with = "as_text")]
+    pub error: Error,
+}
+
+impl BackupSource {
+    /// Its manifest.
+    pub fn backup(&self) -> &Backup {
+        &self.manifest.backup
+    }
+
+    /// Opens the content of a file that is not damaged.
+    pub(super) fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
+        match &self.place {
+            Place::Folder(folder) => Content::from_file(&folder.join(CONTENTS).join(&entry.hash)),
+            Place::Archive { file, what, contents } => {
+                let (at, size) = find(contents, &entry.hash).expect("invariant: it was checked");
+                Ok(Content::from_part(Arc::clone(file), at, size, what.clone()))
+            }
+        }
+    }
+
+    /// Fails if any file is damaged.
+    pub(super) fn sound(self) -> Result<Self, Error> {
+        match self.manifest.damaged().into_iter().next() {
+            Some(FailedFile { error, .. }) => {
+                Err(Error::Damaged(format!("{error}; nothing was restored")))
+            }
+            None => Ok(self),
+        }
+    }
+}
+
+impl Verification {
+    /// Whether the backup is as it was written.
+    pub fn is_sound(&self) -> bool {
+        self.damaged.is_empty() && self.doubt.is_none()
+    }
+
+    pub(super) fn of(manifest: Manifest) -> Self {
+        Self { damaged: manifest.damaged(), backup: manifest.backup, doubt: manifest.doubt }
+    }
+}
+
+/// The offset and the size of the content with this hash.
+pub(super) fn find(contents: &Offsets, hash: &str) -> Option<(u64, u64)> {
+    contents.get(blake3::Hash::from_hex(hash).ok()?.as_bytes()).copied()
+}
+
+fn as_text<S: Serializer>(error: &Error, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(error)
+}

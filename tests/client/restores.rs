@@ -1,0 +1,119 @@
+//! What `restore` and `backup --verify` do with backups that are damaged, or do not fit.
+
+use std::fs;
+use std::io::Write;
+
+use serde_json::{Value, json};
+
+use crate::fake_servers::{answer_of, nobody, refuse, server};
+use crate::process::{Cluster, ClusterOptions};
+use crate::support::{CommandOutput, http, run};
+use crate::sync::Place;
+
+fn jangada(place: &Place, endpoint: &str, command: &str) -> CommandOutput {
+    run(endpoint, place.folder.path(), &command.split(' ').collect::<Vec<_>>(), b"")
+}
+
+fn names_in(list: &Value) -> Vec<&str> {
+    list.as_array().unwrap().iter().map(|file| file["name"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_backup_is_verified_without_a_cluster() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh(&format!(
+        "echo one | jangada put - a --meta by=Grace; echo two | jangada put - b; jangada cp b c
+        jangada backup saved; jangada backup - > saved.tar
+        export JANGADA_ENDPOINTS={} TMPDIR=/nonexistent
+        jangada backup --verify saved; jangada backup --verify saved.tar
+        tar -c saved | jangada backup --verify -; jangada backup --verify <(cat saved.tar)
+        head -c 2600 saved.tar | fails 1 jangada backup --verify -
+        fails 1 jangada backup --verify none; test ! -e none
+        sed s/two/owt/ saved.tar > content.tar; sed s/Grace/Hedy./ saved.tar > manifest.tar
+        mkdir content manifest; tar -xf content.tar -C content; tar -xf manifest.tar -C manifest",
+        nobody()
+    ));
+    for (path, damaged) in [("content", &["b", "c"][..]), ("manifest", &[])] {
+        for path in [path.to_owned(), format!("{path}.tar")] {
+            let ran = jangada(&place, &nobody(), &format!("backup --verify {path} -o json"));
+            assert!(ran.code == 1 && ran.text().contains("\"sound\":false"), "{ran:?}");
+            let found = ran.json();
+            assert_eq!(names_in(&found["damaged"]), damaged);
+            assert_eq!(found["doubt"].is_string(), damaged.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_restore_goes_on_past_bad_files_and_lists_them() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir d; for name in a damaged misnamed z; do echo $name > d/$name; done
+        seq 400000 > d/large; jangada put -r d; jangada backup saved; jangada rm -r d
+        jangada limits --file-size 1MiB; sed -i 's|\"d/misnamed|\"../misnamed|' saved/manifest.json
+        rm $(grep -l damaged saved/contents/*); tar -cf saved.tar saved");
+    let endpoint = http(&place.cluster, 1);
+    for path in ["saved", "saved.tar"] {
+        let ran = jangada(&place, &endpoint, &format!("restore {path} -o json"));
+        let report = ran.json();
+        assert_eq!((ran.code, &report["stored"]), (1, &json!(2)), "{}", ran.error);
+        assert_eq!(names_in(&report["failed"]), ["../misnamed", "d/damaged", "d/large"]);
+        for said in ["`d/damaged` is damaged", "`d/large` cannot", "`jangada limits`", "checksum"] {
+            assert!(ran.error.contains(said), "{}", ran.error);
+        }
+        assert_eq!(place.sh("jangada cat d/a d/z; jangada rm -r d"), "a\nz\n");
+    }
+}
+
+#[test]
+fn a_restore_ends_if_the_cluster_takes_no_file() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir d; touch d/{1..40}; jangada put -r d; jangada backup saved; jangada rm -r d");
+    let behind = http(&place.cluster, 1);
+    let read_only = server(move |client, request| match request.starts_with(b"GET") {
+        true => drop(client.write_all(&answer_of(&behind, request))),
+        false => refuse(client, 403, "forbidden"),
+    });
+    let ran = jangada(&place, &read_only, "restore saved -o json");
+    let (failed, not_tried) =
+        (names_in(&ran.json()["failed"]).len(), ran.json()["not_tried"].as_u64());
+    assert!(ran.code != 0 && failed < 24, "{}", ran.error);
+    assert_eq!(not_tried, Some(40 - failed as u64));
+}
+
+#[test]
+fn a_restore_names_what_it_does_not_bring_back() {
+    let options = ClusterOptions { servers: 1, s3: true, ..ClusterOptions::default() };
+    let place = Place::new(Cluster::with_options(options));
+    place.cluster.leader();
+    place.sh(
+"url=$JANGADA_ENDPOINTS; echo x | jangada put - a --meta by=ada
+        echo x | jangada put - bucket/$(printf %01024d 7)
+        curl -fsS -X PUT -d '' \"$url/v1/files/bucket/?verbatim=true\"
+        curl -fsS -X PUT -d '' \"$url/v1/locks/master?ttl=1h\"; curl -fsS -X POST $url/v1/uploads/big
+        jangada key create ci --read bucket; jangada limits --files 77; jangada backup saved");
+    let mut older = Cluster::with_options(ClusterOptions::default());
+    older.make("init", 1, &["--voters", "1"]);
+    let identity = fs::read_to_string(older.data(1).join("identity")).unwrap();
+    let identity = identity.replace("founding-level 3", "founding-level 2");
+    fs::write(older.data(1).join("identity"), identity).unwrap();
+    older.serve(1, &[]);
+
+    let ran = jangada(&place, &http(&older, 1), "restore saved -o json");
+    let report = ran.json();
+    assert_eq!((ran.code, &report["stored"]), (1, &json!(1)), "{}", ran.error);
+    assert_eq!(names_in(&report["failed"]), [format!("bucket/{:01024}", 7)]);
+    assert_eq!(report["losses"], json!([{ "name": "a", "lacks": ["modified", "metadata"] }]));
+    assert_eq!(report["skipped_markers"], json!(["bucket/"]));
+    let left_out = json!({ "locks": ["master"], "uploads": ["big"], "keys": ["ci"], "limits": { "files": 77 } });
+    assert_eq!(report["left_out"], left_out);
+    let said = jangada(&place, &http(&older, 1), "restore saved").error;
+    for part in
+        ["`metadata` of 1 file: `a`", "`bucket/`", "`master`", "`big`", "`ci`", "--files 77`"]
+    {
+        assert!(said.contains(part), "{said}");
+    }
+
+    jangada(&place, &http(&older, 1), "upgrade --raise").good();
+    let report = jangada(&place, &http(&older, 1), "restore saved --replace -o json").good().json();
+    assert_eq!((&report["stored"], &report["losses"]), (&json!(3), &json!([])));
+}
