@@ -143,6 +143,7 @@ pub use timestamp::Timestamp;
 pub use versions::VersionInfo;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use attributes::is_playable;
 pub use damage::Damage;
 pub use escape::is_control;
 pub use limits::{MAX_AGES, MAX_EXPIRED};

@@ -86,6 +86,7 @@ impl Algorithm {
     pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
         let name = head.header("x-amz-checksum-algorithm");
         let name = name.or_else(|| head.header("x-amz-sdk-checksum-algorithm"));
+        let name = name.filter(|name| !name.is_empty());
         let unknown = |name| s3_error!(NotImplemented, "the checksum {name:?} is not supported");
         name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
     }
@@ -142,12 +143,14 @@ impl Kind {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        [Self::FullObject, Self::Composite].into_iter().find(|kind| kind.name() == name)
+        [Self::FullObject, Self::Composite]
+            .into_iter()
+            .find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
 
     pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
         let unknown = |name| s3_error!(InvalidRequest, "{name:?} is no type of checksum");
-        let name = head.header("x-amz-checksum-type");
+        let name = head.header("x-amz-checksum-type").filter(|name| !name.is_empty());
         name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
     }
 }
@@ -172,6 +175,10 @@ impl Checksum {
     pub(crate) fn from_stored(stored: Option<&str>) -> Option<Self> {
         let (name, value) = stored?.split_once(':')?;
         Some(Self { algorithm: Algorithm::named(name)?, value: value.to_owned() })
+    }
+
+    pub(crate) fn is_of_nothing(&self) -> bool {
+        Hasher::with([self.algorithm]).finish().checksum(self.algorithm).as_ref() == Some(self)
     }
 
     pub(crate) fn kind(&self) -> Kind {

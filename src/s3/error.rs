@@ -108,5 +108,5 @@ pub(crate) fn no_such_upload() -> S3Error {
 }
 
 pub(crate) fn no_versions() -> S3Error {
-    s3_error!(NotImplemented, "versioning is not supported: the only version is `null`")
+    s3_error!(InvalidArgument, "there is no such version: every object has only one, `null`")
 }

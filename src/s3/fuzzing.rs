@@ -12,8 +12,7 @@ use http::request::Parts;
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::operations::parse_documents;
 use crate::payload::{Payload, Wire};
-use crate::secret::RootKey;
-use crate::signature::Verifier;
+use crate::signature;
 
 /// A body that has arrived in these pieces.
 pub(crate) struct Pieces(pub(crate) VecDeque<io::Result<Bytes>>);
@@ -53,13 +52,11 @@ pub fn gate(data: &[u8]) {
         }
     }
     if let Ok(claim) = Claim::of(&head, 1_800_000_000) {
-        let verifier = Verifier::new(RootKey::new(b"known to no input"), domains);
-        assert!(at_once(verifier.verify(&head, &claim, s3s::Body::empty())).is_err());
+        assert!(signature::verify(&head, &claim, "known to no input").is_err());
     }
     // The rest is what somebody with a key can get to.
-    let claim = Claim { access_key: String::new(), is_version_2: true };
     let [whole, bytewise] = [usize::MAX, 1].map(|size| {
-        let wire = Wire::new(&head, &claim, Box::pin(Pieces::of(body, size))).ok()?;
+        let wire = Wire::new(&head, None, Box::pin(Pieces::of(body, size))).ok()?;
         let mut payload = Payload::new(&head, operation, wire).ok()?;
         let content = at_once(payload.collect(body.len())).ok()?;
         assert!(payload.length().is_none_or(|length| length == content.len() as u64));

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use futures_core::Stream;
 use jangada_actors::Client;
 
+use crate::refusal::Refusal;
+
 /// The most memory that one request reserves, in bytes.
 pub const MAX_RESERVATION: usize = 16 << 20;
 
@@ -56,6 +58,8 @@ pub struct Answer {
     pub operation: &'static str,
     /// Without `Date` and `Content-Length`.
     pub response: http::Response<Body>,
+    /// For the log, unless the request was carried out or the error is an ordinary answer.
+    pub refusal: Option<Refusal>,
 }
 
 /// The body of a response.

@@ -5,14 +5,14 @@
 //! bucket is a top folder, and an object a file in it. A request passes, in this order:
 //!
 //! 1. `gate`, which finds its operation and its one signature;
-//! 2. `signature`, where s3s verifies that, with a secret that is derived from the [`RootKey`];
-//! 3. `gate` again, which refuses whatever would be ignored;
+//! 2. `signature`, which verifies that, with a secret that is derived from the [`RootKey`];
+//! 3. `gate` again, which refuses a write if a part of its meaning would be ignored;
 //! 4. `operations`, which read the body through `payload`, with all its checksums, and make one
 //!    command or query of it. That carries the access key, the bucket and the conditions, so the
 //!    state machine tests them in the same step in which it acts.
 //!
-//! Nothing here logs: the headers and the URL of a request are enough to repeat it. s3s does, so
-//! a logger must drop all records whose target begins with `s3s`, as the daemon's does.
+//! Nothing here logs: the headers and the URL of a request are enough to repeat it. A [`Refusal`]
+//! has what a log may say.
 
 #![forbid(unsafe_code)]
 
@@ -25,6 +25,7 @@ mod gate;
 mod host;
 mod operations;
 mod payload;
+mod refusal;
 mod response;
 mod secret;
 mod service;
@@ -38,6 +39,7 @@ mod xml;
 pub use {
     gate::OPERATIONS,
     host::{Answer, Body, Direction, Host, MAX_RESERVATION, RequestBody, Reservation},
+    refusal::Refusal,
     response::{REGION, slow_down},
     secret::RootKey,
     service::Service,

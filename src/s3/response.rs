@@ -1,10 +1,12 @@
 //! Responses, and what all of them have.
 
 use bytes::Bytes;
-use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, HeaderValue, StatusCode};
-use s3s::{S3Error, s3_error};
+use jangada_files::is_playable;
+use s3s::{S3Error, S3ErrorCode, s3_error};
 
+use crate::gate::Head;
 use crate::host::Body;
 use crate::xml::Xml;
 
@@ -50,27 +52,61 @@ fn of_xml(xml: Bytes) -> Response {
     Response::new(Body::Full(xml)).with(CONTENT_TYPE.as_str(), "application/xml")
 }
 
-pub(crate) fn of_error(error: &S3Error) -> Response {
+/// `head` is that of the request, if it could be read.
+pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<&str>) -> Response {
     let mut response = of_xml(Xml::error(|xml| {
         xml.text("Code", error.code().as_str());
         xml.optional("Message", error.message());
-        xml.optional("RequestId", error.request_id());
+        head.inspect(|head| write_subject(xml, error, head));
+        xml.optional("RequestId", request_id);
+        xml.optional("HostId", request_id);
     }));
     *response.status_mut() = error.status_code().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().extend(error.headers().cloned().unwrap_or_default());
     response
 }
 
+/// Writes what an error is about, in the elements that Amazon has for its code.
+fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
+    // What is missing there may be the source.
+    let has_source = head.all_headers().any(|(name, _)| name.ends_with("-source"));
+    match error.code() {
+        S3ErrorCode::NoSuchKey | S3ErrorCode::NoSuchBucket if has_source => {}
+        S3ErrorCode::NoSuchKey => xml.text("Key", &head.key),
+        S3ErrorCode::NoSuchUpload => xml.optional("UploadId", head.parameter("uploadId")),
+        S3ErrorCode::InvalidRange => {
+            let range = error.headers().and_then(|all| all.get(CONTENT_RANGE)?.to_str().ok());
+            xml.optional("RangeRequested", head.header("range"));
+            xml.optional("ActualObjectSize", range.and_then(|it| it.strip_prefix("bytes */")));
+        }
+        S3ErrorCode::MethodNotAllowed => xml.text("Method", &head.method),
+        S3ErrorCode::BucketNotEmpty => xml.text("BucketName", &head.bucket),
+        _ if error.status_code() == Some(StatusCode::NOT_FOUND) => {
+            xml.text("BucketName", &head.bucket);
+        }
+        _ => {}
+    }
+    xml.text("Resource", head.uri.path());
+}
+
 /// The response of a server that cannot take a request now. Clients send it again.
 pub fn slow_down(message: &str) -> http::Response<Body> {
-    of_error(&s3_error!(SlowDown, "{message}"))
+    of_error(&s3_error!(SlowDown, "{message}"), None, None)
 }
 
 /// Keeps a stored page or SVG from acting in the server's name: a browser gives it an origin of its
-/// own, runs none of its scripts, and takes nothing else for a page.
+/// own, runs none of its scripts, and takes nothing else for a page. A sound or a video keeps the
+/// server's origin, without which the browser's player may not fetch it.
 pub(crate) fn confine(response: &mut Response) {
+    // A browser would replace the policy that it has stored with the content.
+    if response.status() == StatusCode::NOT_MODIFIED {
+        return;
+    }
     let headers = response.headers_mut();
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    let policy =
+        if kind.is_some_and(is_playable) { "sandbox allow-same-origin" } else { "sandbox" };
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 

@@ -4,24 +4,23 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use http::Method;
-use http::request::Parts;
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 
 use crate::error::unknown_key;
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::host::{Answer, Body, Host, RequestBody};
 use crate::operations::Call;
 use crate::payload::Wire;
-use crate::response::{self, Response, WithHeader};
+use crate::refusal::Refusal;
+use crate::response::{self, REGION, Response, WithHeader};
 use crate::secret::RootKey;
-use crate::signature::Verifier;
+use crate::signature::{self, Chain};
 
 /// The S3 API on one thread.
 pub struct Service {
     host: Rc<dyn Host>,
     domains: Domains,
-    verifier: Verifier,
-    root_check: [u8; 32],
+    root: RootKey,
     /// The id of the last request. Each service begins at the nanosecond of its start.
     request_id: Cell<u64>,
 }
@@ -29,67 +28,91 @@ pub struct Service {
 impl Service {
     /// With `s3.example.org` among the `domains`, the host `BUCKET.s3.example.org` names a bucket.
     pub fn new(host: Rc<dyn Host>, root: RootKey, domains: &[String]) -> Self {
-        let domains = Domains(domains.to_vec());
         let request_id = Cell::new(host.now().as_nanos() as u64);
-        let root_check = root.check();
-        Self {
-            host,
-            verifier: Verifier::new(root, domains.clone()),
-            root_check,
-            domains,
-            request_id,
-        }
+        Self { host, domains: Domains(domains.to_vec()), root, request_id }
     }
 
-    /// Answers a request, whose target must be as it was sent. The body is read only after the
-    /// signature was verified, and not always to its end.
+    /// Answers a request, whose target must be as it was sent. One that has come over TLS has
+    /// [`Scheme::HTTPS`](http::uri::Scheme::HTTPS) among its extensions. The body is read only after
+    /// the signature was verified, and not always to its end.
     pub async fn answer(&self, request: http::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         self.request_id.set(self.request_id.get().wrapping_add(1));
         let request_id = format!("{:016X}", self.request_id.get());
-        let mut operation = Operation::Unknown;
-        let mut response =
-            self.respond(parts, body, &mut operation).await.unwrap_or_else(|mut e| {
-                e.set_request_id(&request_id);
-                response::of_error(&e)
-            });
+        let (mut operation, mut signer) = (Operation::Unknown, None);
+        let (head, result) = match Head::parse(parts, &self.domains) {
+            Ok(mut head) => {
+                operation = Operation::of(&head);
+                let result = self.respond(&mut head, operation, body, &mut signer).await;
+                (Some(head), result)
+            }
+            Err(error) => (None, Err(error)),
+        };
+        let (mut response, refusal) = match result {
+            Ok(response) => (response, None),
+            Err(error) => (
+                response::of_error(&error, head.as_ref(), Some(&request_id)),
+                Refusal::of(&error, head.as_ref(), signer),
+            ),
+        };
         response.set("x-amz-request-id", &request_id);
+        // SDKs ask for the region without a signature, and read it from the refusal.
+        if head.is_some_and(|head| !head.bucket.is_empty() && head.key.is_empty()) {
+            response.set("x-amz-bucket-region", REGION);
+        }
         response::confine(&mut response);
         if is_head && let Body::Full(bytes) = response.body() {
             *response.body_mut() = Body::Omitted(bytes.len() as u64);
         }
-        Answer { operation: operation.name(), response }
+        Answer { operation: operation.name(), response, refusal }
     }
 
+    /// Sets `signer` to the access key, as soon as its signature is known to be valid.
     async fn respond(
         &self,
-        parts: Parts,
+        head: &mut Head,
+        operation: Operation,
         body: RequestBody,
-        operation: &mut Operation,
+        signer: &mut Option<String>,
     ) -> S3Result<Response> {
-        let head = Head::parse(parts, &self.domains)?;
-        *operation = Operation::of(&head);
-        let claim = Claim::of(&head, self.host.now().as_secs())?;
-        let mut wire = Wire::new(&head, &claim, body)?;
-        wire.verified = match self.verifier.verify(&head, &claim, wire.signed_chunks()).await {
-            Ok(verified) => verified,
-            Err(error) => return Err(self.explain(error, &claim).await),
-        };
-        operation.admit(&head)?;
-        let call = Call { host: &*self.host, head: &head, access_key: &claim.access_key };
-        call.run(*operation, wire).await
+        head.refuse_browsers()?;
+        let (access_key, chain) = self.authenticate(head).await?;
+        let access_key = signer.insert(access_key);
+        operation.admit(head)?;
+        let wire = Wire::new(head, chain, body)?;
+        Call { host: &*self.host, head, access_key }.run(operation, wire).await
     }
 
-    /// Finds out why a signature is wrong. Every id has a secret, so s3s cannot tell.
-    async fn explain(&self, error: S3Error, claim: &Claim) -> S3Error {
-        if *error.code() != S3ErrorCode::SignatureDoesNotMatch {
-            return error;
+    /// Returns the access key that has signed the request, and what verifies its chunks.
+    async fn authenticate(&self, head: &mut Head) -> S3Result<(String, Option<Chain>)> {
+        let now = self.host.now().as_secs();
+        let verify = |head: &Head| -> S3Result<_> {
+            let claim = Claim::of(head, now)?;
+            let verified = signature::verify(head, &claim, &self.root.secret(claim.access_key));
+            Ok((claim.access_key.to_owned(), verified))
+        };
+        let (access_key, mut verified) = verify(head)?;
+        // Amazon reads a `+` in a path as a space, and other stores as a plus. The signature tells
+        // which the client means.
+        if verified.is_err()
+            && let Some(spaced) = head.with_plus_as_space()
+            && let (_, Ok(chain)) = verify(&spaced)?
+        {
+            (*head, verified) = (spaced, Ok(chain));
         }
+        match verified {
+            Ok(chain) => Ok((access_key, chain)),
+            Err(error) => Err(self.explain(error, &access_key).await),
+        }
+    }
+
+    /// Finds out why a signature is wrong. Every id has a secret, so the signature cannot tell.
+    async fn explain(&self, error: S3Error, access_key: &str) -> S3Error {
         // Anybody can get here, and is not to keep the leader busy.
-        match self.host.local().access_key(&claim.access_key).await {
+        match self.host.local().access_key(access_key).await {
             Ok(None) => unknown_key(),
-            Ok(Some(key)) if key.check != self.root_check => s3_error!(
+            Ok(Some(key)) if key.check != self.root.check() => s3_error!(
                 InvalidAccessKeyId,
                 "this server has another `s3-secret` than the key was made with"
             ),

@@ -1,112 +1,192 @@
-//! Has s3s verify signatures, of requests and of chunks.
+//! Verifies signatures, of requests and of chunks.
 //!
-//! The operations do not go through the trait [`S3`]: its inputs leave out conditions of copies and
-//! renames, and refuse values that S3 accepts. A route that matches everything hands the verified
-//! request back instead.
+//! The verifier of s3s refuses requests that Amazon takes: those for a region with capitals, and
+//! those of version 4 whose time is in `Date`. So the signed texts are put together here, and ring
+//! does the cryptography.
 
-use http::{Extensions, HeaderMap, Method, Uri};
-use s3s::auth::{S3Auth, SecretKey};
-use s3s::route::S3Route;
-use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{S3, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use std::borrow::Cow;
 
-use crate::gate::{Claim, Domains, Head};
-use crate::secret::RootKey;
-use crate::xml;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::HeaderValue;
+use ring::digest::{self, SHA256};
+use ring::hmac;
+use s3s::{S3Result, s3_error};
 
-pub(crate) struct Verifier(S3Service);
+use crate::gate::{Claim, Head, Scheme, V4, is_subresource, parameters_of};
+use crate::text::{hex, unhex, url_decode, url_encode};
 
-/// Takes every request that has a valid signature, and answers with its body.
-struct HandBack;
+/// The SHA-256 of no bytes.
+const EMPTY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// The access key that s3s has found to have signed.
-#[derive(Clone)]
-struct Signer(String);
+/// The parameters that every signer of version 2 covers, besides `response-*`.
+const V2_SUBRESOURCES: &str = "accelerate acl analytics cors delete inventory lifecycle location \
+    logging metrics notification object-lock partNumber policy replication requestPayment restore \
+    select select-type tagging torrent uploadId uploads versionId versioning versions website";
 
-impl Verifier {
-    pub(crate) fn new(root: RootKey, domains: Domains) -> Self {
-        let mut builder = S3ServiceBuilder::new(HandBack);
-        builder.set_auth(root);
-        builder.set_host(domains);
-        builder.set_route(HandBack);
-        Self(builder.build())
-    }
-
-    /// Verifies the signature of a request. `chunks` are its signed chunks, or nothing: the result
-    /// is their data, as far as their signatures are valid. Whether the key exists is not checked.
-    pub(crate) async fn verify(
-        &self,
-        head: &Head,
-        claim: &Claim,
-        chunks: s3s::Body,
-    ) -> S3Result<s3s::Body> {
-        let verified = self.verify_as(head.uri.clone(), head, claim, chunks).await;
-        // With version 2, boto3 sends `/bucket` but signs `/bucket/`, which means the same.
-        let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
-        if verified.is_err()
-            && claim.is_version_2
-            && head.key.is_empty()
-            && !path.ends_with('/')
-            && let Ok(uri) = format!("{path}/?{query}").parse()
-        {
-            return self.verify_as(uri, head, claim, s3s::Body::empty()).await;
-        }
-        verified
-    }
-
-    async fn verify_as(
-        &self,
-        uri: Uri,
-        head: &Head,
-        claim: &Claim,
-        body: s3s::Body,
-    ) -> S3Result<s3s::Body> {
-        let mut request = http::Request::new(body);
-        *request.method_mut() = head.method.clone();
-        *request.uri_mut() = uri;
-        *request.headers_mut() = head.headers.clone();
-        let response = self.0.call(request).await.map_err(|_| S3ErrorCode::InternalError)?;
-        match response.extensions().get() {
-            Some(Signer(signer)) if *signer == claim.access_key => Ok(response.into_body()),
-            _ => Err(error_of(response.body())),
-        }
-    }
+/// Verifies the signatures of version 4 in one request. Those of its chunks each cover the one
+/// before.
+pub(crate) struct Chain {
+    key: hmac::Key,
+    /// The time and the scope, which every signed text has.
+    context: String,
+    previous: [u8; 32],
 }
 
-/// Reads back an error that s3s has already written.
-fn error_of(body: &s3s::Body) -> S3Error {
-    let (mut code, mut message) = (None, None);
-    let parsed = xml::parse(&body.bytes().unwrap_or_default(), "Error", |parser, name| {
-        xml::field(parser, if name == b"Code" { &mut code } else { &mut message }, xml::any)
-    });
-    match parsed.ok().and(code).and_then(|code| S3ErrorCode::from_bytes(code.as_bytes())) {
-        Some(S3ErrorCode::SignatureDoesNotMatch) | None => s3_error!(
+/// Verifies the signature of a request, and returns what verifies its chunks if the version of the
+/// signature has any. Whether the access key exists is not checked.
+pub(crate) fn verify(head: &Head, claim: &Claim<'_>, secret: &str) -> S3Result<Option<Chain>> {
+    let verified = match &claim.scheme {
+        Scheme::V2 { date } => verify_v2(head, date, claim.signature, secret).then_some(None),
+        Scheme::V4(v4) => verify_v4(head, v4, claim.signature, secret).map(Some),
+    };
+    verified.ok_or_else(|| {
+        s3_error!(
             SignatureDoesNotMatch,
             "the signature is wrong: check the secret, and that no proxy changes the request"
-        ),
-        Some(code) => S3Error::with_message(code, message.unwrap_or_default()),
+        )
+    })
+}
+
+fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, secret: &str) -> Option<Chain> {
+    let mut chain = Chain::new(v4, secret);
+    let (query, headers) = (canonical_query(head)?, canonical_headers(head, v4.headers));
+    let sent = head.uri.path();
+    let decoded = url_decode(sent).ok()?;
+    let encoded = url_encode(&decoded);
+    // Some clients sign the path as they send it, and not as the specification encodes it.
+    let paths = [Some(&*encoded), (sent != encoded).then_some(sent)];
+    let unsigned = v4.is_presigned.then_some("UNSIGNED-PAYLOAD");
+    for payload in unsigned.into_iter().chain(head.header("x-amz-content-sha256")) {
+        for path in paths.into_iter().flatten() {
+            let mut request = digest::Context::new(&SHA256);
+            for line in
+                [head.method.as_str().as_bytes(), path.as_bytes(), query.as_bytes(), &headers]
+            {
+                request.update(line);
+                request.update(b"\n");
+            }
+            request.update(payload.as_bytes());
+            if chain.advance("AWS4-HMAC-SHA256", &hex(request.finish().as_ref()), signature) {
+                return Some(chain);
+            }
+        }
+    }
+    None
+}
+
+fn canonical_query(head: &Head) -> Option<String> {
+    let encode = |text: &str| url_encode(text).replace('/', "%2F");
+    let mut pairs = Vec::new();
+    for pair in parameters_of(&head.uri) {
+        let (name, value) = pair.ok()?;
+        if !name.eq_ignore_ascii_case("X-Amz-Signature") {
+            pairs.push([encode(&name), encode(&value)]);
+        }
+    }
+    pairs.sort_unstable();
+    Some(pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&"))
+}
+
+/// Returns a line for each signed header, an empty line, and the names. A header that is missing
+/// counts as empty, because libraries and proxies drop empty ones.
+fn canonical_headers(head: &Head, signed: &str) -> Vec<u8> {
+    let signed = signed.to_ascii_lowercase();
+    let mut names: Vec<_> = signed.split(';').collect();
+    names.sort_unstable();
+    names.dedup();
+    let mut text = Vec::with_capacity(512);
+    for name in &names {
+        text.extend_from_slice(name.as_bytes());
+        text.push(b':');
+        let value = head.headers.get(*name).map(HeaderValue::as_bytes).unwrap_or_default();
+        let words = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        for (place, word) in words.enumerate() {
+            text.extend((place > 0).then_some(b' '));
+            text.extend_from_slice(word);
+        }
+        text.push(b'\n');
+    }
+    text.push(b'\n');
+    text.extend_from_slice(names.join(";").as_bytes());
+    text
+}
+
+impl Chain {
+    fn new(v4: &V4<'_>, secret: &str) -> Self {
+        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
+        let derive = |from, part: &str| key(hmac::sign(&from, part.as_bytes()).as_ref());
+        let key = v4.scope.split('/').fold(key(["AWS4", secret].concat().as_bytes()), derive);
+        Self { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] }
+    }
+
+    /// Verifies the signature of the next chunk, whose data has this SHA-256.
+    pub(crate) fn verify_chunk(&mut self, hash: &[u8], signature: &str) -> S3Result {
+        let hashes = format!("{}\n{EMPTY_HASH}\n{}", hex(&self.previous), hex(hash));
+        let is_valid = self.advance("AWS4-HMAC-SHA256-PAYLOAD", &hashes, signature);
+        is_valid
+            .then_some(())
+            .ok_or_else(|| s3_error!(SignatureDoesNotMatch, "a chunk is not signed correctly"))
+    }
+
+    /// Verifies the signature of the trailer, which follows the last chunk.
+    pub(crate) fn verify_trailer(&mut self, name: &str, value: &str, signature: &str) -> S3Result {
+        let line = format!("{}:{value}\n", name.to_ascii_lowercase());
+        let hash = digest::digest(&SHA256, line.as_bytes());
+        let hashes = format!("{}\n{}", hex(&self.previous), hex(hash.as_ref()));
+        let is_valid = self.advance("AWS4-HMAC-SHA256-TRAILER", &hashes, signature);
+        is_valid
+            .then_some(())
+            .ok_or_else(|| s3_error!(SignatureDoesNotMatch, "the trailer is not signed correctly"))
+    }
+
+    /// Returns whether the signature is valid, and if so makes it the one that the next covers.
+    fn advance(&mut self, kind: &str, hashes: &str, signature: &str) -> bool {
+        let text = [kind, &self.context, hashes].join("\n");
+        let valid = unhex(signature)
+            .filter(|signature| hmac::verify(&self.key, text.as_bytes(), signature).is_ok());
+        valid.map(|signature| self.previous = signature).is_some()
     }
 }
 
-impl S3 for HandBack {}
-
-#[async_trait::async_trait]
-impl S3Route for HandBack {
-    fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        true
+fn verify_v2(head: &Head, date: &str, signature: &str, secret: &str) -> bool {
+    // A `+` that was not escaped in a URL has been read as a space.
+    let Ok(signature) = BASE64.decode(signature.replace(' ', "+")) else { return false };
+    let header = |name| head.header(name).unwrap_or_default();
+    let mut start =
+        [head.method.as_str(), header("content-md5"), header("content-type"), date, ""].join("\n");
+    let mut headers: Vec<_> = head.all_headers().filter(|it| it.0.starts_with("x-amz-")).collect();
+    headers.sort_unstable();
+    start.extend(headers.into_iter().flat_map(|(name, value)| [name, ":", value.trim(), "\n"]));
+    if head.has_bucket_in_host {
+        start.extend(["/", &head.bucket]);
     }
-
-    async fn call(&self, request: S3Request<s3s::Body>) -> S3Result<S3Response<s3s::Body>> {
-        let credentials = request.credentials.ok_or(S3ErrorCode::AccessDenied)?;
-        let mut response = S3Response::new(request.input);
-        response.extensions.insert(Signer(credentials.access_key));
-        Ok(response)
-    }
+    start.push_str(head.uri.path());
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+    // boto3 sends `/bucket` but signs `/bucket/`, which means the same.
+    let slash = (head.key.is_empty() && !start.ends_with('/')).then_some("/");
+    // Signers disagree on the subresources that were added after version 2 was described.
+    let queries = [subresources_v2(head, |_| false), subresources_v2(head, is_subresource)];
+    [""].into_iter().chain(slash).any(|slash| {
+        let is_signed = |query: &String| {
+            hmac::verify(&key, [&start, slash, query].concat().as_bytes(), &signature).is_ok()
+        };
+        queries.iter().any(is_signed)
+    })
 }
 
-#[async_trait::async_trait]
-impl S3Auth for RootKey {
-    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        Ok(self.secret(access_key).into())
-    }
+/// The part of the query that version 2 signs, with the parameters that `also` selects.
+fn subresources_v2(head: &Head, also: fn(&str) -> bool) -> String {
+    let signed = head.query.iter().filter(|(name, _)| {
+        name.starts_with("response-")
+            || V2_SUBRESOURCES.split_ascii_whitespace().any(|listed| listed == *name)
+            || also(name)
+    });
+    let pairs: Vec<_> = signed
+        .map(|(name, value)| match value.is_empty() {
+            true => Cow::from(name),
+            false => Cow::from(format!("{name}={value}")),
+        })
+        .collect();
+    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }

@@ -7,6 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use s3s::dto::{Timestamp, TimestampFormat};
 use s3s::{S3Result, s3_error};
 use time::OffsetDateTime;
+use time::format_description::well_known::{Iso8601, Rfc2822};
 
 /// What is escaped in a key.
 const ESCAPED: &AsciiSet =
@@ -44,12 +45,43 @@ pub(crate) fn url_decode(text: &str) -> S3Result<Cow<'_, str>> {
     decoded.map_err(|_| s3_error!(InvalidURI, "a name or parameter is not URL-encoded UTF-8"))
 }
 
-/// Parses a date as HTTP or XML has it, to seconds since 1970; `None` before then, too.
+/// Decodes a query or the source of a copy, where a `+` stands for a space.
+pub(crate) fn form_decode(text: &str) -> S3Result<String> {
+    url_decode(&text.replace('+', " ")).map(String::from)
+}
+
+/// Parses a date in any form of HTTP, of mail or of ISO 8601, to seconds since 1970; `None` before
+/// then, too.
 pub(crate) fn parse_date(text: &str) -> Option<u64> {
-    let text = text.replace(" +0000", " GMT").replace(" -0000", " GMT").replace(" UTC", " GMT");
-    let parsed = Timestamp::parse(TimestampFormat::HttpDate, &text)
-        .or_else(|_| Timestamp::parse(TimestampFormat::DateTime, &text));
-    OffsetDateTime::from(parsed.ok()?).unix_timestamp().try_into().ok()
+    let parsed = OffsetDateTime::parse(text, &Iso8601::DEFAULT)
+        .or_else(|_| OffsetDateTime::parse(&as_mail_date(text), &Rfc2822));
+    parsed.ok()?.unix_timestamp().try_into().ok()
+}
+
+/// Rewrites the other forms of RFC 9110, and other ways to name a zone, as RFC 2822 has them.
+fn as_mail_date(text: &str) -> String {
+    let mut words: Vec<_> = text.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+    if words.first().is_some_and(|weekday| weekday.starts_with(char::is_alphabetic)) {
+        words.remove(0);
+    }
+    let (date, time, zone) = match words[..] {
+        // `Sunday, 06-Nov-94 08:49:37 GMT`
+        [date, time, zone] => (date.replace('-', " "), time, zone),
+        // `Sun Nov  6 08:49:37 1994`
+        [month, day, time, year] => ([day, month, year].join(" "), time, "GMT"),
+        [day, month, year, time, zone] => ([day, month, year].join(" "), time, zone),
+        _ => return String::new(),
+    };
+    // Java writes `GMT+00:00`.
+    let offset = zone.trim_start_matches("GMT").trim_start_matches("UTC").replace(':', "");
+    format!("{date} {time} {}", if offset.is_empty() { "GMT" } else { &offset })
+}
+
+/// Formats seconds since 1970 as a signature has them: `20060301T120000Z`.
+pub(crate) fn basic_date(seconds: u64) -> String {
+    let time = date_time(seconds);
+    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    format!("{year:04}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
 
 /// Formats seconds since 1970 for a header.
@@ -63,10 +95,14 @@ pub(crate) fn xml_date(seconds: u64) -> String {
 }
 
 fn format_date(seconds: u64, format: TimestampFormat) -> String {
+    let mut text = Vec::with_capacity(32);
+    let formatted = Timestamp::from(date_time(seconds)).format(format, &mut text);
+    formatted.expect("the year has four digits");
+    String::from_utf8(text).expect("dates are ASCII")
+}
+
+fn date_time(seconds: u64) -> OffsetDateTime {
     /// The end of the year 9999. The native API accepts any time.
     const LATEST: u64 = 253_402_300_799;
-    let time = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds.min(LATEST));
-    let mut text = Vec::with_capacity(32);
-    Timestamp::from(time).format(format, &mut text).expect("the year has four digits");
-    String::from_utf8(text).expect("dates are ASCII")
+    OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds.min(LATEST))
 }

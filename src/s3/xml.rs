@@ -32,7 +32,17 @@ impl Xml {
     }
 
     pub(crate) fn element(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
-        self.0.extend(["<", name, ">"]);
+        self.element_with(name, "", content);
+    }
+
+    /// `attributes` are written as they are, and begin with a blank.
+    pub(crate) fn element_with(
+        &mut self,
+        name: &str,
+        attributes: &'static str,
+        content: impl FnOnce(&mut Self),
+    ) {
+        self.0.extend(["<", name, attributes, ">"]);
         content(self);
         self.0.extend(["</", name, ">"]);
     }

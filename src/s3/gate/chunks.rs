@@ -1,25 +1,33 @@
 //! The framing of `aws-chunked` bodies.
 //!
-//! s3s keeps each chunk in memory, and accepts a body that ends early. Chunks without signatures,
-//! which may be as large as the object, are therefore decoded here alone, piece by piece. Signed
-//! ones pass through here on their way to s3s, and have a limit.
+//! A chunk may be as large as the object, so its data is passed on piece by piece, before its
+//! signature is verified. Nothing is committed unless the body has ended without an error.
 
 use std::mem;
 
 use bytes::{Buf, Bytes};
+use ring::digest::{Context, SHA256};
 use s3s::{S3Error, S3Result, s3_error};
 
-/// The largest signed chunk, in bytes. SDKs send from 8 KiB to 1 MiB.
-pub(crate) const MAX_SIGNED_CHUNK: usize = 8 << 20;
+use crate::signature::Chain;
+
 /// The longest line before a chunk, and the most bytes after the last one.
 const MAX_TEXT: usize = 1024;
 
 /// A decoder, which takes the body in any pieces.
 pub(crate) struct Chunks {
-    is_signed: bool,
+    /// `None` if the chunks have no signatures.
+    signed: Option<Box<Signed>>,
     state: State,
     /// What has arrived of the current line, or of the trailers.
     text: Vec<u8>,
+}
+
+struct Signed {
+    chain: Chain,
+    /// The signature of the current chunk, and the hash of what has arrived of its data.
+    signature: String,
+    hash: Context,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,8 +40,12 @@ enum State {
 }
 
 impl Chunks {
-    pub(crate) fn new(is_signed: bool) -> Self {
-        Self { is_signed, state: State::Size, text: Vec::new() }
+    /// With a `chain`, every chunk must be signed, and so must the trailer.
+    pub(crate) fn new(chain: Option<Chain>) -> Self {
+        let signed = chain.map(|chain| {
+            Box::new(Signed { chain, signature: String::new(), hash: Context::new(&SHA256) })
+        });
+        Self { signed, state: State::Size, text: Vec::new() }
     }
 
     /// Consumes `input` up to the end of the next data, and returns that; empty if it has none.
@@ -43,7 +55,11 @@ impl Chunks {
                 let length = left.min(input.len() as u64);
                 self.state =
                     if length == left { State::EndOfData } else { State::Data(left - length) };
-                return Ok(input.split_to(length as usize));
+                let data = input.split_to(length as usize);
+                if let Some(signed) = &mut self.signed {
+                    signed.hash.update(&data);
+                }
+                return Ok(data);
             }
             let byte = input.get_u8();
             self.text.push(byte);
@@ -58,59 +74,64 @@ impl Chunks {
         Ok(Bytes::new())
     }
 
-    fn after_line(&self) -> S3Result<State> {
+    fn after_line(&mut self) -> S3Result<State> {
         let line = str::from_utf8(&self.text).ok().and_then(|line| line.strip_suffix("\r\n"));
         let line = line.ok_or_else(malformed)?;
         if self.state == State::EndOfData {
-            return if line.is_empty() { Ok(State::Size) } else { Err(malformed()) };
+            return if line.is_empty() { self.end_chunk(State::Size) } else { Err(malformed()) };
         }
-        let (size, most_digits) = match (self.is_signed, line.split_once(";chunk-signature=")) {
-            // s3s reads no more digits, and both must agree on where a chunk ends.
-            (true, Some((size, _))) => (size, 8),
-            (false, None) => (line, 16),
+        let size = match (&mut self.signed, line.split_once(";chunk-signature=")) {
+            (Some(signed), Some((size, signature))) => {
+                signature.clone_into(&mut signed.signature);
+                size
+            }
+            (None, None) => line,
             _ => return Err(malformed()),
         };
-        if size.len() > most_digits || !size.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if !size.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(malformed());
         }
         match u64::from_str_radix(size, 16).map_err(|_| malformed())? {
-            0 => Ok(State::Trailers),
-            size if self.is_signed && size > MAX_SIGNED_CHUNK as u64 => Err(s3_error!(
-                EntityTooLarge,
-                "a signed chunk has at most {MAX_SIGNED_CHUNK} bytes: send smaller ones"
-            )),
+            0 => self.end_chunk(State::Trailers),
             size => Ok(State::Data(size)),
         }
     }
 
-    /// Checks that the last chunk has arrived.
-    pub(crate) fn check_ended(&self) -> S3Result {
-        match self.state {
-            State::Trailers => Ok(()),
-            _ => Err(s3_error!(IncompleteBody, "the body ends before its last chunk")),
+    /// Verifies the chunk whose data has arrived, and returns `next`.
+    fn end_chunk(&mut self, next: State) -> S3Result<State> {
+        if let Some(signed) = &mut self.signed {
+            let hash = mem::replace(&mut signed.hash, Context::new(&SHA256)).finish();
+            signed.chain.verify_chunk(hash.as_ref(), &signed.signature)?;
         }
+        Ok(next)
     }
 
     /// Checks that the body has ended with its last chunk and with the trailer that was
     /// `announced`, if any, and returns the value of that.
     pub(crate) fn finish(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
-        self.check_ended()?;
+        if self.state != State::Trailers {
+            return Err(s3_error!(IncompleteBody, "the body ends before its last chunk"));
+        }
         let text = String::from_utf8(mem::take(&mut self.text)).map_err(|_| malformed())?;
-        let mut found = None;
+        let (mut found, mut signature) = (None, "");
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let (name, value) = line.split_once(':').ok_or_else(malformed)?;
-            if self.is_signed && name.eq_ignore_ascii_case("x-amz-trailer-signature") {
+            if self.signed.is_some() && name.eq_ignore_ascii_case("x-amz-trailer-signature") {
+                signature = value.trim();
                 continue;
             }
             let is_announced = announced.is_some_and(|it| it.eq_ignore_ascii_case(name));
-            if !is_announced || found.replace(value.trim().to_owned()).is_some() {
+            if !is_announced || found.replace(value.trim()).is_some() {
                 return Err(s3_error!(InvalidRequest, "the trailer {name:?} was not announced"));
             }
         }
-        match (announced, found) {
-            (Some(name), None) => Err(s3_error!(IncompleteBody, "the trailer `{name}` is missing")),
-            (_, found) => Ok(found),
+        let Some(name) = announced else { return Ok(None) };
+        let value =
+            found.ok_or_else(|| s3_error!(IncompleteBody, "the trailer `{name}` is missing"))?;
+        if let Some(signed) = &mut self.signed {
+            signed.chain.verify_trailer(name, value, signature)?;
         }
+        Ok(Some(value.to_owned()))
     }
 }
 

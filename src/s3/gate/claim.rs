@@ -1,10 +1,10 @@
-//! Who a request says that it is from, and whether its signature would cover enough.
+//! Who a request says that it is from, and whether its signature is recent and covers enough.
 
 use http::header::AUTHORIZATION;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::Head;
-use crate::text::{number, parse_date};
+use crate::text::{basic_date, number, parse_date};
 
 /// The parameters of a presigned URL, by the version of its signature.
 pub(super) const V4_PARAMETERS: [&str; 6] = [
@@ -19,111 +19,178 @@ pub(super) const V2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId", "Expires", "Signa
 
 /// How long a presigned URL may last, in seconds.
 const MAX_LIFETIME: u64 = 7 * 24 * 60 * 60;
-/// How far a client's clock may be off, in seconds. s3s allows as much for version 4.
+/// How far a client's clock may be off, in seconds.
 const MAX_SKEW: u64 = 15 * 60;
 /// The longest id of an access key.
 const MAX_ID: usize = 128;
 
 /// A signature that has yet to be verified.
-pub(crate) struct Claim {
-    pub(crate) access_key: String,
-    pub(crate) is_version_2: bool,
+pub(crate) struct Claim<'a> {
+    pub(crate) access_key: &'a str,
+    pub(crate) signature: &'a str,
+    pub(crate) scheme: Scheme<'a>,
 }
 
-impl Claim {
+/// The version of a signature, and what that version signs besides the request.
+pub(crate) enum Scheme<'a> {
+    /// `date` is the line that the signed text has for the time.
+    V2 {
+        date: &'a str,
+    },
+    V4(V4<'a>),
+}
+
+pub(crate) struct V4<'a> {
+    /// As in `20060301T120000Z`, however the request writes it.
+    pub(crate) time: String,
+    /// `DAY/REGION/s3/aws4_request`. The region may be any text.
+    pub(crate) scope: &'a str,
+    /// The names of the signed headers, separated by `;`.
+    pub(crate) headers: &'a str,
+    pub(crate) is_presigned: bool,
+}
+
+impl<'a> Claim<'a> {
     /// Finds the one signature of a request. `now` is in seconds since 1970.
-    pub(crate) fn of(head: &Head, now: u64) -> S3Result<Self> {
+    pub(crate) fn of(head: &'a Head, now: u64) -> S3Result<Self> {
         let header = head.header(AUTHORIZATION.as_str()).filter(|value| !value.is_empty());
-        let has = |name| head.query.contains_key(name);
-        let (access_key, is_version_2) = match (header, has("X-Amz-Signature"), has("Signature")) {
-            (None, false, false) => {
+        let claim = match (header, head.parameter("X-Amz-Signature"), head.parameter("Signature")) {
+            (None, None, None) => {
                 return Err(s3_error!(AccessDenied, "sign the request with an access key"));
             }
-            (Some(header), false, false) => match header.split_once(' ') {
-                Some(("AWS4-HMAC-SHA256", fields)) => (v4_header(head, fields)?, false),
-                Some(("AWS", fields)) => (v2_header(head, fields, now)?, true),
+            (Some(header), None, None) => match header.split_once(' ') {
+                Some(("AWS4-HMAC-SHA256", fields)) => Self::v4_header(head, fields, now)?,
+                Some(("AWS", fields)) => Self::v2_header(head, fields, now)?,
                 _ => return Err(s3_error!(InvalidArgument, "sign with Signature Version 4")),
             },
-            (None, true, false) => (v4_url(head)?, false),
-            (None, false, true) => (v2_url(head, now)?, true),
+            (None, Some(signature), None) => Self::v4_url(head, signature, now)?,
+            (None, None, Some(signature)) => Self::v2_url(head, signature, now)?,
             _ => return Err(s3_error!(InvalidArgument, "the request has two signatures")),
         };
-        if !(1..=MAX_ID).contains(&access_key.len()) {
+        if !(1..=MAX_ID).contains(&claim.access_key.len()) {
             return Err(crate::error::unknown_key());
         }
-        Ok(Self { access_key: access_key.to_owned(), is_version_2 })
+        Ok(claim)
+    }
+
+    fn v4_header(head: &Head, fields: &'a str, now: u64) -> S3Result<Self> {
+        let malformed = || {
+            s3_error!(
+                AuthorizationHeaderMalformed,
+                "`Authorization` must have `SignedHeaders`, `Signature`, and a `Credential` of the \
+                 form ID/DAY/REGION/s3/aws4_request with the day of the request"
+            )
+        };
+        let field = |name| {
+            let mut fields = fields.split([',', ' ']).filter_map(|field| field.split_once('='));
+            fields.find(|field| field.0 == name).map(|field| field.1).ok_or_else(malformed)
+        };
+        let (credential, headers) = (field("Credential")?, field("SignedHeaders")?);
+        let signature = field("Signature")?;
+        let time = basic_date(recent_date(head, now)?);
+        let (access_key, scope) = split_credential(credential, &time).ok_or_else(malformed)?;
+        check_coverage(head, headers)?;
+        if head.header("x-amz-content-sha256").is_none() {
+            return Err(s3_error!(InvalidRequest, "the header `x-amz-content-sha256` is missing"));
+        }
+        let scheme = Scheme::V4(V4 { time, scope, headers, is_presigned: false });
+        Ok(Self { access_key, signature, scheme })
+    }
+
+    fn v4_url(head: &'a Head, signature: &'a str, now: u64) -> S3Result<Self> {
+        let invalid = |name: &str, expected: &str| {
+            s3_error!(AuthorizationQueryParametersError, "`{name}` must be {expected}")
+        };
+        let parameter = |name| head.parameter(name).ok_or_else(|| invalid(name, "in the URL"));
+        if parameter("X-Amz-Algorithm")? != "AWS4-HMAC-SHA256" {
+            return Err(invalid("X-Amz-Algorithm", "AWS4-HMAC-SHA256"));
+        }
+        let signed_at = parse_date(parameter("X-Amz-Date")?)
+            .ok_or_else(|| invalid("X-Amz-Date", "a time such as 20060301T120000Z"))?;
+        let lifetime = number::<u64>(parameter("X-Amz-Expires")?)
+            .filter(|seconds| *seconds <= MAX_LIFETIME)
+            .ok_or_else(|| invalid("X-Amz-Expires", "from 0 to 604800 seconds, which is a week"))?;
+        let time = basic_date(signed_at);
+        let (access_key, scope) = split_credential(parameter("X-Amz-Credential")?, &time)
+            .ok_or_else(|| invalid("X-Amz-Credential", "ID/DAY/REGION/s3/aws4_request"))?;
+        if signed_at > now + MAX_SKEW {
+            return Err(s3_error!(AccessDenied, "Request is not valid yet"));
+        }
+        if signed_at + lifetime <= now {
+            return Err(expired());
+        }
+        let headers = parameter("X-Amz-SignedHeaders")?;
+        check_coverage(head, headers)?;
+        let scheme = Scheme::V4(V4 { time, scope, headers, is_presigned: true });
+        Ok(Self { access_key, signature, scheme })
+    }
+
+    fn v2_header(head: &'a Head, fields: &'a str, now: u64) -> S3Result<Self> {
+        let Some((access_key, signature)) = fields.trim().split_once(':') else {
+            return Err(s3_error!(InvalidArgument, "`Authorization` must be `AWS ID:SIGNATURE`"));
+        };
+        recent_date(head, now)?;
+        // `x-amz-date` is signed among the other headers, and then `Date` is not.
+        let date = head.header("date").filter(|_| head.header("x-amz-date").is_none());
+        Ok(Self { access_key, signature, scheme: Scheme::V2 { date: date.unwrap_or_default() } })
+    }
+
+    fn v2_url(head: &'a Head, signature: &'a str, now: u64) -> S3Result<Self> {
+        let date = head.parameter("Expires").unwrap_or_default();
+        let (Some(access_key), Some(expires)) =
+            (head.parameter("AWSAccessKeyId"), number::<u64>(date))
+        else {
+            return Err(s3_error!(AccessDenied, "a presigned URL needs {V2_PARAMETERS:?}"));
+        };
+        if expires > now + MAX_LIFETIME + MAX_SKEW {
+            return Err(s3_error!(AccessDenied, "a presigned URL must expire within 7 days"));
+        }
+        if expires <= now {
+            return Err(expired());
+        }
+        Ok(Self { access_key, signature, scheme: Scheme::V2 { date } })
     }
 }
 
-fn v4_header<'a>(head: &Head, fields: &'a str) -> S3Result<&'a str> {
-    let malformed = || {
-        let expected = "`Credential=ID/DATE/REGION/s3/aws4_request, SignedHeaders=…, Signature=…`";
-        s3_error!(AuthorizationHeaderMalformed, "`Authorization` must have {expected}")
-    };
-    let mut fields = fields.split(',').map(str::trim_ascii_start);
-    let mut field = |name| fields.next().and_then(|it| it.strip_prefix(name)).ok_or_else(malformed);
-    let (credential, signed) = (field("Credential=")?, field("SignedHeaders=")?);
-    field("Signature=")?;
-    let access_key = access_key_of(credential).ok_or_else(malformed)?;
-    if head.header("x-amz-date").is_none_or(|date| date.len() != "20060301T120000Z".len()) {
-        return Err(no_date());
-    }
-    check_coverage(head, signed)?;
-    Ok(access_key)
-}
-
-fn v4_url(head: &Head) -> S3Result<&str> {
-    let malformed =
-        || s3_error!(AuthorizationQueryParametersError, "a presigned URL needs {V4_PARAMETERS:?}");
-    let parameter = |name| head.parameter(name).ok_or_else(malformed);
-    let access_key = access_key_of(parameter("X-Amz-Credential")?).ok_or_else(malformed)?;
-    if !number(parameter("X-Amz-Expires")?).is_some_and(|it| (1..=MAX_LIFETIME).contains(&it)) {
-        return Err(lasts_too_long());
-    }
-    check_coverage(head, parameter("X-Amz-SignedHeaders")?)?;
-    Ok(access_key)
-}
-
-/// s3s does not look at the date, so the request could be repeated for ever.
-fn v2_header<'a>(head: &Head, fields: &'a str, now: u64) -> S3Result<&'a str> {
-    let Some((access_key, _)) = fields.split_once(':') else {
-        return Err(s3_error!(InvalidArgument, "`Authorization` must be `AWS ID:SIGNATURE`"));
-    };
+/// Returns the time of a request that is signed in its header, if that is close enough to `now`.
+fn recent_date(head: &Head, now: u64) -> S3Result<u64> {
     let date = head.header("x-amz-date").or_else(|| head.header("date"));
-    if date.and_then(parse_date).ok_or_else(no_date)?.abs_diff(now) > MAX_SKEW {
-        return Err(s3_error!(RequestTimeTooSkewed, "the clocks differ by more than 15 minutes"));
-    }
-    Ok(access_key)
-}
-
-fn v2_url(head: &Head, now: u64) -> S3Result<&str> {
-    let expires = head.parameter("Expires").and_then(number::<u64>);
-    let (Some(access_key), Some(expires)) = (head.parameter("AWSAccessKeyId"), expires) else {
-        return Err(s3_error!(AccessDenied, "a presigned URL needs {V2_PARAMETERS:?}"));
+    let Some(time) = date.and_then(parse_date) else {
+        return Err(s3_error!(
+            AccessDenied,
+            "a signed request needs a valid `Date` or `x-amz-date`"
+        ));
     };
-    if expires > now + MAX_LIFETIME + MAX_SKEW {
-        return Err(lasts_too_long());
+    match time.abs_diff(now) {
+        0..=MAX_SKEW => Ok(time),
+        skew => Err(s3_error!(
+            RequestTimeTooSkewed,
+            "the clocks of the client and the server differ by {} minutes; 15 are allowed",
+            skew.div_ceil(60)
+        )),
     }
-    Ok(access_key)
 }
 
-/// s3s also accepts signatures for STS, which need not name the hash of the body.
-fn access_key_of(credential: &str) -> Option<&str> {
+/// Returns the access key and the scope, which must be for S3 and for the day of `time`.
+fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a str)> {
     let (access_key, scope) = credential.split_once('/')?;
-    scope.split('/').skip(2).eq(["s3", "aws4_request"]).then_some(access_key)
+    let (day, _) = time.split_once('T')?;
+    let mut parts = scope.split('/');
+    let is_valid = parts.next() == Some(day) && parts.skip(1).eq(["s3", "aws4_request"]);
+    is_valid.then_some((access_key, scope))
 }
 
 /// Version 4 covers only the headers that the signer lists. Whoever has a URL for an upload could
 /// add `x-amz-copy-source`, and read any object of the signer.
 fn check_coverage(head: &Head, signed: &str) -> S3Result {
-    // The hash of the body is signed in any case, or else only adds a check.
-    let must_be_signed = head.headers.keys().filter(|name| {
-        name.as_str().starts_with("x-amz-")
-            && *name != "x-amz-content-sha256"
-            && !head.hoisted.contains(name)
+    // The hash of the body and the time are signed in any case, or else only add a check.
+    let must_be_signed = head.headers.keys().map(http::HeaderName::as_str).filter(|name| {
+        name.starts_with("x-amz-")
+            && !["x-amz-content-sha256", "x-amz-date"].contains(name)
+            && !head.is_hoisted(name)
     });
-    let mut names = must_be_signed.map(http::HeaderName::as_str).chain(["host"]);
-    match names.find(|name| !signed.split(';').any(|listed| listed == *name)) {
+    let mut names = must_be_signed.chain(["host"]);
+    match names.find(|name| !signed.split(';').any(|listed| listed.eq_ignore_ascii_case(name))) {
         Some(name) => Err(s3_error!(AccessDenied, "the header `{name}` is not signed")),
         None if !head.headers.contains_key("host") => {
             Err(s3_error!(InvalidRequest, "the header `Host` is missing"))
@@ -132,10 +199,7 @@ fn check_coverage(head: &Head, signed: &str) -> S3Result {
     }
 }
 
-fn no_date() -> S3Error {
-    s3_error!(AccessDenied, "a signed request needs a valid `x-amz-date`")
-}
-
-fn lasts_too_long() -> S3Error {
-    s3_error!(AccessDenied, "a presigned URL must expire after 1 second to 7 days")
+/// In Amazon's words, which programs look for before they ask for a new URL.
+fn expired() -> S3Error {
+    s3_error!(AccessDenied, "Request has expired")
 }

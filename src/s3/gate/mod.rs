@@ -1,35 +1,36 @@
-//! The gate, which stands before s3s and decides what a request is.
-//!
-//! s3s verifies a signature, but not that it covers everything that matters, and it skips
-//! parameters and headers that it does not know. So the gate reads each request first, and what it
-//! does not understand in full goes no further.
+//! The gate, which reads the head of a request and decides what the request is.
 
+mod admission;
 mod chunks;
 mod claim;
+mod names;
 mod operation;
+mod setting;
 
 use std::collections::BTreeMap;
 
 use http::header::{CONTENT_TYPE, Entry, HOST};
 use http::request::Parts;
+use http::uri::Scheme as UriScheme;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use s3s::host::{S3Host, VirtualHost};
 use s3s::path::{ParseS3PathError, S3Path};
 use s3s::{S3Result, s3_error};
 
-pub(crate) use chunks::{Chunks, MAX_SIGNED_CHUNK};
-pub(crate) use claim::Claim;
+pub(crate) use chunks::Chunks;
+pub(crate) use claim::{Claim, Scheme, V4};
 pub use operation::OPERATIONS;
 pub(crate) use operation::Operation;
+pub(crate) use setting::{Element, NO_TAGS, Setting, Unset, is_subresource};
 
-use crate::text::{number, url_decode};
+use crate::text::{form_decode, number, url_decode, url_encode};
 
 /// The longest path and query together, in bytes. Three names of 1,024 bytes fit, fully escaped.
 const MAX_TARGET: usize = 16 << 10;
 /// The most parameters of a query.
 const MAX_PARAMETERS: usize = 128;
 
-/// A request without its body. Every header and parameter occurs once, and is UTF-8.
+/// A request without its body. Every header and parameter occurs once.
+#[derive(Clone)]
 pub(crate) struct Head {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -39,36 +40,75 @@ pub(crate) struct Head {
     pub(crate) bucket: String,
     /// Empty if the request is for the service or a bucket.
     pub(crate) key: String,
+    pub(crate) has_bucket_in_host: bool,
+    is_over_tls: bool,
     /// The headers that came as parameters.
     hoisted: Vec<HeaderName>,
 }
 
 /// The domains below which a host names a bucket.
-#[derive(Clone)]
 pub(crate) struct Domains(pub(crate) Vec<String>);
 
 impl Head {
     pub(crate) fn parse(parts: Parts, domains: &Domains) -> S3Result<Self> {
-        let Parts { method, uri, headers, .. } = parts;
+        let Parts { method, uri, headers, extensions, .. } = parts;
         if uri.path().len() + uri.query().map_or(0, str::len) > MAX_TARGET {
             return Err(s3_error!(InvalidURI, "the URL has more than {MAX_TARGET} bytes"));
         }
         let headers = fold(headers)?;
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let (bucket, key) = parse_path(host.and_then(|host| domains.bucket(host)), uri.path())?;
-        let query = parse_query(uri.query().unwrap_or_default())?;
-        let mut head = Self { method, uri, headers, query, bucket, key, hoisted: Vec::new() };
+        let in_host = host.and_then(|host| domains.bucket(host)).map(str::to_ascii_lowercase);
+        let (bucket, key) = parse_path(in_host.as_deref(), &url_decode(uri.path())?)?;
+        let mut head = Self {
+            query: parse_query(&uri, method.is_safe())?,
+            method,
+            uri,
+            headers,
+            bucket,
+            key,
+            has_bucket_in_host: in_host.is_some(),
+            is_over_tls: extensions.get() == Some(&UriScheme::HTTPS),
+            hoisted: Vec::new(),
+        };
         head.hoist()?;
-        head.refuse_browsers()?;
         Ok(head)
     }
 
+    /// Returns the request as it is if each `+` in its path stands for a space; `None` without any.
+    pub(crate) fn with_plus_as_space(&self) -> Option<Self> {
+        let path = Some(self.uri.path()).filter(|path| path.contains('+'))?.replace('+', "%20");
+        let in_host = self.has_bucket_in_host.then_some(self.bucket.as_str());
+        let (_, key) = parse_path(in_host, &url_decode(&path).ok()?).ok()?;
+        let uri = format!("{path}?{}", self.uri.query().unwrap_or_default()).parse().ok()?;
+        Some(Self { uri, key, ..self.clone() })
+    }
+
+    /// The URL of the object, as the client has addressed it.
+    pub(crate) fn url(&self) -> String {
+        // A load balancer that ends TLS says so. A client that lies misleads only itself.
+        let forwarded = self.header("x-forwarded-proto").and_then(|all| all.split(',').next());
+        let is_secure = forwarded
+            .map_or(self.is_over_tls, |scheme| scheme.trim().eq_ignore_ascii_case("https"));
+        let scheme = if is_secure { "https" } else { "http" };
+        let (host, key) = (self.header(HOST.as_str()).unwrap_or_default(), url_encode(&self.key));
+        match self.has_bucket_in_host {
+            true => format!("{scheme}://{host}/{key}"),
+            false => format!("{scheme}://{host}/{}/{key}", self.bucket),
+        }
+    }
+
+    /// A header that is not UTF-8 counts as missing. The gate admits only such as mean nothing.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).map(text)
+        self.headers.get(name).and_then(text)
     }
 
     pub(crate) fn all_headers(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.headers.iter().map(|(name, value)| (name.as_str(), text(value)))
+        self.headers.iter().filter_map(|(name, value)| Some((name.as_str(), text(value)?)))
+    }
+
+    /// Whether the header has come as a parameter of the URL.
+    pub(crate) fn is_hoisted(&self, name: &str) -> bool {
+        self.hoisted.iter().any(|hoisted| hoisted == name)
     }
 
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
@@ -80,7 +120,7 @@ impl Head {
     }
 
     pub(crate) fn number_parameter(&self, name: &str) -> S3Result<Option<u64>> {
-        whole_number(name, self.parameter(name))
+        whole_number(name, self.parameter(name).filter(|value| !value.is_empty()))
     }
 
     /// Turns parameters `x-amz-*` into headers: SDKs move headers there when they presign a URL.
@@ -105,8 +145,8 @@ impl Head {
         Ok(())
     }
 
-    /// s3s would read a whole form into memory before it asks who sent it.
-    fn refuse_browsers(&self) -> S3Result {
+    /// Refuses what only a page in a browser sends, and which has no signature in its head.
+    pub(crate) fn refuse_browsers(&self) -> S3Result {
         let kind = self.header(CONTENT_TYPE.as_str()).unwrap_or_default();
         let is_form = || kind.to_ascii_lowercase().contains("multipart/form-data");
         if self.method == Method::POST && is_form() {
@@ -121,7 +161,7 @@ impl Head {
 
 impl Domains {
     fn bucket<'a>(&self, host: &'a str) -> Option<&'a str> {
-        let name = host.split_once(':').map_or(host, |(name, _port)| name);
+        let name = host.split_once(':').map_or(host, |(name, _port)| name).trim_end_matches('.');
         if name.parse::<std::net::IpAddr>().is_ok() {
             return None;
         }
@@ -135,14 +175,8 @@ impl Domains {
     }
 }
 
-impl S3Host for Domains {
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        Ok(self.bucket(host).into_iter().fold(VirtualHost::new(host), VirtualHost::with_bucket))
-    }
-}
-
-fn text(value: &HeaderValue) -> &str {
-    str::from_utf8(value.as_bytes()).expect("the gate admits only UTF-8")
+fn text(value: &HeaderValue) -> Option<&str> {
+    str::from_utf8(value.as_bytes()).ok()
 }
 
 fn whole_number(name: &str, text: Option<&str>) -> S3Result<Option<u64>> {
@@ -150,41 +184,59 @@ fn whole_number(name: &str, text: Option<&str>) -> S3Result<Option<u64>> {
     text.map(|text| number(text).ok_or_else(invalid)).transpose()
 }
 
-/// Joins the values of each header, as a signer does. s3s leaves out of the signature a header that
-/// is not UTF-8, and some that are repeated.
+/// Joins the values of each header, as a signer does. Those that S3 reads must be UTF-8.
 fn fold(headers: HeaderMap) -> S3Result<HeaderMap> {
-    let is_binary = |value: &HeaderValue| str::from_utf8(value.as_bytes()).is_err();
-    if let Some((name, _)) = headers.iter().find(|(_, value)| is_binary(value)) {
+    const READ: names::Names = "x-amz-* if-* content-* cache-control expires range host";
+    let is_binary = |(name, value): &(&HeaderName, &HeaderValue)| {
+        text(value).is_none() && names::contains(READ, name.as_str())
+    };
+    if let Some((name, _)) = headers.iter().find(is_binary) {
         return Err(s3_error!(InvalidArgument, "the header `{name}` is not UTF-8"));
     }
     if headers.len() == headers.keys_len() {
         return Ok(headers);
     }
     let joined = headers.keys().map(|name| {
-        let values: Vec<_> = headers.get_all(name).iter().map(text).collect();
-        (name.clone(), values.join(",").parse().expect("a comma is allowed in any value"))
+        let values: Vec<_> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+        let value = HeaderValue::from_bytes(&values.join(&b','));
+        (name.clone(), value.expect("a comma is allowed in any value"))
     });
     Ok(joined.collect())
 }
 
-fn parse_query(query: &str) -> S3Result<BTreeMap<String, String>> {
-    let decode = |text: &str| url_decode(&text.replace('+', " ")).map(String::from);
-    let mut parameters = BTreeMap::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+/// The names and values in the query of a URL, decoded, and in the order in which they were sent.
+pub(crate) fn parameters_of(uri: &Uri) -> impl Iterator<Item = S3Result<(String, String)>> {
+    let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if parameters.insert(decode(name)?, decode(value)?).is_some() {
-            return Err(s3_error!(InvalidArgument, "the parameter {name:?} occurs twice"));
-        }
-        if parameters.len() > MAX_PARAMETERS {
+        Ok((form_decode(name)?, form_decode(value)?))
+    })
+}
+
+/// Of a parameter that is repeated, a read takes the first value. A write must have only one.
+fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
+    let mut parameters = BTreeMap::new();
+    for (count, pair) in parameters_of(uri).enumerate() {
+        if count == MAX_PARAMETERS {
             return Err(s3_error!(InvalidURI, "the URL has more than {MAX_PARAMETERS} parameters"));
+        }
+        let (name, value) = pair?;
+        let standard = claim::V4_PARAMETERS.iter().find(|it| it.eq_ignore_ascii_case(&name));
+        let name = standard.map_or(name, |&standard| standard.to_owned());
+        match parameters.get(&name) {
+            None => drop(parameters.insert(name, value)),
+            Some(first) if is_read || *first == value => {}
+            Some(_) => {
+                return Err(s3_error!(InvalidArgument, "the parameter {name:?} has two values"));
+            }
         }
     }
     Ok(parameters)
 }
 
-/// Returns the bucket and the key of a path, which is not normalized.
+/// Returns the bucket and the key of a decoded path, which is not normalized.
 pub(crate) fn parse_path(bucket: Option<&str>, path: &str) -> S3Result<(String, String)> {
-    let (bucket, key) = match s3s::path::parse_virtual_hosted_style(bucket, &url_decode(path)?) {
+    let (bucket, key) = match s3s::path::parse_virtual_hosted_style(bucket, path) {
         Ok(S3Path::Root) => return Ok(Default::default()),
         Ok(S3Path::Bucket { bucket }) => (bucket, Box::default()),
         Ok(S3Path::Object { bucket, key }) => (bucket, key),

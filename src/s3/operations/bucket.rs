@@ -32,7 +32,6 @@ impl Call<'_> {
                 && key.access(name).is_some()
                 && name.starts_with(prefix.unwrap_or_default())
                 && Some(name) > after
-                && head.parameter("bucket-region").is_none_or(|region| region == REGION)
         };
         let mut buckets: Vec<_> = folders
             .iter()
@@ -66,6 +65,10 @@ impl Call<'_> {
         if !body.is_empty() {
             let parsed = xml::parse(body, "CreateBucketConfiguration", |parser, name| match name {
                 b"LocationConstraint" => xml::field(parser, &mut region, xml::any),
+                b"Tags" => parser.for_each_element(|_, _| {
+                    asks_for_more = true;
+                    Err(DeError::UnexpectedTagName)
+                }),
                 _ => {
                     asks_for_more = true;
                     Err(DeError::UnexpectedTagName)
@@ -90,7 +93,7 @@ impl Call<'_> {
 
     pub(super) async fn head_bucket(&self) -> S3Result<Response> {
         self.reader(Access::Read).bucket(&self.head.bucket).await.or_s3()?;
-        Ok(empty(StatusCode::OK).with("x-amz-bucket-region", REGION))
+        Ok(empty(StatusCode::OK))
     }
 
     pub(super) async fn delete_bucket(&self) -> S3Result<Response> {
@@ -98,23 +101,37 @@ impl Call<'_> {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Answers for a setting that has its default, which S3 writes as an empty element.
-    pub(super) async fn empty_setting(&self, root: &str) -> S3Result<Response> {
-        self.reader(Access::Read).bucket(&self.head.bucket).await.or_s3()?;
-        Ok(document(root, |_| {}))
+    /// The name of the file that keeps the bucket when it has no objects.
+    pub(super) fn record(&self) -> String {
+        [&self.head.bucket, "/"].concat()
     }
 
-    /// Makes a bucket or an object private, which it is. The gate has refused any other ACL.
-    pub(super) async fn put_private_acl(&self) -> S3Result<Response> {
-        if self.head.header("x-amz-acl").is_none_or(str::is_empty) {
-            return Err(s3_error!(NotImplemented, "the only ACL is `private`"));
+    /// Carries out a deletion of objects, and sees to it that the bucket outlasts them. A top folder
+    /// that another API has made has no record, and would end with its last file.
+    pub(super) async fn keeping_bucket<T>(
+        &self,
+        deletion: impl Future<Output = S3Result<T>>,
+    ) -> S3Result<T> {
+        let bucket = &self.head.bucket;
+        // This server's own state will do, so a bucket with a record costs no further round.
+        if self.host.local().details(&self.record()).await.is_ok() {
+            return deletion.await;
         }
-        let reader = self.reader(Access::Write);
-        if self.head.key.is_empty() {
-            reader.bucket(&self.head.bucket).await.or_s3()?;
-        } else {
-            reader.details(&self.name()?).await.or_s3()?;
+        match self.writer()?.create_bucket(bucket).await.or_s3() {
+            Err(error) if error.status_code() == Some(StatusCode::SERVICE_UNAVAILABLE) => {
+                Err(error)
+            }
+            // A full store must allow deletions, which then make room for the record.
+            Err(error) if error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE) => {
+                let deleted = deletion.await?;
+                if let Some(writer) = self.host.writer() {
+                    let writer = writer.granted(self.access_key, bucket, Access::Write);
+                    drop(writer.create_bucket(bucket).await);
+                }
+                Ok(deleted)
+            }
+            // The deletion meets any other refusal again, unless it is a retry that has its answer.
+            _ => deletion.await,
         }
-        Ok(empty(StatusCode::OK))
     }
 }

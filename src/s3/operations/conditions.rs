@@ -84,9 +84,9 @@ impl Conditions {
 }
 
 impl Version {
-    /// Clients send ETags with and without quotes.
+    /// Clients send ETags with and without quotes, and `*` too.
     fn of_etags(list: &str) -> Self {
-        match list.trim() {
+        match unquoted(list).as_str() {
             "*" => Self::Any,
             _ => Self::Etags(list.split(',').map(unquoted).collect()),
         }

@@ -15,10 +15,10 @@ use super::multipart::{Plan, part_number};
 use super::once::{Change, unexpected};
 use super::{Call, attributes, file_name, seconds};
 use crate::checksum::{Algorithm, Checksum, Hasher, Kind};
-use crate::error::{OrS3, is_missing, no_versions};
+use crate::error::{OrS3, no_versions};
 use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
-use crate::text::{hex, number, unhex, url_decode, xml_date};
+use crate::text::{form_decode, hex, number, unhex, xml_date};
 
 /// The object that is copied.
 struct Original {
@@ -30,8 +30,9 @@ impl Call<'_> {
     pub(super) async fn copy_object(&self) -> S3Result<Response> {
         let head = self.head;
         let (original, name) = (Original::of(head)?, self.name()?);
-        let attributes = match head.header("x-amz-metadata-directive") {
-            None | Some("COPY") => None,
+        let directive = head.header("x-amz-metadata-directive").map(str::to_ascii_uppercase);
+        let attributes = match directive.as_deref() {
+            None | Some("" | "COPY") => None,
             Some("REPLACE") => Some(attributes::of_request(head)?),
             Some(_) => {
                 let message = "`x-amz-metadata-directive` is `COPY` or `REPLACE`";
@@ -66,7 +67,10 @@ impl Call<'_> {
         mut attributes: Option<Attributes>,
         algorithm: Option<Algorithm>,
     ) -> S3Result<(Change, Option<(String, Checksum)>)> {
-        if original.name == name && attributes.is_none() && algorithm.is_none() {
+        let changes = attributes.is_some()
+            || algorithm.is_some()
+            || self.head.header("x-amz-storage-class").is_some();
+        if original.name == name && !changes {
             self.reader(Access::Write).details(name).await.or_s3()?;
             return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
         }
@@ -141,30 +145,26 @@ impl Call<'_> {
     /// Renames within the bucket, in one step, and replaces what has the new name.
     pub(super) async fn rename_object(&self) -> S3Result<Response> {
         let name = self.name()?;
-        let prepared = async {
-            let from = self.rename_source().await?;
+        let prepared = || {
+            let from = self.rename_source()?;
             let writer =
                 Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
             let writer = Conditions::of(self.head, "")?.on(writer, &name);
             let command = Command::Move { file: format!("/{from}"), name, replace: true };
             Ok(Change { writer, command, pinned: None })
         };
-        self.change(&[], prepared.await).await?;
+        self.change(&[], prepared()).await?;
         Ok(empty(StatusCode::OK))
     }
 
-    /// Clients send the key alone, or after the bucket as for a copy.
-    async fn rename_source(&self) -> S3Result<String> {
+    /// The source is a key, with or without a `/` before it, or `/BUCKET/KEY`. What it means never
+    /// depends on the objects that exist: two requests with one source must race for one object.
+    fn rename_source(&self) -> S3Result<String> {
         let missing = || s3_error!(InvalidArgument, "`x-amz-rename-source` is missing");
-        let source = url_decode(self.head.header("x-amz-rename-source").ok_or_else(missing)?)?;
-        let (bucket, key) = (&self.head.bucket, source.strip_prefix('/').unwrap_or(&source));
-        let Some(rest) = key.strip_prefix(bucket).and_then(|rest| rest.strip_prefix('/')) else {
-            return file_name(bucket, key);
-        };
-        // A key may begin with the name of its bucket. If there is such an object, it is meant.
-        let Ok(name) = file_name(bucket, key) else { return file_name(bucket, rest) };
-        let found = self.reader(Access::Write).details(&name).await.or_s3();
-        if is_missing(&found) { file_name(bucket, rest) } else { found.map(|_| name) }
+        let source = decode_source(self.head.header("x-amz-rename-source").ok_or_else(missing)?)?;
+        let bucket = &self.head.bucket;
+        let key = source.strip_prefix(&format!("/{bucket}/")).or_else(|| source.strip_prefix('/'));
+        file_name(bucket, key.unwrap_or(&source))
     }
 
     /// A change that also demands the bucket of the original, the right to read it, the conditions on
@@ -219,18 +219,23 @@ impl Call<'_> {
 
 impl Original {
     fn of(head: &Head) -> S3Result<Self> {
-        let source = head.header("x-amz-copy-source").unwrap_or_default();
-        let (path, version) = source.split_once("?versionId=").unwrap_or((source, "null"));
-        if version != "null" {
-            return Err(no_versions());
-        }
-        let path = path.strip_prefix('/').or_else(|| path.strip_prefix("%2F")).unwrap_or(path);
+        let source = decode_source(head.header("x-amz-copy-source").unwrap_or_default())?;
+        let path = source.strip_prefix('/').unwrap_or(&source);
         let parsed = parse_path(None, &format!("/{path}")).ok().filter(|(_, key)| !key.is_empty());
         let (bucket, key) = parsed.ok_or_else(|| {
             s3_error!(InvalidArgument, "`x-amz-copy-source` must be BUCKET/KEY, URL-encoded")
         })?;
         Ok(Self { name: file_name(&bucket, &key)?, bucket })
     }
+}
+
+/// Decodes the source of a copy or a rename. As Amazon does, it reads a `+` as a space.
+fn decode_source(source: &str) -> S3Result<String> {
+    let (path, version) = source.split_once("?versionId=").unwrap_or((source, ""));
+    if !["", "null"].contains(&version) {
+        return Err(no_versions());
+    }
+    form_decode(path).map_err(|_| s3_error!(InvalidArgument, "the source is not URL-encoded UTF-8"))
 }
 
 fn parse_range(text: &str) -> S3Result<Range<u64>> {

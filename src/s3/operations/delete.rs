@@ -7,8 +7,8 @@ use s3s::xml::{DeError, DeResult, Deserializer};
 use s3s::{S3Result, s3_error};
 
 use super::conditions::{Conditions, timestamp, unquoted};
-use super::{Call, file_name};
-use crate::error::{OrS3, no_such_key, no_versions, precondition_failed};
+use super::{Call, sought_name};
+use crate::error::{OrS3, no_such_key, precondition_failed};
 use crate::response::{Response, document, empty};
 use crate::text::{number, parse_date};
 use crate::xml;
@@ -23,15 +23,14 @@ pub(super) struct Doomed {
 impl Call<'_> {
     pub(super) async fn delete_object(&self) -> S3Result<Response> {
         let head = self.head;
-        let mut deletion = Deletion::new(self.name()?);
+        let mut deletion = Deletion::new(self.sought_name()?);
         deletion.tests.extend(Conditions::of(head, "")?.tests());
         deletion.tests.extend(head.number_header("x-amz-if-match-size")?.map(Test::Size));
         if let Some(time) = head.header("x-amz-if-match-last-modified-time") {
             let invalid = || s3_error!(InvalidArgument, "{time:?} is no date");
             deletion.tests.extend(modified_at(time).ok_or_else(invalid)?);
         }
-        let writer = self.once(self.writer()?, &[]);
-        let removals = writer.delete_each(vec![deletion.clone()]).await.or_s3()?;
+        let removals = self.delete_each(vec![deletion.clone()], &[]).await?;
         outcome(removals.first().copied(), &deletion.tests)?;
         Ok(empty(StatusCode::NO_CONTENT))
     }
@@ -43,8 +42,7 @@ impl Call<'_> {
         for object in &objects {
             checked.push(object.deletion(&self.head.bucket).map(|it| deletions.push(it)));
         }
-        let writer = self.once(self.writer()?, body);
-        let mut removals = writer.delete_each(deletions).await.or_s3()?.into_iter();
+        let mut removals = self.delete_each(deletions, body).await?.into_iter();
         Ok(document("DeleteResult", |xml| {
             for (object, checked) in objects.iter().zip(checked) {
                 let error = checked.and_then(|()| outcome(removals.next(), &object.tests)).err();
@@ -62,6 +60,11 @@ impl Call<'_> {
             }
         }))
     }
+
+    async fn delete_each(&self, deletions: Vec<Deletion>, body: &[u8]) -> S3Result<Vec<Removal>> {
+        let delete = async { self.once(self.writer()?, body).delete_each(deletions).await.or_s3() };
+        self.keeping_bucket(delete).await
+    }
 }
 
 impl Doomed {
@@ -70,9 +73,9 @@ impl Doomed {
         parser.for_each_element(|parser, name| match name {
             b"Key" => xml::field(parser, &mut key, xml::any),
             b"VersionId" => xml::field(parser, &mut version, xml::any),
-            b"ETag" => xml::field(parser, &mut etag, |etag| match etag {
-                "*" => Some(Test::Exists),
-                _ => Some(Test::EtagIn(vec![unquoted(etag)])),
+            b"ETag" => xml::field(parser, &mut etag, |etag| match unquoted(etag) {
+                any if any == "*" => Some(Test::Exists),
+                etag => Some(Test::EtagIn(vec![etag])),
             }),
             b"Size" => xml::field(parser, &mut size, |size| number(size).map(Test::Size)),
             b"LastModifiedTime" => xml::field(parser, &mut time, modified_at),
@@ -84,9 +87,9 @@ impl Doomed {
 
     fn deletion(&self, bucket: &str) -> S3Result<Deletion> {
         if !matches!(self.version.as_deref(), None | Some("" | "null")) {
-            return Err(no_versions());
+            return Err(s3_error!(NoSuchVersion, "every object has only one version, `null`"));
         }
-        let mut deletion = Deletion::new(file_name(bucket, &self.key)?);
+        let mut deletion = Deletion::new(sought_name(bucket, &self.key)?);
         deletion.tests.clone_from(&self.tests);
         Ok(deletion)
     }
@@ -99,7 +102,11 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<Doomed>, bool)> {
         b"Object" if objects.len() <= MAX_DELETIONS => {
             Doomed::parse(parser).map(|object| objects.push(object))
         }
-        b"Quiet" => xml::field(parser, &mut is_quiet, |it| it.to_lowercase().parse().ok()),
+        b"Quiet" => xml::field(parser, &mut is_quiet, |it| match it.trim() {
+            "0" => Some(false),
+            "1" => Some(true),
+            word => word.to_lowercase().parse().ok(),
+        }),
         _ => Err(DeError::UnexpectedTagName),
     });
     if objects.len() > MAX_DELETIONS || (parsed.is_ok() && objects.is_empty()) {

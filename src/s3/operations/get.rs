@@ -5,14 +5,14 @@ use std::ops::Range;
 use http::header::CONTENT_RANGE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use jangada_files::{Access, Excerpt, FileDetails, JoinedPart, MAX_LISTING, Span};
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::conditions::{Conditions, unquoted};
 use super::download::SMALL_BODY;
 use super::multipart::part_number;
 use super::{Call, attributes, seconds};
 use crate::checksum::Checksum;
-use crate::error::OrS3;
+use crate::error::{OrS3, custom};
 use crate::gate::Head;
 use crate::host::Body;
 use crate::response::{Response, WithHeader, document, empty, quoted};
@@ -39,16 +39,12 @@ impl Call<'_> {
         }
         let Excerpt { file, span, bytes, .. } = excerpt;
         let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
-        let is_wanted = Conditions::of(head, "")?.wants(&etag, modified)?;
-        let status = if is_wanted { StatusCode::OK } else { StatusCode::NOT_MODIFIED };
-        let mut response =
-            empty(status).with("etag", &quoted(&etag)).with("last-modified", &http_date(modified));
-        if !is_wanted {
-            for name in ["cache-control", "expires"] {
-                file.attributes.headers.get(name).inspect(|value| response.set(name, value));
-            }
-            return Ok(response);
+        if !Conditions::of(head, "")?.wants(&etag, modified)? {
+            return Ok(not_modified(head, &file));
         }
+        let mut response = empty(StatusCode::OK)
+            .with("etag", &quoted(&etag))
+            .with("last-modified", &http_date(modified));
         let size = file.info.size;
         let range = match wanted {
             Wanted::Range(range) => range.check(size).ok().filter(|it| !it.is_empty()),
@@ -91,7 +87,16 @@ impl Call<'_> {
         };
         let most = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
         let limit = length.map_or(most, |length| length.min(most));
-        self.reader(Access::Read).get(&self.name()?, span, limit).await.or_s3()
+        match self.reader(Access::Read).get(&self.sought_name()?, span, limit).await.or_s3() {
+            Err(error)
+                if matches!(wanted, Wanted::Part(_))
+                    && *error.code() == S3ErrorCode::InvalidPart =>
+            {
+                let message = "the object has no part with this number";
+                Err(custom(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidPartNumber", &message))
+            }
+            excerpt => excerpt,
+        }
     }
 
     /// Sets the checksum of what is sent, if that has one: clients compare it.
@@ -132,8 +137,9 @@ impl Call<'_> {
         const ALL: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
         let head = self.head;
         let asked = head.header("x-amz-object-attributes").unwrap_or_default();
-        let asked: Vec<_> = asked.split(',').map(str::trim).collect();
-        if !asked.iter().all(|name| ALL.contains(name)) {
+        let known = |name: &str| ALL.into_iter().find(|it| it.eq_ignore_ascii_case(name.trim()));
+        let asked: Vec<_> = asked.split(',').filter_map(known).collect();
+        if asked.is_empty() {
             return Err(s3_error!(
                 InvalidArgument,
                 "`x-amz-object-attributes` has some of {ALL:?}"
@@ -142,10 +148,10 @@ impl Call<'_> {
         let after = head.number_header("x-amz-part-number-marker")?.unwrap_or(0);
         let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
         let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
-        let file = self.reader(Access::Read).details(&self.name()?).await.or_s3()?;
+        let file = self.reader(Access::Read).details(&self.sought_name()?).await.or_s3()?;
         let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
-            return Ok(empty(StatusCode::NOT_MODIFIED).with("etag", &quoted(&etag)));
+            return Ok(not_modified(head, &file));
         }
         let has_parts = asked.contains(&"ObjectParts") && file.parts > 0;
         let parts = if has_parts { Some(self.layout(&file).await?) } else { None };
@@ -163,12 +169,6 @@ impl Call<'_> {
         });
         Ok(response.with("last-modified", &http_date(modified)))
     }
-
-    /// No object has tags. The AWS CLI asks for them before it copies a large one.
-    pub(super) async fn get_object_tagging(&self) -> S3Result<Response> {
-        self.reader(Access::Read).details(&self.name()?).await.or_s3()?;
-        Ok(document("Tagging", |xml| xml.element("TagSet", |_| {})))
-    }
 }
 
 impl Wanted {
@@ -177,7 +177,8 @@ impl Wanted {
             (None, None) => Ok(Self::Whole),
             // As S3 does, and HTTP allows: several ranges, or a malformed one, give the whole.
             (Some(range), None) => {
-                Ok(s3s::dto::Range::parse(range).map_or(Self::Whole, Self::Range))
+                let range = range.to_ascii_lowercase().replace(' ', "");
+                Ok(s3s::dto::Range::parse(&range).map_or(Self::Whole, Self::Range))
             }
             (None, Some(_)) => part_number(head).map(Self::Part),
             _ => Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),
@@ -187,6 +188,19 @@ impl Wanted {
 
 pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
     Checksum::from_stored(file.attributes.checksum.as_deref())
+}
+
+/// Has the headers with which a cache renews its copy, as a whole answer would have them.
+fn not_modified(head: &Head, file: &FileDetails) -> Response {
+    let mut response = empty(StatusCode::NOT_MODIFIED)
+        .with("etag", &quoted(&file.etag()))
+        .with("last-modified", &http_date(seconds(file.attributes.modified)));
+    for name in ["cache-control", "expires"] {
+        let stored = file.attributes.headers.get(name).map(String::as_str);
+        let value = head.parameter(&format!("response-{name}")).or(stored);
+        value.inspect(|value| response.set(name, value));
+    }
+    response
 }
 
 fn if_range_holds(head: &Head, file: &FileDetails) -> bool {

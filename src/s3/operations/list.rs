@@ -137,8 +137,8 @@ impl Call<'_> {
 impl<'a> Page<'a> {
     /// `limit` is the parameter that has the size of the page.
     fn of(head: &'a Head, limit: &str) -> S3Result<Self> {
-        let encoding = head.parameter("encoding-type");
-        if encoding.is_some_and(|encoding| encoding != "url") {
+        let encoding = head.parameter("encoding-type").filter(|encoding| !encoding.is_empty());
+        if encoding.is_some_and(|encoding| !encoding.eq_ignore_ascii_case("url")) {
             return Err(s3_error!(InvalidArgument, "`encoding-type` must be `url`"));
         }
         Ok(Self {

@@ -11,10 +11,11 @@ mod list;
 mod multipart;
 mod once;
 mod put;
+mod settings;
 
 use jangada_actors::Client;
 use jangada_files::{Access, FileName, NameError, Timestamp};
-use s3s::{S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::error::overloaded;
 use crate::gate::{Head, Operation};
@@ -51,13 +52,19 @@ impl Call<'_> {
         match operation {
             Operation::ListBuckets => self.list_buckets().await,
             Operation::HeadBucket => self.head_bucket().await,
-            Operation::GetBucketLocation => self.empty_setting("LocationConstraint").await,
-            Operation::GetBucketVersioning => self.empty_setting("VersioningConfiguration").await,
+            Operation::GetBucketLocation => self.get_bucket_location().await,
+            Operation::GetBucketVersioning => self.get_bucket_versioning().await,
+            Operation::GetBucketAcl
+            | Operation::GetBucketSetting
+            | Operation::GetObjectAcl
+            | Operation::GetObjectTagging => self.get_setting().await,
+            Operation::GetObjectRetention | Operation::GetObjectLegalHold => {
+                self.get_object_lock().await
+            }
             Operation::ListObjects => self.list_objects().await,
             Operation::ListObjectsV2 => self.list_objects_v2().await,
             Operation::ListObjectVersions => self.list_object_versions().await,
             Operation::GetObjectAttributes => self.get_object_attributes().await,
-            Operation::GetObjectTagging => self.get_object_tagging().await,
             Operation::ListParts => self.list_parts().await,
             Operation::ListMultipartUploads => self.list_multipart_uploads().await,
             _ => Err(s3_error!(NotImplemented)),
@@ -74,9 +81,16 @@ impl Call<'_> {
             Operation::CreateBucket => self.create_bucket(&body).await,
             Operation::DeleteObjects => self.delete_objects(&body).await,
             Operation::CompleteMultipartUpload => self.complete_multipart_upload(&body).await,
+            Operation::PutBucketVersioning => self.put_bucket_versioning(&body).await,
+            Operation::PutBucketAcl
+            | Operation::PutBucketSetting
+            | Operation::PutObjectAcl
+            | Operation::PutObjectTagging => self.put_setting(&body).await,
             _ if !body.is_empty() => Err(s3_error!(NotImplemented, "a body is not supported here")),
             Operation::DeleteBucket => self.delete_bucket().await,
-            Operation::PutBucketAcl | Operation::PutObjectAcl => self.put_private_acl().await,
+            Operation::DeleteBucketSetting | Operation::DeleteObjectTagging => {
+                self.delete_setting().await
+            }
             Operation::CopyObject => self.copy_object().await,
             Operation::RenameObject => self.rename_object().await,
             Operation::DeleteObject => self.delete_object().await,
@@ -113,6 +127,10 @@ impl Call<'_> {
         file_name(&self.head.bucket, &self.head.key)
     }
 
+    fn sought_name(&self) -> S3Result<String> {
+        sought_name(&self.head.bucket, &self.head.key)
+    }
+
     async fn reserve(&self, direction: Direction, bytes: usize) -> S3Result<Option<Reservation>> {
         if bytes == 0 {
             return Ok(None);
@@ -143,6 +161,17 @@ fn file_name(bucket: &str, key: &str) -> S3Result<String> {
             InvalidArgument,
             "a key does not begin with `/`, and has no `//` and no segment `.` or `..`"
         )),
+    }
+}
+
+/// The name under which an object is read or deleted. No file has the name of a key such as `a//b`,
+/// so that object is missing. Clients ask for such keys to find out whether they are folders.
+fn sought_name(bucket: &str, key: &str) -> S3Result<String> {
+    match file_name(bucket, key) {
+        Err(error) if !key.is_empty() && *error.code() != S3ErrorCode::KeyTooLongError => {
+            Ok([bucket, "/", key].concat())
+        }
+        name => name,
     }
 }
 

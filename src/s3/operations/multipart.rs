@@ -19,7 +19,7 @@ use crate::error::{OrS3, no_such_upload, precondition_failed};
 use crate::gate::Head;
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, document, empty, quoted, write_owner};
-use crate::text::{hex, number, parse_date, unhex, url_encode, xml_date};
+use crate::text::{hex, number, parse_date, unhex, xml_date};
 use crate::xml::{self, Xml};
 
 /// The smallest part, other than the last, in bytes.
@@ -109,7 +109,7 @@ impl Call<'_> {
             None => self.checksum_as(&written).await,
         };
         Ok(document("CompleteMultipartUploadResult", |xml| {
-            xml.text("Location", format_args!("/{}", url_encode(&upload.name)));
+            xml.text("Location", head.url());
             xml.text("Bucket", &head.bucket);
             xml.text("Key", &head.key);
             xml.text("ETag", quoted(&written.etag));
@@ -290,6 +290,11 @@ fn check_parts(
     listing: &PartListing,
     chosen: &[Chosen],
 ) -> S3Result<Option<Checksum>> {
+    // Clients repeat the metadata of the upload, but cannot change it any more.
+    let (repeated, kept) = (attributes::of_request(head)?, &listing.upload.attributes.metadata);
+    if repeated.metadata.iter().any(|(name, value)| kept.get(name) != Some(value)) {
+        return Err(s3_error!(InvalidArgument, "metadata can only be given when an upload begins"));
+    }
     let mut parts = Vec::with_capacity(chosen.len());
     for Chosen { number, etag, checksum } in chosen {
         let invalid =

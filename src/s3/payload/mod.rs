@@ -17,7 +17,7 @@ pub(crate) use wire::Wire;
 
 use crate::checksum::{Algorithm, Checksum, Digests, Hasher};
 use crate::error::{custom, failed};
-use crate::gate::{Head, MAX_SIGNED_CHUNK, Operation};
+use crate::gate::{Head, Operation};
 
 /// The most memory that an upload takes: chunks in flight, the one being read, and what was
 /// received beyond it.
@@ -48,7 +48,7 @@ impl Payload {
     pub(crate) fn new(head: &Head, operation: Operation, wire: Wire) -> S3Result<Self> {
         let trailer = head.header("x-amz-trailer");
         let decoded_length = head.number_header("x-amz-decoded-content-length")?;
-        let length = if wire.encoding.is_chunked() {
+        let length = if matches!(wire.encoding, Encoding::Chunked(_)) {
             Some(decoded_length.ok_or_else(|| missing("x-amz-decoded-content-length"))?)
         } else if trailer.is_some() || decoded_length.is_some() {
             // The framing would end up in the object.
@@ -67,7 +67,12 @@ impl Payload {
         });
         // There, the header is about the object.
         let is_of_body = operation != Operation::CompleteMultipartUpload;
-        let (algorithm, given) = match (Checksum::given(head)?.filter(|_| is_of_body), trailer) {
+        // The SDK for JavaScript has no body when it presigns a URL, and puts the checksum of none
+        // into it.
+        let is_placeholder =
+            |given: &Checksum| head.is_hoisted(given.algorithm.header()) && given.is_of_nothing();
+        let given = Checksum::given(head)?.filter(|given| is_of_body && !is_placeholder(given));
+        let (algorithm, given) = match (given, trailer) {
             (None, None) => (Algorithm::requested(head)?, Given::Nowhere),
             (Some(Checksum { algorithm, value }), None) => (Some(algorithm), Given::Header(value)),
             (None, Some(name)) => match Algorithm::of_header(name) {
@@ -98,12 +103,8 @@ impl Payload {
     /// The memory that it takes to pass the content on to the cluster, in bytes.
     pub(crate) fn memory(&self) -> usize {
         let length = self.length.unwrap_or(u64::MAX);
-        let waiting = match self.wire.encoding {
-            Encoding::SignedChunks => MAX_SIGNED_CHUNK,
-            // A chunk is copied if it arrives in pieces.
-            _ => CHUNK_BYTES,
-        };
-        (length.min(UPLOAD_MEMORY) + length.min(waiting as u64)) as usize
+        // A chunk is copied if it arrives in pieces.
+        (length.min(UPLOAD_MEMORY) + length.min(CHUNK_BYTES as u64)) as usize
     }
 
     /// Reads all of a content that has at most `limit` bytes.

@@ -20,6 +20,9 @@ fn every_operation(upload: &str) -> Vec<(Access, Request)> {
         new("GET /box?uploads"),
         new("GET /box?location"),
         new("GET /box?versioning"),
+        new("GET /box?acl"),
+        new("GET /box?logging"),
+        new("GET /box/a?acl"),
         new("GET /box/a"),
         new("HEAD /box/a"),
         new("GET /box/a?tagging"),
@@ -32,6 +35,10 @@ fn every_operation(upload: &str) -> Vec<(Access, Request)> {
         new("PUT /box/a").header("x-amz-write-offset-bytes", "4").body("more"),
         new("PUT /box?acl").header("x-amz-acl", "private"),
         new("PUT /box/a?acl").header("x-amz-acl", "private"),
+        new("PUT /box?logging").body("<BucketLoggingStatus/>"),
+        new("DELETE /box?cors"),
+        new("PUT /box/a?tagging").body("<Tagging/>"),
+        new("DELETE /box/a?tagging"),
         copy("PUT /box/b"),
         new("PUT /box/b?renameObject").header("x-amz-rename-source", "a"),
         new("DELETE /box/a"),
@@ -44,8 +51,11 @@ fn every_operation(upload: &str) -> Vec<(Access, Request)> {
     ];
     let reads = reads.into_iter().map(|request| (Access::Read, request));
     let writes = writes.into_iter().map(|request| (Access::Write, request));
-    let rest = ["PUT /new", "DELETE /box"].map(|line| (Access::Admin, new(line)));
-    reads.chain(writes).chain(rest).collect()
+    let suspend = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
+    let rest = [new("PUT /new"), new("DELETE /box"), new("PUT /box?versioning").body(suspend)];
+    let unset = ["GET /box?cors", "GET /box/a?retention", "GET /box/a?legal-hold"].map(new);
+    let unset = unset.map(|request| (Access::Read, request));
+    reads.chain(unset).chain(writes).chain(rest.map(|request| (Access::Admin, request))).collect()
 }
 
 #[test]
@@ -71,7 +81,8 @@ fn every_operation_needs_a_living_key_with_the_right() {
                 if has < needs {
                     refused.push((request.clone().by(key), "AccessDenied"));
                 } else if needs == Access::Read {
-                    rig.ok(request.clone().by(key)).await;
+                    let allowed = rig.error(request.clone().by(key)).await;
+                    assert_ne!(&allowed[..3], "403", "{}", request.target);
                 }
             }
             for (attempt, code) in refused {
@@ -178,10 +189,10 @@ fn signatures_expire_and_urls_last_at_most_a_week() {
             (get().signed_v2().header("x-amz-date", "yesterday"), "403 AccessDenied"),
             (get().ago(3600).presigned(60), "403 AccessDenied"),
             (get().ago(3600).presigned_v2(60), "403 AccessDenied"),
-            (get().presigned(WEEK as i64 + 1), "403 AccessDenied"),
+            (get().presigned(WEEK as i64 + 1), "400 AuthorizationQueryParametersError"),
             (get().presigned_v2(WEEK + 3600), "403 AccessDenied"),
             (get().presigned(0), "403 AccessDenied"),
-            (get().presigned(-1), "403 AccessDenied"),
+            (get().presigned(-1), "400 AuthorizationQueryParametersError"),
             (get().ago(3600).presigned(WEEK as i64), "200"),
             (get().presigned_v2(WEEK), "200"),
         ] {

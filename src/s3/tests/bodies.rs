@@ -8,7 +8,7 @@ use bytes::Bytes;
 use s3s::crypto::Crc32;
 
 use super::*;
-use crate::gate::{Chunks, MAX_SIGNED_CHUNK};
+use crate::gate::Chunks;
 
 /// The check values of the catalogue of CRCs, and the hashes of the same nine digits.
 const DIGITS: &str = "123456789";
@@ -114,20 +114,48 @@ fn a_body_in_chunks_must_be_complete() {
 }
 
 #[test]
-fn only_signed_chunks_have_a_limit() {
+fn signed_chunks_cannot_be_swapped_dropped_or_altered() {
     with_rig(async |rig| {
-        let content = noise(MAX_SIGNED_CHUNK + 1);
-        let signed = put(&content).in_signed_chunks(content.len(), None);
-        assert_eq!(rig.error(signed).await, "400 EntityTooLarge");
-        let reply = rig.ok(put(&content).in_chunks(content.len(), &trailer_of(&content))).await;
-        assert_eq!(reply.header("etag"), etag_of(&content));
+        let signed = put("aabb").in_signed_chunks(2, None);
+        let body = String::from_utf8(signed.body.clone()).unwrap();
+        let lines: Vec<_> = body.split_inclusive("\r\n").collect();
+        for order in [&[2, 3, 0, 1, 4, 5][..], &[0, 1, 0, 1, 4, 5], &[0, 1, 4, 5]] {
+            let body: String = order.iter().map(|&line| lines[line]).collect();
+            assert_eq!(rig.error(signed.clone().body(body)).await, "403 SignatureDoesNotMatch");
+        }
+        // All but the end of this one has gone to the cluster when its signature is verified.
+        let mut large = put(noise(900_000)).in_signed_chunks(900_000, None);
+        large.body[1000] ^= 1;
+        assert_eq!(rig.error(large).await, "403 SignatureDoesNotMatch");
+        assert_eq!(rig.get("a").await, None);
+        rig.ok(signed).await;
+    });
+}
+
+#[test]
+fn the_checksum_of_nothing_in_a_presigned_url_is_a_placeholder() {
+    with_rig(async |rig| {
+        let upload = super::multipart::begin(rig, "POST /box/a?uploads").await;
+        let presigned = |target: &str, checksum: &str| {
+            let line = format!("PUT {target}&x-amz-checksum-{checksum}");
+            Request::new(&line).presigned(60).body(DIGITS)
+        };
+        for target in ["/box/a?x-id=PutObject", &format!("/box/a?partNumber=1&uploadId={upload}")] {
+            let of_sdk = presigned(target, "crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32");
+            assert_eq!(rig.ok(of_sdk).await.header(CHECKSUMS[0].0), CHECKSUMS[0].1);
+            rig.ok(presigned(target, "sha1=2jmj7l5rSw0yVb%2FvlWAYkK%2FYBwk%3D")).await;
+            assert_eq!(rig.error(presigned(target, "crc32=AAAAAQ%3D%3D")).await, "400 BadDigest");
+        }
+        // Whoever sends a header has the body.
+        let in_header = put(DIGITS).header("x-amz-checksum-crc32", "AAAAAA==").presigned(60);
+        assert_eq!(rig.error(in_header).await, "400 BadDigest");
     });
 }
 
 #[test]
 fn a_chunk_is_passed_on_before_it_ends() {
     let mut start = Bytes::from("10000000000\r\nfirst bytes of a terabyte");
-    assert_eq!(Chunks::new(false).decode(&mut start).unwrap(), "first bytes of a terabyte");
+    assert_eq!(Chunks::new(None).decode(&mut start).unwrap(), "first bytes of a terabyte");
 }
 
 #[test]

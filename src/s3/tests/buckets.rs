@@ -27,6 +27,30 @@ fn a_bucket_exists_from_its_creation_to_its_deletion() {
 }
 
 #[test]
+fn a_top_folder_outlasts_its_last_object() {
+    with_rig(async |rig| {
+        let each = "<Delete><Object><Key>a</Key></Object></Delete>";
+        for (bucket, deletion) in [
+            ("one", Request::new("DELETE /one/a")),
+            ("each", Request::new("POST /each?delete").body(each)),
+        ] {
+            rig.native.load_bytes(&format!("{bucket}/a"), "native").await.unwrap();
+            rig.ok(deletion).await;
+            assert_eq!(rig.ok(format!("GET /{bucket}")).await.all("Key"), [""; 0]);
+            rig.ok(format!("DELETE /{bucket}")).await;
+            assert_eq!(rig.error(format!("DELETE /{bucket}/a")).await, "404 NoSuchBucket");
+            assert_eq!(rig.error(format!("HEAD /{bucket}")).await, "404");
+        }
+        // There is no room for a record before the deletion.
+        rig.native.load_bytes("full/a", "native").await.unwrap();
+        rig.native.set_capacity(None, None, Some(2)).await.unwrap();
+        assert_eq!(rig.error("PUT /full/b").await, "507 InsufficientStorage");
+        rig.ok("DELETE /full/a").await;
+        rig.ok("HEAD /full").await;
+    });
+}
+
+#[test]
 fn names_of_buckets_are_those_of_dns() {
     with_rig(async |rig| {
         for name in
@@ -67,7 +91,7 @@ fn a_host_below_a_domain_names_a_bucket() {
     with_rig(async |rig| {
         let at = |host, line| Request::new(line).header("host", host);
         rig.ok(at("box.s3.test:3501", "PUT /dir/a").body("here")).await;
-        assert_eq!(rig.ok(at("box.S3.test", "GET /")).await.all("Key"), ["dir/a"]);
+        assert_eq!(rig.ok(at("Box.S3.test.", "GET /")).await.all("Key"), ["dir/a"]);
         for host in ["s3.test", "boxs3.test", "box.elsewhere.test", "[::1]:3501"] {
             assert_eq!(rig.ok(at(host, "GET /box/dir/a")).await.text(), "here");
         }

@@ -32,7 +32,7 @@ fn a_copy_keeps_or_replaces_the_metadata() {
             ("box/missing", "404 NoSuchKey"),
             ("missing/b", "404 NoSuchBucket"),
             ("box/", "400 InvalidArgument"),
-            ("box/b?versionId=1", "501 NotImplemented"),
+            ("box/b?versionId=1", "400 InvalidArgument"),
         ] {
             assert_eq!(rig.error(copy(source, "c")).await, expected);
         }
@@ -65,6 +65,48 @@ fn a_copy_never_gets_the_checksum_of_another_version() {
         };
         assert_eq!(tokio::join!(rig.error(hashing), appending).0, "503 ServiceUnavailable");
         assert_eq!(rig.get("b").await, None);
+    });
+}
+
+#[test]
+fn every_spelling_of_a_source_means_one_object() {
+    with_rig(async |rig| {
+        rig.put("my file", "space").await;
+        rig.put("my+file", "plus").await;
+        let upload = super::multipart::begin(rig, "POST /box/to?uploads").await;
+        for (source, content) in [
+            ("box/my+file", "space"),
+            ("/box/my file", "space"),
+            ("%2fbox%2fmy%20file?versionId=", "space"),
+            ("box%2Fmy%2bfile?versionId=null", "plus"),
+        ] {
+            for to in ["to", &format!("to?partNumber=1&uploadId={upload}")] {
+                assert_eq!(
+                    rig.ok(copy(source, to)).await.one("ETag"),
+                    etag_of(content),
+                    "{source}"
+                );
+            }
+        }
+        rig.ok(rename("my+file?versionId=null", "to")).await;
+        assert_eq!(rig.get("to").await.unwrap(), "space");
+        rig.ok(copy("box/to", "to").header("x-amz-storage-class", "STANDARD")).await;
+        rig.ok(copy("box/to", "to").header("x-amz-metadata-directive", "replace")).await;
+        assert_eq!(rig.get("to").await.unwrap(), "space");
+    });
+}
+
+#[test]
+fn the_source_of_a_rename_does_not_depend_on_what_exists() {
+    with_rig(async |rig| {
+        for (source, meant, other) in [("box/1", "box/1", "1"), ("/box/1", "1", "box/1")] {
+            rig.put(meant, "meant").await;
+            rig.put(other, "other").await;
+            rig.ok(rename(source, "first")).await;
+            assert_eq!(rig.error(rename(source, "second")).await, "404 NoSuchKey");
+            assert_eq!(rig.get("first").await.unwrap(), "meant");
+            assert_eq!(rig.get(other).await.unwrap(), "other");
+        }
     });
 }
 

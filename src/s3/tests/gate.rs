@@ -1,4 +1,4 @@
-//! What s3s alone would let through, or ignore.
+//! What must not get through, or be ignored.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -18,12 +18,10 @@ fn a_url_for_an_upload_cannot_be_made_to_copy() {
                 assert_eq!(rig.send(request).await.status, 403);
             }
         }
-        // s3s leaves a value that is not UTF-8 out of the signature.
         let hidden = put().presigned_v2(60).header("x-amz-meta-note", b"\xff");
         assert_eq!(rig.error(hidden).await, "400 InvalidArgument");
-        // And, with version 2, a parameter that occurs twice.
         let mut twice = put().presigned_v2(60);
-        twice.add_query("uploadId=1&uploadId=1");
+        twice.add_query("uploadId=1&uploadId=2");
         assert_eq!(rig.error(twice).await, "400 InvalidArgument");
         assert_eq!(rig.get("public").await, None);
     });
@@ -74,25 +72,21 @@ impl futures_core::Stream for Untouchable {
 fn what_is_not_supported_gets_501_and_changes_nothing() {
     with_rig(async |rig| {
         rig.put("a", "kept").await;
-        let settings = "acl cors encryption lifecycle object-lock policy tagging website";
-        let of_bucket = settings.split(' ').flat_map(|setting| {
-            ["GET", "PUT", "DELETE"].map(|method| format!("{method} /box?{setting}"))
-        });
+        let settings = "cors encryption lifecycle object-lock policy replication website";
+        let of_bucket = settings.split(' ').map(|setting| format!("PUT /box?{setting}"));
         let lines = [
-            "PUT /box?versioning",
-            "PUT /box/a?tagging",
+            "DELETE /box?acl",
+            "DELETE /box?versions",
+            "DELETE /box?ofNextYear",
+            "GET /box?ofNextYear",
+            "GET /box?events=s3%3AObjectCreated%3A%2A&prefix=",
+            "GET /box/a?torrent",
+            "GET /box/a?policy",
             "PUT /box/a?retention",
             "PUT /box/a?append&position=4",
             "PUT /box/a?partNumber=1",
-            "PUT /box/a?versionId=null",
-            "DELETE /box/a?tagging",
-            "DELETE /box/a?versionId=3",
-            "GET /box/a?acl",
             "POST /box/a?restore",
-            "POST /box/a",
-            "PATCH /box/a",
             "OPTIONS /box/a",
-            "DELETE /",
         ];
         let headers = [
             ("x-amz-acl", "public-read"),
@@ -112,10 +106,9 @@ fn what_is_not_supported_gets_501_and_changes_nothing() {
         let others = [
             Request::new("DELETE /box").header("if-match", "*"),
             Request::new("POST /box/a?uploads").header("if-none-match", "*"),
-            Request::new("PUT /box/a?acl").header("x-amz-acl", "private").body("<Policy/>"),
             Request::new("PUT /new").header("x-amz-bucket-object-lock-enabled", "true"),
             Request::new("PUT /new")
-                .body("<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>"),
+                .body("<CreateBucketConfiguration><Tags><Tag/></Tags></CreateBucketConfiguration>"),
         ];
         let plain = of_bucket.map(Request::from).chain(lines.map(Request::new));
         for request in plain.chain(puts).chain(others) {
@@ -125,19 +118,6 @@ fn what_is_not_supported_gets_501_and_changes_nothing() {
         }
         assert_eq!(rig.get("a").await.unwrap(), "kept");
         assert_eq!(rig.ok("GET /").await.all("Name"), ["box"]);
-    });
-}
-
-#[test]
-fn what_means_the_default_is_accepted() {
-    with_rig(async |rig| {
-        let put =
-            Request::new("PUT /box/a").header("x-amz-acl", "private").header("x-amz-tagging", "");
-        rig.ok(put.header("x-amz-storage-class", "STANDARD")).await;
-        rig.ok(Request::new("PUT /box/a?acl").header("x-amz-acl", "private")).await;
-        assert_eq!(rig.ok("GET /box/a?tagging&versionId=null").await.all("TagSet"), [""]);
-        let elsewhere = Request::new("GET /box/a").header("x-amz-expected-bucket-owner", "12");
-        assert_eq!(rig.error(elsewhere).await, "403 AccessDenied");
     });
 }
 

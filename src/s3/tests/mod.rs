@@ -1,5 +1,4 @@
-//! Tests against a sandbox cluster in virtual time. Only signatures have the time of the system,
-//! because s3s asks that.
+//! Tests against a sandbox cluster in virtual time.
 
 mod access;
 mod bodies;
@@ -11,7 +10,10 @@ mod listings;
 mod multipart;
 mod objects;
 mod races;
+mod responses;
+mod settings;
 mod signer;
+mod spellings;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -54,6 +56,7 @@ struct Reserved(Rc<Cell<usize>>, usize);
 #[derive(Debug)]
 struct Reply {
     operation: &'static str,
+    refusal: Option<crate::Refusal>,
     status: u16,
     headers: HeaderMap,
     /// `None` if the response has no `Content-Length`.
@@ -65,8 +68,9 @@ fn root_key() -> RootKey {
     RootKey::new(b"only for tests")
 }
 
+/// The time of signatures: Tuesday, 5 January 2027, 08:00 UTC.
 fn now() -> u64 {
-    time::OffsetDateTime::now_utc().unix_timestamp() as u64
+    1_799_136_000
 }
 
 fn with_rig(test: impl AsyncFnOnce(&Rig)) {
@@ -151,7 +155,7 @@ impl Reply {
             }
         };
         let (operation, status) = (answer.operation, parts.status.as_u16());
-        Self { operation, status, headers: parts.headers, length, body }
+        Self { operation, refusal: answer.refusal, status, headers: parts.headers, length, body }
     }
 
     fn text(&self) -> String {

@@ -56,7 +56,7 @@ fn parts_come_in_any_order_again_and_to_any_server() {
         let second = rig.ok("GET /box/a?partNumber=2").await;
         assert_eq!((second.status, second.header("x-amz-mp-parts-count")), (206, "2"));
         assert_eq!(second.body, last);
-        assert_eq!(rig.error("GET /box/a?partNumber=3").await, "400 InvalidPart");
+        assert_eq!(rig.error("GET /box/a?partNumber=3").await, "416 InvalidPartNumber");
         let attributes = Request::new("GET /box/a?attributes").header("x-amz-max-parts", "1");
         let reply = rig.ok(attributes.header("x-amz-object-attributes", "ETag,ObjectParts")).await;
         let said = ["ETag", "PartsCount", "IsTruncated", "Size"].map(|it| reply.one(it));

@@ -84,11 +84,12 @@ fn keys_are_taken_as_they_are_or_refused() {
         for key in keys {
             assert_eq!(rig.get(&signer::encode(key)).await.unwrap(), key);
         }
-        for key in ["/a", "a//b", "a/./b", "../box/a", "..", "a%0A", "%FF"] {
-            for method in ["PUT", "GET", "DELETE"] {
-                assert_eq!(rig.send(format!("{method} /box/{key}")).await.status, 400, "{key}");
+        for key in ["/a", "a//b", "a/./b", "../box/a", "..", "a%0A", "/"] {
+            for (method, status) in [("PUT", 400), ("GET", 404), ("HEAD", 404), ("DELETE", 204)] {
+                assert_eq!(rig.send(format!("{method} /box/{key}")).await.status, status, "{key}");
             }
         }
+        assert_eq!(rig.error("GET /box/%FF").await, "400 InvalidURI");
         assert_eq!(rig.ok("GET /box").await.all("Key"), keys);
     });
 }
@@ -183,7 +184,7 @@ fn many_objects_are_deleted_with_an_answer_each() {
                  <Object><Key>missing</Key></Object>",
             ))
             .await;
-        assert_eq!(reply.all("Code"), ["InvalidArgument", "PreconditionFailed", "NotImplemented"]);
+        assert_eq!(reply.all("Code"), ["InvalidArgument", "PreconditionFailed", "NoSuchVersion"]);
         let deleted =
             ["<Key>a</Key><VersionId>null</VersionId>", "<Key>b&amp;c</Key>", "<Key>missing</Key>"];
         assert_eq!(reply.all("Deleted"), deleted);

@@ -1,4 +1,4 @@
-//! Builds and signs requests, after Amazon's description and without s3s.
+//! Builds and signs requests, after Amazon's description and without the code that verifies them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,6 +25,7 @@ pub(super) struct Request {
     pub(super) failure: Option<io::ErrorKind>,
     key: (String, String),
     time: u64,
+    region: &'static str,
     is_signed: bool,
 }
 
@@ -61,6 +62,7 @@ impl Request {
             failure: None,
             key: Default::default(),
             time: now(),
+            region: "us-east-1",
             is_signed: false,
         };
         request.by(ADMIN).header("host", "127.0.0.1:3501").body("")
@@ -77,6 +79,16 @@ impl Request {
     /// Signs as if it were so many seconds ago.
     pub(super) fn ago(self, seconds: u64) -> Self {
         Self { time: self.time - seconds, ..self }
+    }
+
+    pub(super) fn region(self, region: &'static str) -> Self {
+        Self { region, ..self }
+    }
+
+    /// Has the time of the signature in this header, and in this form.
+    pub(super) fn dated(self, name: &str, form: fn(u64) -> String) -> Self {
+        let date = form(self.time);
+        self.header(name, date)
     }
 
     pub(super) fn header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
@@ -122,9 +134,10 @@ impl Request {
     }
 
     pub(super) fn signed_v2(self) -> Self {
-        let date = http_date(self.time);
-        let value = format!("AWS {}:{}", self.key.0, self.signature_v2(&date));
-        self.header("date", date).header("authorization", value).anonymous()
+        let this = if self.is_dated() { self } else { self.dated("date", http_date) };
+        let date = this.canonical_headers().remove("date").unwrap_or_default();
+        let value = format!("AWS {}:{}", this.key.0, this.signature_v2(&date));
+        this.header("authorization", value).anonymous()
     }
 
     pub(super) fn presigned_v2(mut self, seconds: u64) -> Self {
@@ -195,13 +208,18 @@ impl Request {
     fn with_signature(self) -> (Self, String) {
         let known = self.canonical_headers().remove("x-amz-content-sha256");
         let (hash, date) = (known.unwrap_or_else(|| sha256(&self.body)), self.date());
-        let this = self.header("x-amz-date", date).header("x-amz-content-sha256", &hash);
+        let this = if self.is_dated() { self } else { self.header("x-amz-date", date) };
+        let this = this.header("x-amz-content-sha256", &hash);
         let names = this.canonical_headers().into_keys().collect::<Vec<_>>().join(";");
         let (id, scope, signature) = (&this.key.0, this.scope(), this.signature(&hash));
         let value = format!(
             "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
         );
         (this.header("authorization", value).anonymous(), signature)
+    }
+
+    fn is_dated(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name == "date" || name == "x-amz-date")
     }
 
     fn canonical_headers(&self) -> BTreeMap<String, String> {
@@ -219,8 +237,10 @@ impl Request {
             pairs.map(|it| it.split_once('=').unwrap_or((it, ""))).collect();
         let query: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let headers = self.canonical_headers();
-        let lines: Vec<_> =
-            headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        let lines: Vec<_> = headers
+            .iter()
+            .map(|(name, value)| format!("{name}:{value}\n").replace("  ", " "))
+            .collect();
         let names = headers.into_keys().collect::<Vec<_>>().join(";");
         let query = query.join("&").replace('/', "%2F");
         let canonical = [&self.method, path, &query, &lines.concat(), &names, hash].join("\n");
@@ -251,6 +271,6 @@ impl Request {
     }
 
     fn scope(&self) -> String {
-        format!("{}/us-east-1/s3/aws4_request", &self.date()[..8])
+        format!("{}/{}/s3/aws4_request", &self.date()[..8], self.region)
     }
 }

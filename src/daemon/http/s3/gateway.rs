@@ -94,7 +94,7 @@ impl Gateway {
             let document = error_document("BadRequest", why);
             return (UNKNOWN, HttpResponse::BadRequest().content_type(XML).body(document));
         };
-        let Answer { operation, response } = self.service.answer(converted).await;
+        let Answer { operation, response, .. } = self.service.answer(converted).await;
         (operation, self.response(request, response))
     }
 
@@ -106,6 +106,9 @@ impl Gateway {
     ) -> http::Result<http::Request<RequestBody>> {
         let target = request.uri().path_and_query().map_or("", |target| target.as_str());
         let mut converted = http::Request::builder().method(request.method().as_str()).uri(target);
+        if self.port.tls.is_some() {
+            converted = converted.extension(http::uri::Scheme::HTTPS);
+        }
         for (name, value) in request.headers() {
             converted = converted.header(name.as_str(), value.as_bytes());
         }

@@ -26,7 +26,9 @@ impl S3Metrics {
 
     pub(super) fn record(&self, operation: &'static str, status: u16, took: Duration) {
         let operation = ("operation", operation);
-        self.requests.get_or_create(&[operation, ("status", status_class(status))]).inc();
+        // The server has not failed if it refuses a feature, so alerts on `5xx` must not see that.
+        let class = if status == 501 { "501" } else { status_class(status) };
+        self.requests.get_or_create(&[operation, ("status", class)]).inc();
         self.durations.get_or_create(&[operation]).observe(took.as_secs_f64());
     }
 

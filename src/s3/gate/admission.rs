@@ -1,0 +1,189 @@
+//! Which parameters and headers a request may have.
+//!
+//! A read may have any: at worst, a hint is not followed. A write is refused if it has one that
+//! would change its meaning and be ignored. An unknown one might, so it is refused as well.
+
+use http::{HeaderMap, HeaderValue, Method, header};
+use s3s::{S3Error, S3Result, s3_error};
+
+use super::claim::{V2_PARAMETERS, V4_PARAMETERS};
+use super::names::{Names, contains};
+use super::{Head, Operation, is_subresource};
+use crate::error::no_versions;
+use crate::response::OWNER;
+
+/// The headers that any write may have. Either they say how it is sent, or they mean nothing to an
+/// operation that does not read them: clients use one set of headers for all steps of an upload.
+const COMMON_HEADERS: Names = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length \
+    x-amz-trailer x-amz-sdk-checksum-algorithm x-amz-user-agent x-amz-api-version x-amz-te \
+    x-amz-security-token x-amz-request-payer x-amz-expected-bucket-owner \
+    x-amz-source-expected-bucket-owner x-amz-bypass-governance-retention \
+    x-amz-confirm-remove-self-bucket-access x-amz-skip-destination-validation \
+    x-amz-optional-object-attributes x-amz-request-id x-amz-id-2 x-amz-metadata-directive \
+    x-amz-checksum-algorithm x-amz-checksum-type x-amz-checksum-mode";
+const METADATA: Names = "x-amz-meta-*";
+const CHECKSUMS: Names = "x-amz-checksum-crc32 x-amz-checksum-crc32c x-amz-checksum-crc64nvme \
+    x-amz-checksum-sha1 x-amz-checksum-sha256";
+const CONDITIONS: Names = "if-match if-none-match if-modified-since if-unmodified-since";
+const COPY_SOURCE: Names = "x-amz-copy-source x-amz-copy-source-if-match \
+    x-amz-copy-source-if-none-match x-amz-copy-source-if-modified-since \
+    x-amz-copy-source-if-unmodified-since";
+const RENAME: Names = "x-amz-client-token x-amz-rename-source x-amz-rename-source-if-match \
+    x-amz-rename-source-if-none-match x-amz-rename-source-if-modified-since \
+    x-amz-rename-source-if-unmodified-since";
+
+/// Headers of features that are not supported, with the values that ask for nothing, in any case.
+/// So does the empty value. Every bucket and object has the same owner.
+const DEFAULTS: [(Names, &[&str]); 10] = [
+    ("x-amz-acl", &["private", "bucket-owner-full-control", "bucket-owner-read"]),
+    ("x-amz-grant-*", &["id=jangada", "id=\"jangada\""]),
+    ("x-amz-storage-class", &["STANDARD"]),
+    ("x-amz-tagging-directive", &["COPY", "REPLACE"]),
+    ("x-amz-object-ownership", &["BucketOwnerEnforced"]),
+    ("x-amz-bucket-namespace", &["global"]),
+    ("x-amz-object-lock-legal-hold", &["OFF"]),
+    (
+        "x-amz-bucket-object-lock-enabled x-amz-server-side-encryption-bucket-key-enabled",
+        &["false"],
+    ),
+    ("x-amz-object-lock-* x-amz-server-side-encryption* x-amz-website-redirect-location", &[]),
+    ("x-amz-tagging x-amz-mfa", &[]),
+];
+
+/// The parameters of the first version of the listing.
+const LISTING: Names = "prefix delimiter encoding-type max-keys marker list-type";
+
+impl Operation {
+    /// Refuses the request if carrying out this operation would not be what it asks for.
+    pub(crate) fn admit(self, head: &Head) -> S3Result {
+        if self == Self::Unknown {
+            return Err(unknown(head));
+        }
+        if !head.method.is_safe() {
+            self.admit_write(head)?;
+        } else if self == Self::ListObjects
+            && let Some(name) = future_subresource(head)
+        {
+            return Err(unsupported(head, name));
+        }
+        for name in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
+            if head.header(name).is_some_and(|owner| !may_be_owner(owner)) {
+                return Err(s3_error!(AccessDenied, "the owner of every bucket is `{OWNER}`"));
+            }
+        }
+        if head.parameter("versionId").is_some_and(|version| !["", "null"].contains(&version)) {
+            return Err(no_versions());
+        }
+        Ok(())
+    }
+
+    fn admit_write(self, head: &Head) -> S3Result {
+        if let Some(name) = head.query.keys().find(|name| !self.understands_parameter(name)) {
+            return Err(s3_error!(NotImplemented, "the parameter {name:?} is not supported here"));
+        }
+        let mut headers = head.all_headers();
+        match headers.find(|(name, value)| !self.understands_header(name, value)) {
+            Some((name, _)) => Err(s3_error!(
+                NotImplemented,
+                "the header `{name}` is not supported here, or not with this value"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn understands_parameter(self, name: &str) -> bool {
+        let own = match self {
+            Self::UploadPart | Self::UploadPartCopy => "partNumber",
+            Self::PutBucketSetting | Self::DeleteBucketSetting => "id",
+            _ => "",
+        };
+        // The one subresource that a request can have is that of its operation.
+        contains(own, name) || is_subresource(name) || is_common_parameter(name)
+    }
+
+    fn understands_header(self, name: &str, value: &str) -> bool {
+        if !contains("x-amz-* if-* range content-range", name) {
+            return true;
+        }
+        let own: &[Names] = match self {
+            Self::PutObject => &[METADATA, CHECKSUMS, CONDITIONS, "x-amz-write-offset-bytes"],
+            Self::CopyObject => &[METADATA, CONDITIONS, COPY_SOURCE],
+            Self::RenameObject => &[CHECKSUMS, CONDITIONS, RENAME],
+            Self::DeleteObject => &[
+                METADATA,
+                CHECKSUMS,
+                CONDITIONS,
+                "x-amz-if-match-size x-amz-if-match-last-modified-time",
+            ],
+            // The parts of a copy name their source again.
+            Self::CreateMultipartUpload => &[METADATA, CHECKSUMS, "x-amz-copy-source"],
+            Self::UploadPartCopy => &[METADATA, COPY_SOURCE, "x-amz-copy-source-range"],
+            Self::CompleteMultipartUpload => {
+                &[METADATA, CHECKSUMS, CONDITIONS, "x-amz-mp-object-size"]
+            }
+            Self::AbortMultipartUpload => &[METADATA, CHECKSUMS, "x-amz-if-match-initiated-time"],
+            _ => &[METADATA, CHECKSUMS],
+        };
+        let is_default = |(names, values): &(Names, &[&str])| {
+            contains(names, name)
+                && (value.is_empty() || values.iter().any(|it| it.eq_ignore_ascii_case(value)))
+        };
+        contains(COMMON_HEADERS, name)
+            || own.iter().any(|names| contains(names, name))
+            || DEFAULTS.iter().any(is_default)
+    }
+}
+
+/// S3 leaves `x-*` to its users, and SDKs put the name of the operation into `x-id`. In a URL of
+/// version 2, boto3 notes the two other headers that its signature demands.
+fn is_common_parameter(name: &str) -> bool {
+    contains("x-* X-* response-* versionId content-type content-md5 Content-Type Content-MD5", name)
+        || V4_PARAMETERS.contains(&name)
+        || V2_PARAMETERS.contains(&name)
+}
+
+/// Finds a name without a value in a request that has nothing of a listing, which is how a
+/// subresource looks that Amazon has added. An SDK would read a listing as its empty configuration.
+fn future_subresource(head: &Head) -> Option<&str> {
+    if head.query.keys().any(|name| contains(LISTING, name)) {
+        return None;
+    }
+    let mut bare = head.query.iter().filter(|(_, value)| value.is_empty()).map(|it| it.0.as_str());
+    bare.find(|name| name.starts_with(char::is_alphabetic) && !is_common_parameter(name))
+}
+
+/// There are no accounts here, so a bucket is nobody else's, whichever account a client names.
+fn may_be_owner(expected: &str) -> bool {
+    let is_account = expected.len() == 12 && expected.bytes().all(|byte| byte.is_ascii_digit());
+    is_account || ["", OWNER].contains(&expected)
+}
+
+fn unsupported(head: &Head, subresource: &str) -> S3Error {
+    s3_error!(
+        NotImplemented,
+        "{} with the subresource {subresource:?} is not supported",
+        head.method
+    )
+}
+
+fn unknown(head: &Head) -> S3Error {
+    let mut subresources = head.query.keys().filter(|name| is_subresource(name));
+    match (subresources.next(), subresources.next()) {
+        (Some(one), Some(other)) => {
+            s3_error!(InvalidArgument, "the parameters `{one}` and `{other}` exclude each other")
+        }
+        (Some(subresource), None) => unsupported(head, subresource),
+        _ if head.method == Method::POST
+            && !head.query.keys().all(|it| is_common_parameter(it)) =>
+        {
+            s3_error!(NotImplemented, "this operation is not supported")
+        }
+        _ => {
+            let mut error = s3_error!(MethodNotAllowed, "this method is not allowed here");
+            let allowed = if head.bucket.is_empty() { "GET" } else { "HEAD, GET, PUT, DELETE" };
+            let allow = (header::ALLOW, HeaderValue::from_static(allowed));
+            error.set_headers(HeaderMap::from_iter([allow]));
+            error
+        }
+    }
+}

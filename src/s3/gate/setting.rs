@@ -1,0 +1,103 @@
+//! The subresources of S3, and the settings among them that every bucket and object has alike.
+
+use super::names::{Names, contains};
+use crate::response::OWNER;
+
+/// The parameters that make a request be about something else than the object or the listing. The
+/// last line has those of MinIO.
+const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes cors delete \
+    encryption intelligent-tiering inventory legal-hold lifecycle location logging \
+    metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics \
+    notification object-lock ownershipControls policy policyStatus publicAccessBlock renameObject \
+    replication requestPayment restore retention select session tagging torrent uploadId uploads \
+    versioning versions website \
+    events lambdaArn replication-check replication-metrics";
+
+/// A setting of a feature that is not supported, and which therefore keeps its default.
+pub(crate) struct Setting {
+    pub(crate) subresource: &'static str,
+    pub(crate) default: Unset,
+}
+
+/// How Amazon answers for a bucket on which a setting was never made.
+pub(crate) enum Unset {
+    /// With 404 and this code. Deleting such a setting succeeds.
+    Missing(&'static str),
+    /// With a document that has this root and this content, which may also be put.
+    Document(&'static str, &'static [Element]),
+    /// With an empty list under this root, or with 404 for an `id`.
+    List(&'static str),
+}
+
+/// An element of the document of a setting.
+pub(crate) enum Element {
+    Parent(&'static str, &'static [Element]),
+    Text(&'static str, &'static str),
+    /// Any text may be put, because it means nothing.
+    Label(&'static str, &'static str),
+}
+
+const PERSON: &[Element] = &[Element::Text("ID", OWNER), Element::Label("DisplayName", OWNER)];
+const GRANT: &[Element] =
+    &[Element::Parent("Grantee", PERSON), Element::Text("Permission", "FULL_CONTROL")];
+const ACL: &[Element] = &[
+    Element::Parent("Owner", PERSON),
+    Element::Parent("AccessControlList", &[Element::Parent("Grant", GRANT)]),
+];
+/// The content of a `Tagging` document without tags.
+pub(crate) const NO_TAGS: &[Element] = &[Element::Parent("TagSet", &[])];
+const OWNERSHIP: &[Element] =
+    &[Element::Parent("Rule", &[Element::Text("ObjectOwnership", "BucketOwnerEnforced")])];
+const PAYER: &[Element] = &[Element::Text("Payer", "BucketOwner")];
+
+const fn setting(subresource: &'static str, default: Unset) -> Setting {
+    Setting { subresource, default }
+}
+
+static OF_BUCKETS: [Setting; 20] = [
+    setting("accelerate", Unset::Document("AccelerateConfiguration", &[])),
+    setting("acl", Unset::Document("AccessControlPolicy", ACL)),
+    setting("analytics", Unset::List("ListBucketAnalyticsConfigurationResult")),
+    setting("cors", Unset::Missing("NoSuchCORSConfiguration")),
+    setting("encryption", Unset::Missing("ServerSideEncryptionConfigurationNotFoundError")),
+    setting("intelligent-tiering", Unset::List("ListBucketIntelligentTieringConfigurationsOutput")),
+    setting("inventory", Unset::List("ListInventoryConfigurationsResult")),
+    setting("lifecycle", Unset::Missing("NoSuchLifecycleConfiguration")),
+    setting("logging", Unset::Document("BucketLoggingStatus", &[])),
+    setting("metrics", Unset::List("ListMetricsConfigurationsResult")),
+    setting("notification", Unset::Document("NotificationConfiguration", &[])),
+    setting("object-lock", Unset::Missing("ObjectLockConfigurationNotFoundError")),
+    setting("ownershipControls", Unset::Document("OwnershipControls", OWNERSHIP)),
+    setting("policy", Unset::Missing("NoSuchBucketPolicy")),
+    setting("policyStatus", Unset::Missing("NoSuchBucketPolicy")),
+    setting("publicAccessBlock", Unset::Missing("NoSuchPublicAccessBlockConfiguration")),
+    setting("replication", Unset::Missing("ReplicationConfigurationNotFoundError")),
+    setting("requestPayment", Unset::Document("RequestPaymentConfiguration", PAYER)),
+    setting("tagging", Unset::Missing("NoSuchTagSet")),
+    setting("website", Unset::Missing("NoSuchWebsiteConfiguration")),
+];
+
+static OF_OBJECTS: [Setting; 2] = [
+    setting("acl", Unset::Document("AccessControlPolicy", ACL)),
+    setting("tagging", Unset::Document("Tagging", NO_TAGS)),
+];
+
+impl Element {
+    pub(crate) fn name(&self) -> &'static str {
+        let (Self::Parent(name, _) | Self::Text(name, _) | Self::Label(name, _)) = self;
+        name
+    }
+}
+
+impl Setting {
+    /// The setting of a bucket or an object that a request names.
+    pub(crate) fn of(head: &super::Head) -> Option<&'static Self> {
+        let all: &[Self] = if head.key.is_empty() { &OF_BUCKETS } else { &OF_OBJECTS };
+        let first = head.query.keys().find(|name| is_subresource(name))?;
+        all.iter().find(|setting| setting.subresource == first)
+    }
+}
+
+pub(crate) fn is_subresource(parameter: &str) -> bool {
+    contains(SUBRESOURCES, parameter)
+}

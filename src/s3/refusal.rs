@@ -1,0 +1,60 @@
+//! What a log may say about a request that was not carried out.
+
+use http::StatusCode;
+use s3s::S3Error;
+
+use crate::gate::Head;
+
+/// The most characters of a text.
+const MAX_TEXT: usize = 300;
+
+/// Why a request was not carried out. No text has a secret or a signature, but any may have
+/// characters of the client's, which a logger must escape.
+#[derive(Debug)]
+pub struct Refusal {
+    /// As S3 names the error.
+    pub code: String,
+    /// What the client was told.
+    pub reason: String,
+    /// The method, the bucket and the key; empty if the request could not be read.
+    pub request: String,
+    /// Only if its signature was valid: a client with swapped settings sends its secret instead.
+    pub access_key: Option<String>,
+}
+
+impl Refusal {
+    /// Returns `None` for the errors that are answers in ordinary work: what is asked for is not
+    /// there, or a condition does not hold.
+    pub(crate) fn of(
+        error: &S3Error,
+        head: Option<&Head>,
+        access_key: Option<String>,
+    ) -> Option<Self> {
+        let is_answer = match error.status_code() {
+            Some(StatusCode::NOT_FOUND) => head.is_some_and(|head| head.method.is_safe()),
+            Some(StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE) => true,
+            _ => false,
+        };
+        let request = |head: &Head| {
+            shortened(
+                format!("{} /{}/{}", head.method, head.bucket, head.key).trim_end_matches('/'),
+            )
+        };
+        (!is_answer).then(|| Self {
+            code: error.code().as_str().to_owned(),
+            reason: shortened(error.message().unwrap_or_default()),
+            request: head.map(request).unwrap_or_default(),
+            access_key,
+        })
+    }
+}
+
+/// Cuts off a long text. A presigned URL that was encoded twice has its signature in the
+/// key or in the name of a parameter, so the text also ends where one would begin.
+fn shortened(text: &str) -> String {
+    let lowercase = text.to_ascii_lowercase();
+    let signature = ["signature=", "signature%"].iter().filter_map(|it| lowercase.find(it)).min();
+    let limit = text.char_indices().nth(MAX_TEXT).map(|(place, _)| place);
+    let end = signature.into_iter().chain(limit).min();
+    end.map_or_else(|| text.to_owned(), |end| format!("{}…", &text[..end]))
+}
