@@ -31,6 +31,12 @@ fn attributes_come_back_as_text_and_a_page_cannot_act() {
     assert!(
         page.header("content-security-policy").unwrap().starts_with("sandbox; default-src 'none'")
     );
+    wire.ask("PUT", "/v1/files/song?type=audio/ogg", &[], b"").good();
+    let song = wire.ask("GET", "/v1/files/song", &[], b"");
+    let policy = song.header("content-security-policy").unwrap();
+    assert!(
+        policy.starts_with("sandbox allow-same-origin;") && policy.contains("media-src 'self'")
+    );
     let of_release = wire.ask("GET", "/v1/files/a", &["User-Agent: jangada/0.1.0"], b"");
     assert_eq!(of_release.header("content-type"), Some("application/octet-stream"));
 

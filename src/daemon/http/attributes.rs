@@ -10,7 +10,7 @@ use jangada_client::api::attributes::{
     META, MODE, MODIFIED, add_parameter, format_mode, format_time, parse_type,
 };
 use jangada_client::api::blocks;
-use jangada_files::Attributes;
+use jangada_files::{Attributes, is_playable};
 use serde::de::DeserializeOwned;
 
 use super::dates::LastModified;
@@ -22,6 +22,9 @@ const BYTES: &str = "application/octet-stream";
 const FORM: &str = "application/x-www-form-urlencoded";
 /// A stored page or SVG is of no origin, runs no script, sends no form, and loads nothing.
 const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
+/// A browser's player fetches a sound or a video again, which it may only from the same origin.
+const PLAYER: &str =
+    "sandbox allow-same-origin; default-src 'none'; media-src 'self'; style-src 'unsafe-inline'";
 /// The most entries of user metadata that are sent as headers.
 const MAX_META_HEADERS: usize = 32;
 
@@ -102,11 +105,12 @@ fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: 
         response.insert_header((CONTENT_TYPE, BYTES));
         return;
     };
+    let policy = if stored.to_str().is_ok_and(is_playable) { PLAYER } else { SANDBOX };
     // The client of every release takes any other type for the page of a proxy.
     let is_own = request.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"jangada/"));
     let kind = if is_own { HeaderValue::from_static(BYTES) } else { stored };
     response.insert_header((CONTENT_TYPE, kind)).append_header((VARY, "user-agent"));
-    response.insert_header((CONTENT_SECURITY_POLICY, SANDBOX));
+    response.insert_header((CONTENT_SECURITY_POLICY, policy));
     // Otherwise any site could include it as a script or an image.
     response.insert_header(("cross-origin-resource-policy", "same-origin"));
 }
