@@ -100,6 +100,13 @@ def boto3_works_over_http(cluster: Cluster) -> None:
     use_boto3(cluster.client(cluster.s3[1]), "http")
 
 
+def the_sdk_for_javascript_presigns_and_uploads(_: Cluster) -> None:
+    shell(f"ln -s '{ROOT}/target/tools/s3/javascript/node_modules' .; cp '{ROOT}/tests/s3/sdk.mjs' .")
+    shell("node --input-type=module", block("getSignedUrl"))
+    assert shell("jangada cat notes/hello") == "hello"
+    shell("node sdk.mjs")
+
+
 def certify(authority: str) -> None:
     """Makes an authority, and has it issue s3.pem and s3.key."""
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 90"
@@ -120,6 +127,11 @@ def boto3_works_over_https_with_buckets_in_the_host_and_a_renewed_certificate(cl
     by_host = cluster.client(url.replace("127.0.0.1", "s3.test"), "second.pem", s3={"addressing_style": "virtual"})
     by_host.put_object(Bucket="notes", Key="by/host", Body=b"found")
     assert shell("jangada cat notes/by/host") == "found"
+    name = {"Bucket": "notes", "Key": "by/parts"}
+    name["UploadId"] = by_host.create_multipart_upload(**name)["UploadId"]
+    parts = [{"PartNumber": 1, "ETag": by_host.upload_part(**name, PartNumber=1, Body=b"")["ETag"]}]
+    location = by_host.complete_multipart_upload(**name, MultipartUpload={"Parts": parts})["Location"]
+    assert location == url.replace("127.0.0.1", "notes.s3.test") + "/by/parts", location
 
 
 def a_key_has_its_rights_until_it_is_revoked(_: Cluster) -> None:
@@ -192,6 +204,7 @@ TESTS = [
     the_aws_cli_syncs_a_tree_both_ways_and_then_has_nothing_to_do,
     the_same_files_are_there_over_s3_http_and_the_commands,
     boto3_works_over_http,
+    the_sdk_for_javascript_presigns_and_uploads,
     a_key_has_its_rights_until_it_is_revoked,
     rclone_syncs_and_checks,
     rclone_mounts_a_bucket,

@@ -19,7 +19,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 from system import rerun_in_namespaces, shell  # noqa: E402
 
 # No client looks for a cloud's metadata service, or for news from its makers.
-QUIET = {"AWS_EC2_METADATA_DISABLED": "true", "CHECKPOINT_DISABLE": "1"}
+QUIET = {"AWS_EC2_METADATA_DISABLED": "true", "CHECKPOINT_DISABLE": "1", "MC_UPDATE": "off", "MINIO_UPDATE": "off"}
 
 
 def set_up(folder: Path, program: Path) -> None:
@@ -36,6 +36,7 @@ def set_up(folder: Path, program: Path) -> None:
 def test() -> bool:
     # Not before the environment is clean: libraries read it when they are loaded.
     import clients
+    import file_tools
     import races
     from cluster import Cluster, block, exported, unused_blocks
 
@@ -62,7 +63,8 @@ def test() -> bool:
     shell(f"{env}\n{make_bucket}")
     os.environ.update(exported(shell("jangada cluster env")))
     clients.make_tree()
-    run(clients.TESTS, steady)
+    file_tools.make_files()
+    run(file_tools.TESTS + clients.TESTS, steady)
     up = "jangada cluster up --s3 --servers 3 --port 6000 --dir races"
     run(races.TESTS, Cluster(up, "races", "JANGADA_CHAOS=true JANGADA_ELECTION_TIMEOUT=600ms..1200ms"))
     passed, failed = results.count(True), results.count(False)
