@@ -89,6 +89,7 @@ groups:
           summary: "{{ $labels.instance }} refuses {{ $value }} access keys, which were made with another `s3-secret`."
           description: Give all servers the same file, and restart them. Revoke the keys of a secret that was replaced.
 
+      # A request for a feature that is not supported has the status "501", and is no failure.
       - alert: JangadaS3Errors
         expr: >-
           sum by (job) (rate(jangada_s3_requests_total{status="5xx"}[5m]))

@@ -86,7 +86,8 @@ tests:
       - {series: 'jangada_s3_requests_total{job="ill", status="5xx"}', values: 0+6x6}
       - {series: 'jangada_s3_requests_total{job="ill", status="2xx"}', values: 0+94x6}
       - {series: 'jangada_s3_requests_total{job="well", status="5xx"}', values: 0+4x6}
-      - {series: 'jangada_s3_requests_total{job="well", status="4xx"}', values: 0+96x6}
+      - {series: 'jangada_s3_requests_total{job="well", status="4xx"}', values: 0+46x6}
+      - {series: 'jangada_s3_requests_total{job="well", status="501"}', values: 0+50x6}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 6m
