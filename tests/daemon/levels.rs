@@ -12,7 +12,7 @@ use jangada::raft::ServerId;
 use serde_json::json;
 
 use crate::load::{connect, patient, with_runtime};
-use crate::process::{Cluster, ClusterOptions, PATIENCE, run, until};
+use crate::process::{Cluster, ClusterOptions, PATIENCE, output_of, run, shell, until};
 use crate::released::Release;
 
 /// Returns the program of the first release, which understands only the first level.
@@ -226,6 +226,30 @@ fn a_cluster_that_needs_an_old_founder_begins_at_its_level() {
     cluster.leader();
     let behind = [1, 3, 4].map(|id| format!("S{id} understands only level 1"));
     assert_stays(&cluster, &behind.join(", "));
+}
+
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn an_old_server_remembers_what_a_new_one_has_refused() {
+    let mut cluster = founders(&[1], &[]);
+    (1..=3).for_each(|id| cluster.serve(id, &[]));
+    cluster.transfer_leadership(cluster.leader(), 1);
+    let put = |cluster: &Cluster| {
+        let url = format!("http://{}/v1/files/a?type=text/csv", cluster.http(2));
+        let curl = format!("curl -sS --noproxy '*' -X PUT -H 'Idempotency-Key: 1' -d x '{url}'");
+        output_of(shell(&curl, &cluster.path("")))
+    };
+    let first = put(&cluster);
+    assert!(first.contains("needs_upgrade"), "{first}");
+    assert_eq!(put(&cluster), first);
+    cluster.kill(1);
+    cluster.install(1, None);
+    cluster.serve(1, &[]);
+    await_readiness_to_rise(&cluster);
+    assert_eq!(upgrade(&cluster, &["--raise"]).0, 0);
+    await_newest_level(&cluster, 2);
+    assert_eq!(put(&cluster), first);
+    cluster.assert_all_run();
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests against a sandbox cluster in virtual time.
 
 mod access;
+mod answers;
 mod bodies;
 mod buckets;
 mod conditions;
@@ -78,8 +79,11 @@ fn with_rig(test: impl AsyncFnOnce(&Rig)) {
 }
 
 fn with_seed(seed: u64, test: impl AsyncFnOnce(&Rig)) {
+    with_options(SandboxOptions { servers: 3, seed, ..SandboxOptions::default() }, test);
+}
+
+fn with_options(options: SandboxOptions, test: impl AsyncFnOnce(&Rig)) {
     let main = async {
-        let options = SandboxOptions { servers: 3, seed, ..SandboxOptions::default() };
         let sandbox = Sandbox::start(options).unwrap();
         let (host, service) = serve(sandbox.client());
         let rig = Rig { native: sandbox.client(), sandbox, host, service };
