@@ -175,6 +175,11 @@ impl Download<'_> {
         parse_mode(self.answer.header(MODE)?).ok()
     }
 
+    /// Whether the file was joined from parts.
+    pub(super) fn is_joined(&self) -> bool {
+        self.answer.number(PARTS).is_some_and(|parts| parts > 0)
+    }
+
     /// The hash of the bytes received so far.
     pub fn hash(&self) -> blake3::Hash {
         self.hasher.finalize()

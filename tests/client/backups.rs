@@ -1,7 +1,8 @@
 //! Backups of a cluster that is in use, and whose history is short.
 
 use std::fs;
-use std::io::Write;
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -9,7 +10,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::fake_servers::{TAG, answer_of, headers_of, message, refuse, server, stream};
+use crate::fake_servers::{TAG, answer_of, headers_of, message, refuse, server};
 use crate::process::{Cluster, send_signal, until};
 use crate::support::{all_endpoints, http, listen, run, run_anywhere};
 
@@ -46,8 +47,13 @@ impl Proxy {
                         return refuse(&mut client, 410, "history_gone");
                     }
                     if target.starts_with("/v1/watch") {
-                        stream(&proxy.behind, request.as_bytes(), &client);
-                        return proxy.passed.lock().unwrap().push(target.to_owned());
+                        let mut events =
+                            TcpStream::connect(&proxy.behind["http://".len()..]).unwrap();
+                        events.write_all(request.as_bytes()).unwrap();
+                        // It counts once the server has begun it.
+                        let _ = events.peek(&mut [0]);
+                        proxy.passed.lock().unwrap().push(target.to_owned());
+                        return drop(io::copy(&mut events, &mut client));
                     }
                     let answer = answer_of(&proxy.behind, request.as_bytes());
                     proxy.passed.lock().unwrap().push(target.to_owned());

@@ -15,8 +15,9 @@ use axum::routing::put;
 use bytes::Bytes;
 use jangada::actors::{Consistency, Loss};
 use jangada::client::{
-    Archive, Backup, ChangeMembers, Client, Content, Download, Error, FileList, KeyRequest, Lock,
-    NewLimits, Options, Precondition, PutOptions, ReadOptions, Upload, Watch, for_each, run,
+    Archive, Backup, BackupSource, ChangeMembers, Client, Content, Download, Error, FileList,
+    KeyRequest, Lock, NewLimits, Options, Precondition, PutOptions, ReadOptions, Upload,
+    Verification, Watch, for_each, run,
 };
 use jangada::files::Attributes;
 use socket2::SockRef;
@@ -116,6 +117,8 @@ fn all_can_go_to_other_threads(
         client.backup_to_archive(Vec::new(), "", how, files()),
         client.restore(folder, false, files()),
         client.restore_archive(archive, false, files()),
+        async { client.restore_from(&BackupSource::folder(folder).await?, false, files()).await },
+        Verification::of_folder(folder),
         client.status(),
         client.statuses(),
         client.change_members(members),

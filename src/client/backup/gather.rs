@@ -10,14 +10,14 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::mem;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jangada_actors::Consistency;
 use serde::Deserialize;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::manifest::Saved;
 use super::mirror::{Files, Known, Mirror, Version};
@@ -47,14 +47,14 @@ struct Gathering<'a, T, P> {
     trouble: Mutex<Option<Error>>,
     /// Tells that the mirror or the trouble has changed.
     news: Notify,
-    /// Asks for a new watch.
-    reconnect: Notify,
+    /// Whether the user was told that a server does not report layouts.
+    has_warned: AtomicBool,
 }
 
 /// How many files are fetched at a time. As many more are fetched if they have changed.
 const WORKERS: usize = 8;
 /// A watch says only now and then that entries have made no changes, but a new one says so at once.
-/// Whoever waits for an index asks for a new one after this much silence.
+/// Whoever has waited this long for an index opens a second one.
 const QUIET: Duration = Duration::from_millis(200);
 /// The pause after a watch has failed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ impl Client {
                 mirror: Mutex::new(Mirror::new(index_of(&list))),
                 trouble: Mutex::default(),
                 news: Notify::new(),
-                reconnect: Notify::new(),
+                has_warned: AtomicBool::new(false),
             };
             let done = tokio::select! {
                 biased;
@@ -138,11 +138,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     /// Keeps the mirror up to date.
     async fn follow(&self) -> Infallible {
         loop {
-            let error = tokio::select! {
-                biased;
-                Err(error) = self.read_changes() => error,
-                () = self.reconnect.notified() => continue,
-            };
+            let Err(error) = self.read_changes().await;
             let is_final = error.is_history_gone();
             *locked(&self.trouble) = Some(error);
             self.news.notify_waiters();
@@ -170,18 +166,28 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
 
     /// Waits until the mirror has the changes up to an index.
     async fn catch_up(&self, index: u64) -> Result<(), Error> {
-        let mut has_reconnected = false;
         // An earlier failure may be over.
         locked(&self.trouble).take_if(|error| !error.is_history_gone());
-        loop {
-            let news = self.news.notified();
-            if locked(&self.mirror).position() >= index {
-                return Ok(());
+        let reached = async {
+            loop {
+                let news = self.news.notified();
+                if locked(&self.mirror).position() >= index {
+                    return Ok(());
+                }
+                locked(&self.trouble).take().map_or(Ok(()), Err)?;
+                news.await;
             }
-            locked(&self.trouble).take().map_or(Ok(()), Err)?;
-            if timeout(QUIET, news).await.is_err() && !mem::replace(&mut has_reconnected, true) {
-                self.reconnect.notify_one();
-            }
+        };
+        let second_watch = async {
+            sleep(QUIET).await;
+            // If it fails, the first one may still have the changes.
+            let _ = self.read_changes().await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            outcome = reached => outcome,
+            outcome = second_watch => outcome,
         }
     }
 
@@ -294,7 +300,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             {
                 (size, hash)
             }
-            _ => self.fetch(name, version).await?,
+            _ => self.fetch(name, version, parts).await?,
         };
         Ok(Known::Saved(Box::new(Saved { size, hash, attributes, layout })))
     }
@@ -342,12 +348,24 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         }
     }
 
-    /// Downloads the content of a version, and keeps it under its hash. Returns its size and hash.
-    async fn fetch(&self, name: &str, version: &Version) -> Result<(u64, String), Error> {
+    /// Downloads the content of a version, which is said to have this many parts, and keeps it
+    /// under its hash. Returns its size and hash.
+    async fn fetch(
+        &self,
+        name: &str,
+        version: &Version,
+        parts: u32,
+    ) -> Result<(u64, String), Error> {
         let (version, consistency) = (Some((version.uuid, version.revision)), self.consistency);
         let keep = async |at| -> Result<_, Error> {
             let options = ReadOptions { at, version, consistency, range: None };
             let mut download = self.client.read(name, options).await?;
+            if parts == 0 && download.is_joined() && !self.has_warned.swap(true, Relaxed) {
+                log::warn!(
+                    "{name}: the servers are too old to tell the layout of parts, so the backup has \
+                     such files in one piece"
+                );
+            }
             self.target.keep(&mut download).await?;
             Ok((download.length(), download.hash().to_string()))
         };

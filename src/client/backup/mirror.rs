@@ -97,9 +97,11 @@ impl Mirror {
         self.merge_changes();
     }
 
-    /// Adds the changes up to a new position.
+    /// Adds the changes of whole entries, up to a position. Those that it has already are ignored.
     pub(super) fn follow(&mut self, changes: impl IntoIterator<Item = Change>, position: u64) {
-        for Change { name, from, kind, uuid, revision, index, .. } in changes {
+        let known_up_to = self.position;
+        let news = changes.into_iter().filter(|change| change.index > known_up_to);
+        for Change { name, from, kind, uuid, revision, index, .. } in news {
             let known_as = |name: &str, revision| self.current(name)?.known_as(uuid, revision);
             let known = known_as(&name, revision)
                 .or_else(|| known_as(from.as_deref()?, revision.checked_sub(1)?))
@@ -110,7 +112,7 @@ impl Mirror {
             let version = Version { uuid, revision, index, known };
             self.change(&name, (kind != "deleted").then_some(version), index);
         }
-        self.position = position;
+        self.position = position.max(known_up_to);
     }
 
     fn current(&self, name: &str) -> Option<&Version> {
@@ -249,6 +251,8 @@ mod tests {
         fn tell(&self, mirror: &mut Mirror, most: u64) {
             let (from, to) = (mirror.position, self.index().min(mirror.position + most));
             mirror.follow(self.changes[from as usize..to as usize].to_vec(), to);
+            // A second watch is behind.
+            mirror.follow(self.changes[..from as usize].to_vec(), from);
         }
     }
 
