@@ -106,6 +106,14 @@ fn private_and_read_only_folders_stay_so() {
 }
 
 #[test]
+fn hard_links_in_the_destination_do_not_change_each_other() {
+    place().sh("mkdir tree mirror; echo 1 | tee tree/{a,b,c} mirror/a; echo 2 > tree/c; chmod 600 tree/a
+        ln mirror/a mirror/b; ln mirror/a mirror/c; cp -al mirror snapshot; facts snapshot > before
+        jangada sync tree t; jangada sync --down t mirror; same tree mirror
+        facts snapshot | diff before -");
+}
+
+#[test]
 fn names_that_cannot_be_stored_are_reported_and_spared() {
     let place = place();
     place.sh(r"mkdir -p tree mirror/old; touch tree/{a,$'caf\xe9'} mirror/{gone,old/$'caf\xe9'}");

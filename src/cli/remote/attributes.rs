@@ -85,9 +85,14 @@ impl Stamp {
         self.mode.is_none_or(|mode| (mode ^ file.mode()) & PERMISSIONS == 0)
     }
 
+    /// This stamp, with the time or the mode of the `other` where it has none.
+    pub(super) fn or(self, other: Self) -> Self {
+        Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
+    }
+
     /// Whether a file with the `other` stamp has all that this one says.
     pub(super) fn holds_for(self, other: Self) -> bool {
-        other == Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
+        self.or(other) == other
     }
 
     /// Puts it into these attributes.

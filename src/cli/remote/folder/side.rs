@@ -135,6 +135,11 @@ impl Entry {
         }
     }
 
+    /// Whether it is a local file that has other names, too.
+    pub(super) fn is_shared(&self) -> bool {
+        matches!(self.origin, Origin::Local(Status { shared: Some(_), .. }))
+    }
+
     pub(super) fn is_implied(&self) -> bool {
         matches!(self.origin, Origin::Implied)
     }

@@ -61,7 +61,7 @@ impl Run<'_> {
         }
         let equal = match difference {
             // The marker of the top may be the record of a bucket, with attributes of its own.
-            Difference::Content if path.is_empty() && matches!(self.route, Route::Up(..)) => there,
+            Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => there,
             Difference::Content => None,
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
             Difference::Unknown | Difference::Stamp => there,
@@ -183,9 +183,11 @@ impl Run<'_> {
     async fn update(&self, path: &str, entry: &Entry, there: &Entry) -> Result<Outcome, Error> {
         match (self.route, there.stored()) {
             (Route::Up(_, stored, _) | Route::Within(_, stored, _), Some(details)) => {
-                stored.stamp(details, entry.stamp).await?;
+                stored.stamp(details, entry.stamp.or(there.stamp)).await?;
                 Ok(Outcome::Done(Action::Update))
             }
+            // The other names of the file, such as those in a snapshot, must keep their stamp.
+            (Route::Down(..), _) if there.is_shared() => self.copy(path, entry, Some(there)).await,
             (Route::Down(_, local), _) if entry.kind != Kind::Folder => {
                 let has_changed = self.stamp_local(local, path, entry.stamp, there)?;
                 Ok(if has_changed { Outcome::Done(Action::Update) } else { Outcome::Nothing })
