@@ -139,17 +139,20 @@ impl UploadBody {
         self.go_ahead = None;
         let Self { content, state, meter, .. } = self;
         *locked(&state.last_activity) = Instant::now();
-        Poll::Ready(match content.read(state.sent(), PIECE) {
-            Ok(piece) => {
-                meter.set(locked(&state.hasher).update(&piece).count());
-                Ok(piece)
+        let piece = content.read(state.sent(), PIECE).and_then(|piece| {
+            let mut hasher = locked(&state.hasher);
+            if content.is_pinned() && hasher.count() + piece.len() as u64 == content.size() {
+                // The piece does not count as sent unless this holds.
+                content.check_pass(hasher.clone().update(&piece).finalize())?;
             }
-            Err(error) => {
-                let kind = error.kind();
-                *locked(&state.failure) = Some(error);
-                Err(kind.into())
-            }
-        })
+            meter.set(hasher.update(&piece).count());
+            Ok(piece)
+        });
+        Poll::Ready(piece.map_err(|error| {
+            let kind = error.kind();
+            *locked(&state.failure) = Some(error);
+            kind.into()
+        }))
     }
 }
 

@@ -1,9 +1,11 @@
 //! Contents to upload, which can be read again for a retry.
 
+mod steady;
+
 use std::env;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use bytes::Bytes;
 use jangada_files::{ByteSize, Capacity};
 use tokio::task::yield_now;
 
+use self::steady::Opened;
 use super::error::Error;
 
 /// A content to upload. Clones share the source.
@@ -20,8 +23,10 @@ pub struct Content {
     size: u64,
     /// Names the source in errors.
     what: String,
-    /// When the status of its file last changed before it was opened, if others can change it.
-    changed: Option<(i64, i64)>,
+    /// What its file was like when it was opened, if others can change it.
+    opened: Option<Opened>,
+    /// The hash that every pass over it must give.
+    pinned: Option<blake3::Hash>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,8 +38,6 @@ enum Source {
 
 /// Streams up to this size are kept in memory, in bytes.
 const SMALL: u64 = 4 << 20;
-/// The largest memory page of any machine, in bytes.
-const PAGE: u64 = 64 << 10;
 /// How much is hashed before anything else may run, such as the handling of Ctrl+C.
 const HASHED_AT_ONCE: usize = 256 << 10;
 
@@ -43,14 +46,21 @@ impl Content {
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         let size = bytes.len() as u64;
-        Self { size, source: Source::Memory(bytes), what: "memory".to_owned(), changed: None }
+        Self {
+            size,
+            source: Source::Memory(bytes),
+            what: "memory".to_owned(),
+            opened: None,
+            pinned: None,
+        }
     }
 
     /// The content of a file. A pipe or a small file is read at once, as by
-    /// [`from_reader`](Self::from_reader).
+    /// [`from_reader`](Self::from_reader). Any other is read twice whenever it is stored, and that
+    /// fails with [`Error::Conflict`] if it changes meanwhile, unless it only grows.
     ///
     /// # Errors
-    /// If it cannot be opened or read, or is a directory.
+    /// If it cannot be opened or read, is a directory, or is small and changes all the time.
     pub fn from_file(path: &Path) -> Result<Self, Error> {
         let failed = |error| Error::local(path, error);
         let file = File::open(path).map_err(failed)?;
@@ -59,17 +69,16 @@ impl Content {
             return Err(failed(io::ErrorKind::IsADirectory.into()));
         }
         let what = path.display().to_string();
-        // Files in /proc report a size of 0, those in /sys that of a page.
-        if !metadata.is_file() || metadata.len() <= PAGE {
-            return Self::from_reader(file, what);
+        if metadata.is_file() {
+            Self::from_regular(file, what)
+        } else {
+            Self::from_reader(file, what)
         }
-        let changed = Some((metadata.ctime(), metadata.ctime_nsec()));
-        Ok(Self { changed, ..Self::from_part(Arc::new(file), 0, metadata.len(), what) })
     }
 
     /// The `size` bytes of a file that begin at `start`.
     pub(super) fn from_part(file: Arc<File>, start: u64, size: u64, what: String) -> Self {
-        Self { source: Source::File(file, start), size, what, changed: None }
+        Self { source: Source::File(file, start), size, what, opened: None, pinned: None }
     }
 
     /// Reads `reader` to its end at once. More than 4 MiB is spooled to an unnamed file in the
@@ -131,13 +140,16 @@ impl Content {
     /// # Errors
     /// If it cannot be read.
     pub async fn hash(&self) -> Result<blake3::Hash, Error> {
+        let failed = |error| Error::Local { what: self.what.clone(), error };
         let mut hasher = blake3::Hasher::new();
         while hasher.count() < self.size {
             let piece = self.read(hasher.count(), HASHED_AT_ONCE);
-            hasher.update(&piece.map_err(|error| Error::Local { what: self.what.clone(), error })?);
+            hasher.update(&piece.map_err(failed)?);
             yield_now().await;
         }
-        Ok(hasher.finalize())
+        let hash = hasher.finalize();
+        self.check_pass(hash).map_err(|error| Self::explain(failed(error)))?;
+        Ok(hash)
     }
 
     /// Cuts it into pieces of these sizes, which must not add up to more than it has.
@@ -150,17 +162,9 @@ impl Content {
                 Source::Memory(all) => Source::Memory(all.slice(at as usize..(at + size) as usize)),
                 Source::File(file, start) => Source::File(Arc::clone(file), start + at),
             };
-            Self { source, size, ..self.clone() }
+            Self { source, size, pinned: None, ..self.clone() }
         };
         sizes.iter().map(piece).collect()
-    }
-
-    /// Whether somebody has touched its file since it was opened.
-    pub(super) fn may_have_changed(&self) -> bool {
-        let (Source::File(file, _), Some(then)) = (&self.source, self.changed) else {
-            return false;
-        };
-        !file.metadata().is_ok_and(|now| (now.ctime(), now.ctime_nsec()) == then)
     }
 
     /// The error if a server has stored something else under this name.
@@ -199,6 +203,7 @@ fn spare_bytes(file: &File) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::steady::PAGE;
     use super::*;
 
     fn all(content: &Content) -> Vec<u8> {

@@ -46,7 +46,8 @@ impl Client {
         let request = self.acting_on(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
         let meter = Meter::default();
-        let answer = meter.report(progress, self.call(request.content(content, &meter))).await?;
+        let request = request.content(&content.pinned().await?, &meter);
+        let answer = meter.report(progress, self.call(request)).await.map_err(Content::explain)?;
         let appended: Appended = answer.json()?;
         check_name(&answer, &appended.name, name)?;
         if appended.added != content.size() {

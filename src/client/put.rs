@@ -123,11 +123,12 @@ impl Client {
         if let Some(kind) = &options.guessed_type {
             whole = whole.header(CONTENT_TYPE, kind);
         }
-        let whole = whole.content(content, meter);
+        let whole = whole.content(&content.pinned().await?, meter);
         let answer = match options.attributes == Attributes::default() {
-            true => self.call(whole).await?,
-            false => self.call_new(whole).await?,
+            true => self.call(whole).await,
+            false => self.call_new(whole).await,
         };
+        let answer = answer.map_err(Content::explain)?;
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, name)?;
         if stored.hash != Some(answer.sent.to_string()) {
@@ -147,9 +148,17 @@ impl Client {
         attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
         let pieces = content.split(&options.part_sizes(content.size()));
         let complete = async |upload: &Upload, sent: &[Part]| {
-            let parts = self.send_parts(upload, &pieces, &options.layout, sent, meter).await?;
-            if content.may_have_changed() {
-                check_unchanged(&pieces, &parts).await?;
+            // The first pass covers all pieces before the second begins.
+            let mut pinned = Vec::new();
+            for piece in &pieces {
+                pinned.push(piece.pinned().await?);
+            }
+            let parts = self.send_parts(upload, &pinned, &options.layout, sent, meter).await?;
+            if content.is_touched() {
+                // After a long upload, nobody wants a version that has been overwritten since.
+                for piece in &pinned {
+                    piece.hash().await?;
+                }
             }
             self.complete_upload(upload, parts, options.precondition).await
         };
@@ -243,19 +252,6 @@ impl Client {
 
 async fn is_same(part: &Part, piece: &Content) -> Result<bool, Error> {
     Ok(part.size == piece.size() && part.hash == piece.hash().await?.to_string())
-}
-
-/// Fails unless the pieces still are what was sent of them. A file may have grown.
-async fn check_unchanged(pieces: &[Content], parts: &[Part]) -> Result<(), Error> {
-    for (piece, part) in pieces.iter().zip(parts) {
-        if !is_same(part, piece).await? {
-            return Err(Error::Conflict(format!(
-                "{} was changed while it was sent, and nothing was stored: repeat the command",
-                piece.what()
-            )));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

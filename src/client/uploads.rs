@@ -61,7 +61,8 @@ impl Client {
             ("s3_checksum", checksum),
         ];
         let request = self.changing(Method::PUT, with_query(&target(upload)?, &place));
-        let answer = self.call_new(request.content(content, meter)).await?;
+        let request = request.content(&content.pinned().await?, meter);
+        let answer = self.call_new(request).await.map_err(Content::explain)?;
         let part: Part = answer.json()?;
         if part.number != number || part.hash != answer.sent.to_string() {
             return Err(content.differs_from(&upload.name));

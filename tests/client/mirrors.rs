@@ -107,10 +107,12 @@ fn private_and_read_only_folders_stay_so() {
 
 #[test]
 fn hard_links_in_the_destination_do_not_change_each_other() {
-    place().sh("mkdir tree mirror; echo 1 | tee tree/{a,b,c} mirror/a; echo 2 > tree/c; chmod 600 tree/a
+    place().sh(
+        "mkdir tree mirror; echo 1 | tee tree/{a,b,c} mirror/a; echo 2 > tree/c; chmod 600 tree/a
         ln mirror/a mirror/b; ln mirror/a mirror/c; cp -al mirror snapshot; facts snapshot > before
         jangada sync tree t; jangada sync --down t mirror; same tree mirror
-        facts snapshot | diff before -");
+        facts snapshot | diff before -",
+    );
 }
 
 #[test]

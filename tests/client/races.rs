@@ -1,10 +1,12 @@
 //! Files that change while a command is at work. A proxy makes each change at one exact request.
 
-use std::io::Write;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::FileExt;
+use std::{fs, thread};
 
 use crate::fake_servers::{answer_of, server};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{CommandOutput, http, run};
+use crate::support::{CommandOutput, http, listen, run};
 use crate::sync::Place;
 
 /// Runs a command, and a script as soon as the server has answered the first request whose first
@@ -97,4 +99,42 @@ fn a_folder_is_private_before_a_file_is_in_it() {
         race(&place, &format!("{command} t {dest}"), "GET /v1/files/t/d/a", &look).good();
     }
     assert_eq!(place.sh("cat seen"), format!("2\n{}", "700\n".repeat(6)));
+}
+
+/// The file is larger than all buffers on the way, so its end has not been read when its beginning
+/// arrives.
+#[test]
+fn a_file_that_is_overwritten_while_it_is_sent_never_arrives_whole() {
+    const SIZE: u64 = 48 << 20;
+    let folder = tempfile::tempdir().unwrap();
+    for command in ["put", "append"] {
+        let file = fs::File::create(folder.path().join("a")).unwrap();
+        file.set_len(SIZE).unwrap();
+        let (listener, address) = listen();
+        let received = thread::spawn(move || {
+            let mut client = BufReader::new(listener.accept().unwrap().0);
+            (&mut client).lines().find(|line| line.as_ref().unwrap().is_empty());
+            client.get_mut().write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
+            client.fill_buf().unwrap();
+            for at in [0, SIZE - 3] {
+                file.write_all_at(b"new", at).unwrap();
+            }
+            io::copy(&mut io::Read::take(client, SIZE), &mut io::sink()).unwrap()
+        });
+        let ran = run(&address, folder.path(), &[command, "a", "a"], b"");
+        assert!(received.join().unwrap() < SIZE, "{command}");
+        assert_eq!((ran.code, ran.error.contains("a was changed")), (5, true), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_file_that_changes_after_the_walk_is_stored_as_it_is_then_or_not_at_all() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("mkdir tree; echo old | tee tree/{a,b,c}; echo secret > outside");
+    let script =
+        "echo newer > tree/a; chmod 600 tree/a; ln -sf ../outside tree/b; rm tree/c; mkfifo tree/c";
+    assert_eq!(race(&place, "sync tree t", "GET /v1/files?", script).code, 5);
+    place.sh(
+        "jangada get -rp t got; test $(ls got) = a; diff <(facts got) <(facts tree | grep ^./a)",
+    );
 }

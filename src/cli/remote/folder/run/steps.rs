@@ -61,7 +61,9 @@ impl Run<'_> {
         }
         let equal = match difference {
             // The marker of the top may be the record of a bucket, with attributes of its own.
-            Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => there,
+            Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => {
+                there
+            }
             Difference::Content => None,
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
             Difference::Unknown | Difference::Stamp => there,
