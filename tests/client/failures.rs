@@ -183,8 +183,22 @@ fn concurrent_requests_skip_server_that_rejects_the_token() {
 /// A server that waits for `count` requests before it refuses them all. The thread returns the
 /// uuids of their idempotency keys.
 fn together(count: usize) -> (String, JoinHandle<BTreeSet<String>>) {
+    together_after(None, count)
+}
+
+/// The same, after it has answered a `first` request with this JSON.
+fn together_after(
+    first: Option<&'static str>,
+    count: usize,
+) -> (String, JoinHandle<BTreeSet<String>>) {
     let (listener, address) = listen();
     let serving = thread::spawn(move || {
+        if let Some(body) = first {
+            let (mut client, _) = listener.accept().unwrap();
+            message(&mut client).unwrap();
+            let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close";
+            write!(client, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        }
         let mut clients: Vec<_> = listener.incoming().flatten().take(count).collect();
         let uuid = |client: &mut TcpStream| {
             let request = String::from_utf8(message(client).unwrap()).unwrap().to_lowercase();
@@ -240,17 +254,22 @@ fn eight_files_of_a_folder_are_under_way_at_a_time() {
         }
     };
     make(0..8);
-    let (endpoint, serving) = together(8);
-    let put = |endpoint: &str| {
+    const NO_FILES: &str = r#"{"files":[],"next":null,"index":1}"#;
+    let (endpoint, serving) = together_after(Some(NO_FILES), 8);
+    let put = |endpoint: &str, errors: usize| {
         let output = run(endpoint, folder.path(), &["put", "-r", ".", "days"], b"");
-        assert_eq!(output.error.matches("jangada: days/").count(), 8, "{}", output.error);
+        assert_eq!(output.error.matches("jangada: days/").count(), errors, "{}", output.error);
         output
     };
-    assert_eq!(put(&endpoint).code, 1);
+    assert_eq!(put(&endpoint, 8).code, 1);
     serving.join().unwrap();
     make(8..20);
-    for (endpoint, code) in [(nobody(), 4), (refusing(0, 421, "wrong_port"), 2)] {
-        let output = put(&endpoint);
+    // It is gone once it has sent the list.
+    let (leaving, _serving) = together_after(Some(NO_FILES), 0);
+    for (endpoint, errors, code) in
+        [(leaving, 8, 4), (nobody(), 1, 4), (refusing(0, 421, "wrong_port"), 1, 2)]
+    {
+        let output = put(&endpoint, errors);
         assert_eq!(output.code, code);
         assert!(output.error.contains("stored 0 of 20 files"), "{}", output.error);
     }

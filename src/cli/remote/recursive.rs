@@ -61,16 +61,24 @@ impl Tree {
     ) -> Result<(), Failure> {
         let local = LocalFolder::new(&self.dir);
         let stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
-        let dest = stored.list(self.links, |_| false).await?;
         let settings = Settings {
             preserve: self.preserve,
             folders: self.preserve,
             no_replace: options.precondition == Precondition::Absent,
             ..Settings::default()
         };
-        let (route, report) =
-            (Route::Up(&local, &stored, options), Report::of_count(screen, "stored", &self.prefix));
-        folder::transfer(route, &self.found, dest, settings, &report).await;
+        let report = Report::of_count(screen, "stored", &self.prefix);
+        match stored.list(self.links, |_| false).await {
+            Ok(dest) => {
+                let route = Route::Up(&local, &stored, options);
+                folder::transfer(route, &self.found, dest, settings, &report).await;
+            }
+            Err(error) => {
+                report.fail("", &error);
+                let paths = self.names.iter().map(|name| &name[self.prefix.len()..]);
+                paths.filter(|it| !it.is_empty()).for_each(|it| report.skip(it, &Reason::NotTried));
+            }
+        }
         report.finish()
     }
 }

@@ -59,6 +59,9 @@ struct Failed {
     exit_code: u8,
 }
 
+/// The path of the top folder in results.
+const TOP: &str = "./";
+
 /// These may apply to thousands of files at once, so a message has only their number. The text says
 /// what has not happened.
 const COUNTED: [(Reason, &str); 4] = [
@@ -181,6 +184,8 @@ impl<'a> Report<'a> {
         match self.style {
             Style::Count { verb, .. } => {
                 let done = copied + deleted;
+                // The top is not among the files.
+                let failed = self.failures.borrow().iter().filter(|it| it.path != TOP).count();
                 let of = done + failed + self.skipped_for(&Reason::NotTried);
                 (json!({ "files": done, "of": of }), format!("{verb} {done} of {}", files(of)))
             }
@@ -211,9 +216,9 @@ impl<'a> Report<'a> {
     }
 }
 
-/// A path as text. The top is `./`, and a byte that is not UTF-8 is written like `\xE9`.
+/// A path as text. A byte that is not UTF-8 is written like `\xE9`.
 fn shown(path: &[u8]) -> String {
-    let mut text = String::from(if path.is_empty() { "./" } else { "" });
+    let mut text = String::from(if path.is_empty() { TOP } else { "" });
     for chunk in path.utf8_chunks() {
         text.push_str(chunk.valid());
         text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02X}")));
