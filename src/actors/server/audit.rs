@@ -1,49 +1,123 @@
 //! Checks that the servers' states are equal, as they must be.
 //!
 //! A state machine keeps the hash of its state after each of the latest entries. With its
-//! heartbeats, the leader sends the others one of its own. A server that has a different one
-//! answers with its earlier hashes, which show the first entry after which the two states differ.
-//! Then everybody is asked for the hash after that entry, and whoever differs from a majority of
-//! the voters is taken out of service, even the leader. Nothing is retransmitted: a later heartbeat
-//! asks again. Terms do not matter, because the state after an applied entry is always the same.
+//! heartbeats, the leader sends the others one of its own, again and again until they answer. A
+//! server that has a different one answers with its earlier hashes, which show the first entry after
+//! which the two states differ. Whoever differs from a majority of the voters is taken out of
+//! service, even the leader. Terms do not matter, because the state after an applied entry is always
+//! the same.
+//!
+//! Two comparisons run side by side. One ends as soon as a majority agrees, so that a slow server
+//! delays nothing. The other waits for every server, so that a slow one is compared, too. A server
+//! that has not got to the entry says where it is, and is waited for as long as it advances.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use actix::prelude::{Context, Handler};
 use jangada_net::Audit;
-use jangada_raft::{Index, RoleKind, ServerId};
+use jangada_raft::{Index, RoleKind, ServerId, Time, majority};
 use jangada_storage::StorageError;
 
 use super::Server;
 use crate::event::EventKind;
 use crate::messages::PeerAudit;
 
-/// What the leader has sent, and what was answered.
+/// After this time, a state that has not changed is compared again: a server may have restarted, or
+/// have missed that it was outvoted. A comparison also waits at least this long for its answers.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the leader has asked, and what was answered.
 #[derive(Default)]
 pub(super) struct Auditor {
-    /// The hash to send next. It is a heartbeat old, so that the others have had time to apply its
-    /// entry.
-    next: Option<(Index, u64)>,
-    /// The hash that was sent last.
-    sent: Option<(Index, u64)>,
-    /// The first entry after which a state differs, and the hashes that servers have for it.
-    vote: Option<(Index, BTreeMap<ServerId, u64>)>,
+    /// When it last asked, and the hash that its state had then. That is the next to be compared,
+    /// when the others have had a heartbeat to apply its entry.
+    last: Option<(Time, Index, u64)>,
+    of_majority: Option<Comparison>,
+    of_all: Option<Comparison>,
+}
+
+/// A comparison of the states after one entry.
+struct Comparison {
+    index: Index,
+    /// The leader's hash.
+    hash: u64,
+    began: Time,
+    /// If nobody advances for this long, it is given up for a later entry: a server that has got a
+    /// snapshot, or has restarted, may never have a hash for this one.
+    patience: Duration,
+    /// How far those have got that are still behind the entry, and when one of them last advanced.
+    behind: BTreeMap<ServerId, Index>,
+    advanced: Time,
+    /// The hashes of those that have answered, and of the leader.
+    answers: BTreeMap<ServerId, u64>,
+    /// For those that differ from the leader, the first entry after which they are known to.
+    differences: BTreeMap<ServerId, Index>,
+}
+
+impl Comparison {
+    fn new(leader: ServerId, index: Index, hash: u64, now: Time, patience: Duration) -> Self {
+        let (answers, behind, differences) = ([(leader, hash)].into(), [].into(), [].into());
+        Self { index, hash, began: now, patience, behind, advanced: now, answers, differences }
+    }
+
+    /// The hash that a majority of these voters has.
+    fn verdict(&self, voters: &[ServerId]) -> Option<u64> {
+        let have = |hash| voters.iter().filter(|id| self.answers.get(id) == Some(hash)).count();
+        self.answers.values().find(|hash| have(hash) >= majority(voters.len())).copied()
+    }
+
+    /// If it is time for the next comparison, which would be at `next`, returns the patience for
+    /// that. It doubles until it is enough for the server that lags most.
+    fn successor(&self, is_complete: bool, next: Index, now: Time) -> Option<Duration> {
+        let age = now.since(self.began);
+        let is_over = match is_complete {
+            true => next != self.index || age >= INTERVAL,
+            false => now.since(self.advanced) >= self.patience,
+        };
+        is_over.then(|| INTERVAL.max(2 * age))
+    }
 }
 
 impl Server {
-    /// Sends the others the hash that this server's state had at the previous heartbeat.
+    /// Begins the comparisons that are due, and asks those that have not answered.
     pub(super) fn audit(&mut self) {
         if self.node.role() != RoleKind::Leader {
             self.auditor = Auditor::default();
             return;
         }
-        let due = std::mem::replace(&mut self.auditor.next, self.shared.latest_state_hash());
-        if due != self.auditor.sent
-            && let Some((index, hash)) = due
-        {
-            self.auditor.sent = due;
-            self.auditor.vote = None;
-            self.broadcast_audit(&Audit::State { index, hash, vote: false });
+        // The timer also fires for the disk.
+        let (now, pause) = (self.clock.now(), self.node.timing().heartbeat / 2);
+        if self.auditor.last.is_some_and(|(at, ..)| now.since(at) < pause) {
+            return;
+        }
+        let latest = self.shared.latest_state_hash().map(|(index, hash)| (now, index, hash));
+        let Some((_, index, hash)) = std::mem::replace(&mut self.auditor.last, latest) else {
+            return;
+        };
+        let (own, configuration) = (self.id, self.node.configuration());
+        let (members, voters) = (configuration.members(), configuration.voters());
+        let is_up = |id: ServerId| self.node.counts_on(id, self.local.at(now));
+        let Auditor { of_majority, of_all, .. } = &mut self.auditor;
+        let mut questions = BTreeSet::new();
+        for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
+            let patience = slot.as_ref().map_or(Some(INTERVAL), |it| {
+                let is_complete = match needs_all {
+                    true => members.iter().all(|id| it.answers.contains_key(id) || !is_up(*id)),
+                    false => it.verdict(&voters).is_some(),
+                };
+                it.successor(is_complete, index, now)
+            });
+            if let Some(patience) = patience {
+                *slot = Some(Comparison::new(own, index, hash, now, patience));
+            }
+            let Some(it) = slot else { continue };
+            let silent = members.iter().filter(|id| !it.answers.contains_key(id));
+            let asked = silent.filter(|id| patience.is_some() || is_up(**id));
+            questions.extend(asked.map(|id| (*id, it.index, it.hash)));
+        }
+        for (peer, index, hash) in questions {
+            self.network.audit(own, peer, Audit::State { index, hash, vote: true });
         }
     }
 
@@ -57,20 +131,25 @@ impl Server {
 
     fn on_audit(&mut self, from: ServerId, audit: Audit) {
         match audit {
+            Audit::State { index, hash, vote: false } if self.node.role() == RoleKind::Leader => {
+                self.on_position(from, index, hash);
+            }
             Audit::State { index, hash, vote } => match self.shared.state_hash_at(index) {
                 Some(own) if own != hash => {
                     let (first, hashes) = self.shared.state_hashes_up_to(index);
                     self.network.audit(self.id, from, Audit::Differs(first, hashes));
                 }
                 Some(_) if vote => self.network.audit(self.id, from, Audit::Same(index)),
-                // Not applied yet, or not kept any more: a later hash will be compared.
+                // Not applied yet, or not kept any more: the leader asks again.
+                None if vote => {
+                    if let Some((index, hash)) = self.shared.latest_state_hash() {
+                        let position = Audit::State { index, hash, vote: false };
+                        self.network.audit(self.id, from, position);
+                    }
+                }
                 _ => {}
             },
-            Audit::Same(index) => {
-                if let Some(own) = self.shared.state_hash_at(index) {
-                    self.count(from, index, own);
-                }
-            }
+            Audit::Same(index) => self.count(from, index, None),
             Audit::Differs(first, hashes) => self.on_difference(from, first, &hashes),
             // Only the leader counts votes and full disks. Another server may be damaged itself.
             Audit::Outvoted(_) | Audit::SpendReserve(_) if self.node.leader() != Some(from) => {}
@@ -87,41 +166,53 @@ impl Server {
         }
     }
 
-    /// Starts a vote on the first entry after which a peer's state differs.
-    fn on_difference(&mut self, from: ServerId, first: Index, hashes: &[u64]) {
-        if self.node.role() != RoleKind::Leader {
-            return;
+    /// Notes how far a peer has got that could not answer. If its state differs there already,
+    /// everybody is asked about that entry instead.
+    fn on_position(&mut self, from: ServerId, index: Index, hash: u64) {
+        let Auditor { of_majority, of_all, .. } = &mut self.auditor;
+        if let Some(own) = self.shared.state_hash_at(index).filter(|own| *own != hash)
+            && let Some(later) = of_all.as_mut().filter(|it| index < it.index)
+        {
+            *later = Comparison::new(self.id, index, own, self.clock.now(), later.patience);
         }
-        let mut theirs = (first.0..).map(Index).zip(hashes.iter().copied());
-        let differs = |(index, hash): &(Index, u64)| {
-            self.shared.state_hash_at(*index).is_some_and(|own| own != *hash)
-        };
-        let Some((index, hash)) = theirs.find(differs) else { return };
-        let Some(own) = self.shared.state_hash_at(index) else { return };
-        if self.auditor.vote.as_ref().is_none_or(|(at, _)| index < *at) {
-            self.auditor.vote = Some((index, [(self.id, own)].into()));
-            self.broadcast_audit(&Audit::State { index, hash: own, vote: true });
+        for it in [of_majority, of_all].into_iter().flatten().filter(|it| index < it.index) {
+            if it.behind.insert(from, index) != Some(index) {
+                it.advanced = self.clock.now();
+            }
         }
-        self.count(from, index, hash);
     }
 
-    /// Counts a vote. Servers that differ from a majority of the voters are taken out of service.
-    fn count(&mut self, from: ServerId, index: Index, hash: u64) {
-        let Some((at, votes)) = &mut self.auditor.vote else { return };
-        if *at != index {
-            return;
+    /// Takes the hashes of a peer, of which the last differs from the one that it was sent.
+    fn on_difference(&mut self, from: ServerId, first: Index, hashes: &[u64]) {
+        let theirs = || (first.0..=u64::MAX).map(Index).zip(hashes.iter().copied());
+        let Some((index, hash)) = theirs().last() else { return };
+        let differs = |(at, hash): &(Index, u64)| {
+            self.shared.state_hash_at(*at).is_some_and(|own| own != *hash)
+        };
+        let since = theirs().find(differs).map_or(index, |(at, _)| at);
+        self.count(from, index, Some((hash, since)));
+    }
+
+    /// Counts an answer: the same hash, or another one and since when it differs. Servers that
+    /// differ from a majority of the voters are taken out of service.
+    fn count(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
+        let (voters, mut outvoted) = (self.node.configuration().voters(), BTreeMap::new());
+        let Auditor { of_majority, of_all, .. } = &mut self.auditor;
+        for it in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index) {
+            it.answers.insert(from, other.map_or(it.hash, |(hash, _)| hash));
+            it.differences.extend(other.map(|(_, since)| (from, since)));
+            let Some((right, first)) = it.verdict(&voters).zip(it.differences.values().min())
+            else {
+                continue;
+            };
+            for (server, _) in it.answers.iter().filter(|(_, hash)| **hash != right) {
+                outvoted.insert(*server, *it.differences.get(server).unwrap_or(first));
+            }
         }
-        votes.insert(from, hash);
-        let voters = self.node.configuration().voters();
-        let agree =
-            |hash: u64| voters.iter().filter(|voter| votes.get(voter) == Some(&hash)).count();
-        let right = votes.values().copied().find(|hash| agree(*hash) > voters.len() / 2);
-        let Some(right) = right else { return };
-        let wrong = votes.iter().filter(|(_, hash)| **hash != right).map(|(server, _)| *server);
-        for server in wrong.collect::<Vec<_>>() {
+        for (server, since) in outvoted {
             match server == self.id {
-                true => self.diverged(index),
-                false => self.network.audit(self.id, server, Audit::Outvoted(index)),
+                true => self.diverged(since),
+                false => self.network.audit(self.id, server, Audit::Outvoted(since)),
             }
         }
     }

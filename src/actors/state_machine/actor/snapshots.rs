@@ -165,6 +165,9 @@ impl StateMachineActor {
             Err(reason) => return self.fail_restore(reason),
         }
         self.shared.set_applied(index);
+        if let Some(hash) = self.machine.state_hash() {
+            self.shared.record_state_hash(index, hash);
+        }
         self.shared.restart_freed_bytes();
         self.report_size();
         self.note_restored_locks();

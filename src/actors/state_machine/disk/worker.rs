@@ -28,7 +28,8 @@ pub(crate) enum Job {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum Report {
-    Opened(Checkpoint),
+    /// The machine is at this checkpoint, and its state has this hash.
+    Opened(Checkpoint, u64),
     /// The next entry was applied.
     Applied {
         answer: Bytes,
@@ -41,7 +42,8 @@ pub(crate) enum Report {
     Exporting,
     /// The next chunk of the snapshot; `None` after the last.
     Chunk(Option<(ChunkId, Bytes)>),
-    Imported(Index),
+    /// The machine has the state after this entry, which has this hash.
+    Imported(Index, u64),
     /// The job is done.
     Idle,
     /// The machine has failed for this reason, and was closed without a commit.
@@ -66,7 +68,7 @@ impl Worker {
         report: &mut dyn FnMut(Report) -> bool,
     ) -> Self {
         let checkpoint = machine.checkpoint();
-        report(Report::Opened(checkpoint));
+        report(Report::Opened(checkpoint, machine.state_hash()));
         report(Report::Idle);
         Self { export: None, machine, applied: checkpoint.index, uncommitted: None }
     }
@@ -119,7 +121,7 @@ impl Worker {
             Job::FinishImport(index) => {
                 self.machine.commit(Checkpoint { index, fingerprint: None })?;
                 self.applied = index;
-                report(Report::Imported(index));
+                report(Report::Imported(index, self.machine.state_hash()));
             }
         }
         report(Report::Idle);

@@ -244,7 +244,8 @@ impl StateMachineActor {
 
     fn on_report(&mut self, report: Report, ctx: &mut Context<Self>) {
         match report {
-            Report::Opened(checkpoint) => {
+            Report::Opened(checkpoint, hash) => {
+                self.shared.record_state_hash(checkpoint.index, hash);
                 (self.disk.opened, self.disk.at) = (checkpoint, checkpoint.index);
                 log::info!("{}: its state machine has applied up to {}", self.id, checkpoint.index);
             }
@@ -265,7 +266,10 @@ impl StateMachineActor {
             }
             Report::Exporting => self.begin_export(),
             Report::Chunk(chunk) => self.send_chunk(chunk),
-            Report::Imported(index) => self.on_imported(index),
+            Report::Imported(index, hash) => {
+                self.shared.record_state_hash(index, hash);
+                self.on_imported(index);
+            }
             Report::Idle => {
                 self.disk.is_idle = true;
                 self.finish_batch(ctx);
