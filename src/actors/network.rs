@@ -440,6 +440,11 @@ impl Links for Network {
     }
 
     #[cfg(feature = "tcp")]
+    fn founding(&self) -> Option<Uuid> {
+        self.0.borrow().transport.as_ref()?.1.founding()?.id()
+    }
+
+    #[cfg(feature = "tcp")]
     fn suspect(&self, peer: ServerId, is_other: bool) {
         if let Some(machines) = self.0.borrow().transport.as_ref().and_then(|it| it.1.machines()) {
             machines.suspect(peer, is_other);

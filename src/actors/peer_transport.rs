@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangada_net::{Attachment, Audit, CallError, Request};
 #[cfg(feature = "tcp")]
-use jangada_net::{Machines, Peers};
+use jangada_net::{Founding, Machines, Peers};
 use jangada_raft::{Message, ServerId};
 
 /// Sends messages and calls to the servers of other processes. No method may block.
@@ -39,6 +39,13 @@ pub trait PeerTransport: Send + Sync {
     fn machines(&self) -> Option<&Machines> {
         None
     }
+
+    /// Returns what keeps the servers of other foundings away, if there is such a thing.
+    #[cfg(feature = "tcp")]
+    #[doc(hidden)]
+    fn founding(&self) -> Option<&Founding> {
+        None
+    }
 }
 
 #[cfg(feature = "tcp")]
@@ -65,5 +72,9 @@ impl PeerTransport for Peers {
 
     fn machines(&self) -> Option<&Machines> {
         Some(Peers::machines(self))
+    }
+
+    fn founding(&self) -> Option<&Founding> {
+        Some(Peers::founding(self))
     }
 }

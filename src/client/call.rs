@@ -1,5 +1,7 @@
 //! Sends requests, and retries them at other servers.
 
+mod founding;
+
 use std::fmt;
 use std::future::pending;
 use std::path::PathBuf;
@@ -19,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
+pub(super) use self::founding::OTHER_CLUSTER;
 use super::answer::Answer;
 use super::body::{AttemptState, RequestBody, UploadBody};
 use super::concurrent::locked;
@@ -74,6 +77,8 @@ pub struct Client {
     pub(super) timeout: Duration,
     /// The lock that its changes depend on.
     pub(super) fence: Option<LockToken>,
+    /// The founding of the cluster that its answers must come from, if that matters.
+    founding: Option<founding::Expected>,
     shared: Arc<Shared>,
     activity: Arc<Activity>,
 }
@@ -158,7 +163,8 @@ impl Client {
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(Uuid::new_v4().as_u64_pair().1)),
         });
         let (next_server, activity) = (Arc::default(), Arc::default());
-        Ok(Self { pool, endpoints, next_server, timeout, fence: None, shared, activity })
+        let (fence, founding) = (None, None);
+        Ok(Self { pool, endpoints, next_server, timeout, fence, founding, shared, activity })
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
@@ -329,6 +335,7 @@ impl Client {
             return Err(AttemptError::new(FailureKind::Permanent, Error::Local { what, error }));
         }
         let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
+        self.check_founding(&answer).map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
         if !answer.status.is_success() {
             let refusal = answer.refusal().await;
             return Err(AttemptError::new(refusal.kind(), Error::Refused(refusal)));

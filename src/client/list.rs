@@ -42,7 +42,7 @@ impl Client {
     /// Lists the files whose names begin with `prefix`, by name.
     pub fn list<'a>(&self, prefix: &str, consistency: Consistency) -> FileList<'a> {
         FileList {
-            client: self.clone(),
+            client: self.in_one_cluster(),
             lifetime: PhantomData,
             prefix: prefix.to_owned(),
             is_one_level: false,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use serde::Deserialize;
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use super::Change;
 use super::answer::Answer;
-use super::call::{Client, Media, Request};
+use super::call::{Client, Media, OTHER_CLUSTER, Request};
 use super::error::Error;
 use super::files::with_query;
 use crate::api::Page;
@@ -70,16 +71,17 @@ impl Client {
     /// Watches changes of files whose names begin with `prefix`: those after the log index `from`,
     /// or from now on.
     pub async fn watch<'a>(&self, from: Option<u64>, prefix: &str) -> Result<Watch<'a>, Error> {
+        let client = self.in_one_cluster();
         let last_index = match from {
             Some(from) => from,
             None => {
                 // Any page of the list has the current log index.
-                let answer = self.call(Request::get("/v1/files?limit=1")).await?;
+                let answer = client.call(Request::get("/v1/files?limit=1")).await?;
                 answer.json::<Page>()?.index
             }
         };
         Ok(Watch {
-            client: self.clone(),
+            client,
             lifetime: PhantomData,
             prefix: prefix.to_owned(),
             answer: None,
@@ -97,13 +99,20 @@ impl Watch<'_> {
     /// `select!`, no change is lost.
     ///
     /// # Errors
-    /// If no server is current within the timeout, or none has the next changes any more.
+    /// If no server is current within the timeout, or none has the next changes any more. If the
+    /// cluster has been founded again since the watch began, the code is `other_cluster`.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let WatchEvent::Change(change) = self.next_event().await? {
                 return Ok(*change);
             }
         }
+    }
+
+    /// The id of the cluster's founding, once a server has answered. A cluster that an older release
+    /// has founded has none. Save it with a log index, for [`Client::of_founding`].
+    pub fn founding(&self) -> Option<Uuid> {
+        self.client.founding()
     }
 
     /// Whether the next change has the same log index as the latest one. Another watch from that
@@ -117,7 +126,9 @@ impl Watch<'_> {
         let mut others = self.client.endpoints().len() - 1;
         loop {
             match self.receive().await {
-                Err(error) if others > 0 && error.is_history_gone() => {
+                Err(error)
+                    if others > 0 && (error.is_history_gone() || error.code() == OTHER_CLUSTER) =>
+                {
                     log::debug!("{error}; asking another server");
                     others -= 1;
                     self.answer = None;

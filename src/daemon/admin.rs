@@ -213,6 +213,10 @@ impl Admin for AdminService {
         })
     }
 
+    fn founding(&self) -> Option<Uuid> {
+        self.links.peers.founding().id()
+    }
+
     fn leader(&self) -> Option<Leader> {
         let leader = self.handle.cluster_view().leader?;
         Some(Leader { id: leader.0, address: self.http_of(leader) })
@@ -261,6 +265,12 @@ impl Admin for AdminService {
         let mut strangers = self.links.peers.machines().mismatches();
         strangers.retain(|(id, _)| members.is_empty() || members.contains(id));
         if !reasons.is_empty() || strangers.iter().any(|(id, _)| Some(*id) == leader) {
+            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        }
+        // Nor does one of another founding. But if those outnumber the members, then this server
+        // has probably founded the cluster again by mistake, and clients should keep away from it.
+        let strangers = self.links.peers.founding().strangers();
+        if !reasons.is_empty() || strangers.len() > members.len() {
             reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }

@@ -7,15 +7,16 @@
 //! silent one may have the data. So it takes all of them, however long that is.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
-use jangada_net::{Attachment, Delivery, Peers, lock};
+use jangada_net::{Attachment, Delivery, Founding, FoundingError, Peers, lock};
 use jangada_raft::{
-    Message, PersistentState, Position, RequestVote, ServerId, Timing, VoteRefusal,
+    Index, Message, PersistentState, Position, RequestVote, ServerId, Timing, VoteRefusal,
 };
-use jangada_storage::{DataDir, Identity};
+use jangada_storage::{DataDir, DataDirError, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -57,6 +58,28 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
     };
     let why = "`founders` needs the uuid of the cluster: set `cluster`, the same on all servers";
     Ok(cluster.ok_or_else(|| ConfigError(why.to_owned()))?)
+}
+
+/// Reads which founding of its cluster a server belongs to, before the server starts.
+pub(crate) fn of_directory(directory: &DataDir) -> Result<Arc<Founding>, ServerError> {
+    let (id, write) = (directory.identity().server, directory.charter_writer());
+    let keep = move |record: &str| write(record).map_err(|error| error.to_string());
+    let storage = directory.storage();
+    let is_empty =
+        storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty();
+    let empty = is_empty.then(|| storage.load().persistent);
+    Founding::of_server(id, empty.as_ref(), directory.charter(), keep).map_err(
+        |error| match error {
+            FoundingError::Unreadable => {
+                let path = directory.path().join("identity");
+                DataDirError::Unreadable { path, what: "charter" }.into()
+            }
+            FoundingError::Unrecorded(why) => ServerError::System {
+                what: "a record of the founding",
+                error: io::Error::other(why),
+            },
+        },
+    )
 }
 
 /// The replicas that are no founders. They may be the only ones that still have the data.
@@ -191,7 +214,7 @@ impl Unanimity {
 
 #[cfg(test)]
 mod tests {
-    use jangada_raft::{Index, RequestVoteReply, Term};
+    use jangada_raft::{RequestVoteReply, Term};
 
     use super::*;
 

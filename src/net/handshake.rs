@@ -9,7 +9,9 @@
 //! list if there are no founders, and a welcome is followed by that of the other server. After
 //! the level, a greeting may name a state machine (`peers/machine.rs`); a client that is for any
 //! has an empty name there. Then a welcome, or a refusal for that reason, is followed by a level and
-//! a name, too. Later versions may append more, which this one ignores.
+//! a name, too. After the name, a greeting may have a standing (`peers/founding.rs`), and then so
+//! may the welcome; a refusal for that reason always has one. A name that is not UTF-8 stands for
+//! none there. Later versions may append more, which this one ignores.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,6 +21,7 @@ use jangada_raft::{MachineName, ServerId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::charter::{Stage, Standing};
 use super::packet::WIRE_VERSION;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
@@ -26,6 +29,8 @@ const MAGIC: [u8; 8] = *b"jangada\0";
 pub(super) const OLDEST_VERSION: u16 = 1;
 /// The feature level that a server understands if it names none, as those of release 0.1.0.
 pub(super) const FIRST_LEVEL: u32 = 1;
+/// Takes the place of the name of a state machine if there is none, but something follows.
+const NO_NAME: &[u8] = &[0xff];
 
 /// The greeting, sent by the end that connects.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -85,11 +90,12 @@ pub(super) enum Claim {
 }
 
 /// What follows a greeting or a reply.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Appendix {
     /// The newest feature level that the sender understands.
     pub(super) level: u32,
     pub(super) claim: Claim,
+    pub(super) standing: Standing,
 }
 
 /// The answer to a greeting.
@@ -201,21 +207,28 @@ impl Claim {
 impl Appendix {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend(to_postcard(&self.level));
+        let tells = self.standing.stage != Stage::Untold;
         match self.claim {
+            Claim::Nothing if tells => out.extend(to_postcard(&NO_NAME)),
             Claim::Nothing => {}
             Claim::Any => out.extend(to_postcard(&"")),
             Claim::Machine(name) => out.extend(to_postcard(&name.as_str())),
+        }
+        if tells {
+            out.extend(to_postcard(&self.standing));
         }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
         let (level, rest) = postcard::take_from_bytes(bytes).unwrap_or((FIRST_LEVEL, &[]));
-        let claim = match postcard::from_bytes::<&str>(rest) {
+        let (name, rest) = postcard::take_from_bytes(rest).unwrap_or((NO_NAME, &[]));
+        let claim = match str::from_utf8(name) {
             Err(_) => Claim::Nothing,
             Ok("") => Claim::Any,
             Ok(name) => Claim::Machine(name.parse().map_err(|_| HandshakeError::Malformed)?),
         };
-        Ok(Self { level, claim })
+        let standing = postcard::from_bytes(rest).unwrap_or_else(|_| Standing::untold());
+        Ok(Self { level, claim, standing })
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod attachment;
 mod call;
+mod charter;
 #[cfg(feature = "tcp")]
 pub mod frame;
 pub mod handshake;
@@ -38,7 +39,7 @@ pub use peers::{
 pub use hosts::host_of;
 pub use link_rule::LinkOutcome;
 #[cfg(feature = "tcp")]
-pub use peers::{Levels, Machines, NEWEST_LEVEL};
+pub use peers::{Founding, FoundingError, Levels, Machines, NEWEST_LEVEL};
 
 /// Locks a mutex. Its value is valid even if a holder has panicked: every change is complete before
 /// anything can panic.

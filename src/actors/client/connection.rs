@@ -31,6 +31,9 @@ struct RemoteTransport {
 /// session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes under way at
 /// most), and from several clients.
 ///
+/// It stays with the founding of the cluster that answers it first. If the cluster is founded again,
+/// its clients fail with [`NotDone::OtherCluster`]: open another connection.
+///
 /// ```no_run
 /// use std::collections::BTreeMap;
 ///
@@ -154,7 +157,10 @@ impl ClientTransport for RemoteTransport {
         self.peers.known()
     }
 
-    fn other_machine(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+    fn stranger(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+        if self.peers.founding().is_stranger(server) {
+            return Some(NotDone::OtherCluster { server });
+        }
         let machines = self.peers.machines();
         let wanted = wanted.or_else(|| machines.own())?;
         NotDone::of_machine(server, machines.of(server)?, wanted)

@@ -175,6 +175,17 @@ pub enum NotDone {
         /// The client's machine.
         wanted: MachineName,
     },
+    /// The cluster has been founded again since this client's connection got its first answer.
+    /// Its sessions and log indexes would mean something else there.
+    #[error(
+        "{server} is of another founding of the cluster than the one that has answered this client \
+         before, and has none of that one's data: connect anew to use it"
+    )]
+    #[non_exhaustive]
+    OtherCluster {
+        /// The server.
+        server: ServerId,
+    },
 }
 
 impl NotDone {
@@ -246,8 +257,8 @@ impl Requester {
             let before = std::mem::replace(&mut known, self.known_leader());
             let target = self.target(pinned.or(known.filter(|_| known != before)));
             let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
-            let other_machine = self.transport.other_machine(target, self.machine);
-            let answer = match other_machine {
+            let unsuited = self.transport.stranger(target, self.machine);
+            let answer = match unsuited {
                 Some(_) => Err(CallError::Unreachable),
                 None => self.call_server(attempt, &request, &mut timeout).await,
             };
@@ -277,7 +288,7 @@ impl Requester {
                     full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
-                    stranger = other_machine.or(stranger);
+                    stranger = unsuited.or(stranger);
                     last_refusal.or(stranger).unwrap_or(NotDone::Down(target))
                 }
                 Err(CallError::Unknown) => {
@@ -292,9 +303,9 @@ impl Requester {
             if let Some(hopeless) = self.no_quorum(pinned) {
                 break Err(hopeless);
             }
-            let is_stranger = |id| self.transport.other_machine(id, self.machine).is_some();
+            let is_stranger = |id| self.transport.stranger(id, self.machine).is_some();
             let has_only_strangers =
-                other_machine.is_some() && self.transport.servers().into_iter().all(is_stranger);
+                unsuited.is_some() && self.transport.servers().into_iter().all(is_stranger);
             let last = pinned.is_some() || (at_most_once && maybe_applied) || has_only_strangers;
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
             if last || timeout.has_expired() || is_refused && began.elapsed() >= patience {

@@ -25,9 +25,9 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Returns an error if a server is known not to run the state machine that a call is for: the
-    /// `wanted` one, or else that of the transport.
-    fn other_machine(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
+    /// Returns an error if a server is known to be of another founding, or not to run the state
+    /// machine that a call is for: the `wanted` one, or else that of the transport.
+    fn stranger(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
         None
     }
 

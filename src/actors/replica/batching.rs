@@ -80,7 +80,7 @@ impl ClientTransport for BatchingTransport {
         if members.is_empty() { vec![self.handle.0.id] } else { members }
     }
 
-    fn other_machine(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+    fn stranger(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
         NotDone::of_machine(server, self.handle.machine(), wanted?)
     }
 

@@ -54,6 +54,8 @@ impl Server {
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
         let (mut date, nameless) = (None, self.network.nameless_peers());
+        // Tokens name the founding, because a cluster that is founded again has the same uuid.
+        let cluster = self.stamp.map(|cluster| self.network.founding().unwrap_or(cluster));
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
@@ -89,7 +91,7 @@ impl Server {
                         command = timed(command, *now);
                     }
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
-                    commands.push(self.stamp.into_iter().fold(command, stamp));
+                    commands.push(cluster.into_iter().fold(command, stamp));
                     replies.push(reply);
                 }
                 Request::Read(query, consistency) => self.read(query, consistency, reply, ctx),

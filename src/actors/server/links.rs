@@ -6,6 +6,7 @@ use std::time::Duration;
 use jangada_net::{Attachment, Audit};
 use jangada_raft::{Configuration, Index, MachineName, Message, ServerId};
 use jangada_storage::StorageError;
+use uuid::Uuid;
 
 /// A server's way to the others. No method may block.
 pub(crate) trait Links {
@@ -26,6 +27,11 @@ pub(crate) trait Links {
 
     /// Sets whether the commands of such a peer are for another machine.
     fn suspect(&self, _peer: ServerId, _is_other: bool) {}
+
+    /// Returns the id that tells this founding of the cluster from others, if it has one.
+    fn founding(&self) -> Option<Uuid> {
+        None
+    }
 
     /// Records a committed configuration, and its index.
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);

@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use clap::Args;
 use jangada::client::{Change, Client};
 use jangada::files::escape_control;
+use serde::Serialize;
+use uuid::Uuid;
 
 use super::{ClientCommand, Failure, Screen};
 
@@ -16,9 +18,21 @@ pub(crate) struct Watch {
     /// Begin after this log index [default: now]
     #[arg(long, value_name = "INDEX")]
     from: Option<u64>,
+    /// Fail if the cluster has been founded again since it had this `founding`, as `-o json` shows it
+    #[arg(long, value_name = "UUID")]
+    founding: Option<Uuid>,
     /// End after this many changes, and those with the same index as the last
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
+}
+
+/// A change as JSON.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    change: &'a Change,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    founding: Option<Uuid>,
 }
 
 impl ClientCommand for Watch {
@@ -39,13 +53,15 @@ impl ClientCommand for Watch {
 impl Watch {
     /// Prints every change at once, one per line.
     async fn print_changes(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let client = self.founding.map_or_else(|| client.clone(), |id| client.of_founding(id));
         let mut watch = client.watch(self.from, &self.prefix).await?;
         let mut out = screen.out();
         let mut count = 0;
         while self.limit.is_none_or(|limit| count < limit) || watch.is_within_entry() {
             let change = watch.next().await?;
             if screen.is_json() {
-                serde_json::to_writer(&mut out, &change).map_err(io::Error::from)?;
+                let line = Line { change: &change, founding: watch.founding() };
+                serde_json::to_writer(&mut out, &line).map_err(io::Error::from)?;
                 writeln!(out)?;
             } else {
                 writeln!(out, "{}", escape_control(&line(&change)))?;

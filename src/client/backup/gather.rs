@@ -69,12 +69,14 @@ impl Client {
         consistency: Consistency,
         progress: impl Fn(usize, usize),
     ) -> Result<Manifest, Error> {
+        // If the cluster is founded again meanwhile, the same log indexes mean other states.
+        let all = self.in_one_cluster();
         // Stale reads of different servers need not be of the same state.
         let one = match consistency {
-            Consistency::Stale => Some(self.pinned_to_one().await?),
+            Consistency::Stale => Some(all.pinned_to_one().await?),
             _ => None,
         };
-        let client = one.as_ref().unwrap_or(self);
+        let client = one.as_ref().unwrap_or(&all);
         let incomplete = match &one {
             Some(one) => one.unready_reason().await?,
             None => None,

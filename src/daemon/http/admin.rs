@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::problem::Problem;
 
@@ -35,6 +36,12 @@ pub(crate) trait Admin: Send + Sync + 'static {
 
     /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
     fn why(&self, question: String) -> AdminFuture<'_, String>;
+
+    /// The id of the cluster's founding, once the server knows it. A cluster that an older release
+    /// has founded has none.
+    fn founding(&self) -> Option<Uuid> {
+        None
+    }
 
     /// The leader, as far as this server knows.
     fn leader(&self) -> Option<Leader>;

@@ -89,6 +89,7 @@ impl Worker {
     /// Whether the cluster is at the feature level of attributes.
     pub(super) async fn keeps_attributes(&self) -> Result<bool, Problem> {
         if self.level.get() < FeatureLevel::ATTRIBUTES {
+            self.await_founding().await?;
             self.level.set(FeatureLevel::new(self.shared.admin.level().await?.level));
         }
         Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)

@@ -87,7 +87,7 @@ impl Worker {
         let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
         let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
         let uuid = match sender.request_id {
-            Some(request_id) => request_id.uuid_for_lock(name.as_str(), &value),
+            Some(id) => self.in_own_founding(id.uuid_for_lock(name.as_str(), &value)).await?,
             None => self.reader(Consistency::Linearizable).new_uuid(),
         };
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
@@ -150,6 +150,16 @@ impl Worker {
         let release = Command::Release { token: fence::required(request)? };
         self.change(request, Sender::of(request, auth, None)?, release).await?;
         Ok(HttpResponse::NoContent().finish())
+    }
+
+    /// Makes of a uuid that follows from a request one that no other founding of the cluster has,
+    /// because it becomes part of an ETag.
+    async fn in_own_founding(&self, uuid: Uuid) -> Result<Uuid, Problem> {
+        if self.shared.admin.founding().is_none() {
+            self.await_founding().await?;
+        }
+        let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();
+        Ok(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
     }
 
     /// A client for what needs no session, so that it works however many changes are in flight.

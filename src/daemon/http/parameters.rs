@@ -178,6 +178,7 @@ pub(super) struct Holder {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Watch {
     pub(super) from: Option<u64>,
+    pub(super) founding: Option<Uuid>,
     pub(super) prefix: String,
 }
 

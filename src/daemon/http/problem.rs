@@ -339,9 +339,10 @@ impl Problem {
                     _ => unreachable!("invariant: the lint finds a variant that is not listed"),
                 },
                 NotDone::UploadLost => Code::UploadLost,
-                NotDone::Down(_) | NotDone::Timeout(_) | NotDone::OtherMachine { .. } => {
-                    Code::Unavailable
-                }
+                NotDone::Down(_)
+                | NotDone::Timeout(_)
+                | NotDone::OtherMachine { .. }
+                | NotDone::OtherCluster { .. } => Code::Unavailable,
                 _ => unreachable!("invariant: the lint finds a variant that is not listed"),
             },
             ClientError::Unknown => Code::OutcomeUnknown,

@@ -8,6 +8,7 @@
 
 mod currency;
 mod feed;
+mod start;
 mod subscription;
 
 use std::convert::Infallible;
@@ -17,7 +18,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use actix_web::body::{self, BodySize, MessageBody};
-use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use actix_web::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
@@ -26,9 +27,12 @@ use jangada_client::api::ChangeEvent;
 use jangada_files::{Answer, Change, ChangeKind, Query, Refusal};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use uuid::Uuid;
 
+pub(super) use currency::NOTHING;
 pub(super) use feed::Feed;
 use feed::{ChangePage, Head, POLL_INTERVAL};
+use start::Start;
 pub(super) use subscription::Subscription;
 
 use super::auth::AuthContext;
@@ -48,6 +52,10 @@ struct Watch {
     last_sent: u64,
     /// The index that the leader had applied when the watch began.
     began: u64,
+    /// The founding of the cluster, if the client is to be told it with its position.
+    founding: Option<Uuid>,
+    /// What is sent before anything else.
+    opening: Option<String>,
     feed: Rc<Feed>,
     head: watch::Receiver<Head>,
     /// When the next heartbeat is due, counted from the last data sent.
@@ -77,6 +85,7 @@ const PROGRESS_ENTRIES: u64 = 1024;
 /// The most changes that a watch sends at a time, and that it queries itself while it is further
 /// behind. They are not counted towards the memory for bodies, and names may be long.
 const PIECE_CHANGES: usize = 64;
+const EVENT_STREAM: &str = "text/event-stream";
 
 impl Worker {
     /// Responds with the changes after `Last-Event-ID`, or else `from`, or else the current index.
@@ -85,20 +94,13 @@ impl Worker {
         request: &HttpRequest,
         auth: &AuthContext,
     ) -> Result<HttpResponse, Problem> {
-        let parameters::Watch { from, prefix } = parameters::from_request(request)?;
+        let parameters::Watch { from, founding, prefix } = parameters::from_request(request)?;
         let permits = self.shared.acquire_watch(auth.token.as_deref())?;
-        let start = match request.headers().get("last-event-id") {
-            None => from,
-            Some(id) => {
-                let index = id.to_str().ok().and_then(|id| id.trim().parse().ok());
-                let bad = || {
-                    let detail = "`Last-Event-ID` must be the id of an event: a log index";
-                    Problem::new(Code::BadHeader, detail)
-                };
-                Some(index.ok_or_else(bad)?)
-            }
-        };
+        let start = Start::of(request, from, founding)?;
         let last = currency::confirm(self).await?;
+        // A server that is current knows its founding.
+        let founding = self.shared.admin.founding();
+        let start = start.index_in(founding)?;
         // The client would miss all changes up to there.
         if let Some(start) = start.filter(|start| *start > last) {
             let detail = format!(
@@ -110,7 +112,7 @@ impl Worker {
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
         let applied = self.reader(Consistency::Stale).query(query).await?.index.0;
         let mut response = HttpResponse::Ok();
-        response.insert_header((CONTENT_TYPE, "text/event-stream"));
+        response.insert_header((CONTENT_TYPE, EVENT_STREAM));
         response.insert_header((CACHE_CONTROL, "no-store"));
         // Otherwise nginx buffers events until it has a page of them.
         response.insert_header(("x-accel-buffering", "no"));
@@ -121,6 +123,9 @@ impl Worker {
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
         watch.began = last;
+        let accepts = request.headers().get(ACCEPT).and_then(|it| it.to_str().ok());
+        watch.founding = founding.filter(|_| accepts.is_some_and(|it| it.contains(EVENT_STREAM)));
+        watch.opening = watch.bookmark();
         if start.is_none() {
             // Send the starting index at once: if the connection breaks before the first change,
             // the client must be able to resume from there.
@@ -157,6 +162,8 @@ impl Watch {
             part: 0,
             last_sent: position,
             began: position,
+            founding: None,
+            opening: None,
             head: feed.head.subscribe(),
             feed,
             heartbeat: Instant::now() + worker.shared.config.limits.heartbeat,
@@ -258,7 +265,16 @@ impl Watch {
             let _ = write!(text, "event: progress\nid: {}\ndata:\n\n", self.position);
             self.last_sent = self.position;
         }
+        if !text.is_empty() {
+            text.extend(self.bookmark());
+        }
         text
+    }
+
+    /// The position with its founding. It has no data, and so is no event: a page sees only ids that
+    /// are numbers. But its `EventSource` remembers this id, and sends it when it connects again.
+    fn bookmark(&self) -> Option<String> {
+        Some(format!("event: bookmark\nid: {}@{}\n\n", self.last_sent, self.founding?))
     }
 }
 
@@ -274,6 +290,9 @@ impl MessageBody for Watch {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Infallible>>> {
         let this = self.get_mut();
+        if let Some(opening) = this.opening.take() {
+            return Poll::Ready(Some(Ok(opening.into())));
+        }
         loop {
             if this.ended {
                 return Poll::Ready(None);

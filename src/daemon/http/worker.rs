@@ -4,7 +4,7 @@ mod exchange;
 mod redirect;
 mod shared;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, HeaderMap,
-    HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+    HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, Consistency};
@@ -27,7 +27,7 @@ use super::fence;
 use super::preconditions::Preconditions;
 use super::problem::{Code, Problem};
 use super::route::Route;
-use super::watch::Feed;
+use super::watch::{Feed, NOTHING};
 
 /// One worker, which stays on its thread.
 pub(super) struct Worker {
@@ -41,16 +41,20 @@ pub(super) struct Worker {
     pub(super) feed: RefCell<Option<Rc<Feed>>>,
     /// The feature level that the cluster had when it was last asked for. It never falls.
     pub(super) level: Cell<FeatureLevel>,
+    /// The id of the cluster's founding, once the server knows it. It never changes.
+    founding: OnceCell<HeaderValue>,
 }
 
 /// The most clients of one worker for changes: enough for some 3,000 at a time.
 const MAX_WRITERS: usize = 16;
+const FOUNDING: HeaderName = HeaderName::from_static("x-jangada-founding");
 
 impl Worker {
     pub(super) fn new(shared: Arc<Shared>, client: Client) -> Self {
         client.set_timeout(shared.config.limits.request_timeout);
         let level = Cell::new(FeatureLevel::FIRST);
-        Self { shared, client, writers: RefCell::default(), feed: RefCell::default(), level }
+        let (writers, feed, founding) = Default::default();
+        Self { shared, client, writers, feed, level, founding }
     }
 
     pub(super) async fn answer(
@@ -73,6 +77,9 @@ impl Worker {
         let mut response =
             answer.unwrap_or_else(|problem| self.with_known_leader(problem).response());
         insert_common_headers(response.headers_mut(), origin);
+        if let Some(founding) = self.founding_header() {
+            response.headers_mut().insert(FOUNDING, founding);
+        }
         self.shared.conclude(&request, &mut response);
         self.shared.metrics.record(label, response.status().as_u16(), began.elapsed());
         match *request.method() {
@@ -148,6 +155,21 @@ impl Worker {
         }
     }
 
+    /// Waits for a leader if the server knows none. Until it has had one, a new server knows neither
+    /// the founding of its cluster nor its feature level.
+    pub(super) async fn await_founding(&self) -> Result<(), Problem> {
+        if self.shared.admin.leader().is_none() {
+            self.reader(Consistency::Linearizable).query(NOTHING).await?;
+        }
+        Ok(())
+    }
+
+    fn founding_header(&self) -> Option<HeaderValue> {
+        let id = self.shared.admin.founding()?;
+        let header = || id.to_string().try_into().expect("invariant: a uuid is visible ASCII");
+        Some(self.founding.get_or_init(header).clone())
+    }
+
     /// A client for queries with this consistency.
     pub(super) fn reader(&self, consistency: Consistency) -> Client {
         let client = self.client.with(consistency);
@@ -186,7 +208,7 @@ fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         const EXPOSED: &str = "accept-ranges, content-range, etag, location, retry-after, \
                                x-jangada-revision, x-jangada-index, x-jangada-hash, \
                                x-jangada-body-hash, x-jangada-modified, x-jangada-mode, \
-                               x-jangada-parts";
+                               x-jangada-parts, x-jangada-founding";
         headers.append(VARY, HeaderValue::from_static("origin"));
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));

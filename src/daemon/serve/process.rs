@@ -94,6 +94,7 @@ impl Process {
             None => Vec::new(),
         };
         let mut registry = Registry::with_prefix("jangada");
+        let (name, own_founding) = (machine.name(), founding::of_directory(&directory)?);
         let server = start_server(&settings, &directory, machine, seed, &mut registry)?;
         let levels = level::track(&server, &directory, own_machine.is_none());
         let failed = watch_failures(server.events(), &directory);
@@ -110,7 +111,7 @@ impl Process {
         let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
         let inbound = Unanimity::guard(server.handle(), &directory, &later, timing);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
-        let peers = Peers::start_with_levels(of_peers, levels, inbound).await?;
+        let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
         let relay = own_machine.map(|_| {
             let book = AddressBook::open(directory.path(), peers.clone());
             actix_rt::spawn(book.clone().follow());

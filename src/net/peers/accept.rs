@@ -15,11 +15,13 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
+use super::founding::{LinkFounding, OtherFounding};
 use super::level::{Behind, LinkLevel, NEWEST_LEVEL};
 use super::machine::OtherMachine;
 use super::outbox::Outbox;
 use super::transport::{ByteStream, Listener};
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
+use crate::charter::{Stage, Standing};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
@@ -64,6 +66,8 @@ enum AcceptError {
     Behind { from: ServerId, why: Behind },
     #[error("{from} was refused: {why}")]
     Machine { from: Role, why: OtherMachine },
+    #[error("{from} was refused: {why}")]
+    Founding { from: Role, why: OtherFounding },
 }
 
 /// An accepted connection: who made it, and what for.
@@ -74,6 +78,8 @@ struct Admission {
     /// The server that connected.
     peer: Option<Arc<Peer>>,
     level: Option<LinkLevel>,
+    /// Missing for a client of an older release.
+    founding: Option<LinkFounding>,
     /// Counts the client that connected towards the limit.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -226,18 +232,26 @@ async fn handshake(
         }
     };
     let own = shared.machines.claim();
-    let admission = admit(shared, hello, own, other, address, certificate.as_ref());
+    let admission = admit(shared, hello, own, &other, address, certificate.as_ref());
     // Each end is told only what it knows of.
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
-    let appendix = Appendix { level: NEWEST_LEVEL, claim };
-    let named = (claim != Claim::Nothing).then_some(appendix);
+    let appendix = |claim, standing| Appendix { level: NEWEST_LEVEL, claim, standing };
     match &admission {
-        Ok(Admission { peer, .. }) => {
-            let level = (peer.is_some() && other.level > FIRST_LEVEL).then_some(appendix);
-            reply(&mut stream, &Ok(Welcome { version }), named.or(level)).await?;
+        Ok(Admission { peer, founding, .. }) => {
+            let founding = founding.as_ref().filter(|_| other.standing.stage != Stage::Untold);
+            let knows_levels = peer.is_some() && other.level > FIRST_LEVEL;
+            let knows_any = knows_levels || claim != Claim::Nothing || founding.is_some();
+            let standing = founding.map_or_else(Standing::untold, LinkFounding::told);
+            let appendix = knows_any.then(|| appendix(claim, standing));
+            reply(&mut stream, &Ok(Welcome { version }), appendix).await?;
         }
         Err(AcceptError::Machine { why, .. }) => {
+            let named = (claim != Claim::Nothing).then(|| appendix(claim, Standing::untold()));
             reply(&mut stream, &Err(why.refusal()), named).await?;
+        }
+        Err(AcceptError::Founding { why, .. }) => {
+            let appendix = appendix(Claim::Nothing, Standing::clone(&shared.founding.standing()));
+            reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
         // Of the refusals that release 0.1.0 can decode, this one tells it what to do.
         Err(AcceptError::Behind { why, .. }) => {
@@ -294,7 +308,7 @@ fn admit(
     shared: &Arc<Shared>,
     hello: Hello,
     claim: Claim,
-    other: Appendix,
+    other: &Appendix,
     address: SocketAddr,
     certificate: Option<&CertificateDer<'_>>,
 ) -> Result<Admission, AcceptError> {
@@ -303,6 +317,12 @@ fn admit(
     let compare_machines = |server| {
         let admitted = shared.machines.admit(claim, server, other.claim.name());
         admitted.map_err(|why| AcceptError::Machine { from: hello.from.clone(), why })
+    };
+    let compare_foundings = |server| {
+        let (founding, standing) = (&shared.founding, &other.standing);
+        let own = founding.compare(server, standing);
+        let admitted = own.and_then(|own| founding.admit(server, own, standing.clone()));
+        admitted.map_err(|why| AcceptError::Founding { from: hello.from.clone(), why })
     };
     if hello.cluster != config.cluster {
         return refused(ConnectionRefused::Cluster(config.cluster));
@@ -330,13 +350,15 @@ fn admit(
             compare_machines(Some(id))?;
             let level = shared.levels.admit(other.level);
             let level = level.map_err(|why| AcceptError::Behind { from: id, why })?;
+            let founding = Some(compare_foundings(Some(id))?);
             let Some(peer) = shared.peer_or_insert(id) else {
                 return refused(ConnectionRefused::Full);
             };
             shared.levels.remember(id, other.level);
             let advertise = hello.advertise.clone().resolve_unspecified(address);
             shared.update_advertised(&peer, advertise);
-            Ok(Admission { hello, claim, peer: Some(peer), level: Some(level), permit: None })
+            let (peer, level) = (Some(peer), Some(level));
+            Ok(Admission { hello, claim, peer, level, founding, permit: None })
         }
         Role::Client(_) => {
             if hello.lane != Lane::Bulk {
@@ -355,10 +377,12 @@ fn admit(
             if other.claim != Claim::Any {
                 compare_machines(None)?;
             }
+            let has_told = other.standing.stage != Stage::Untold;
+            let founding = has_told.then(|| compare_foundings(None)).transpose()?;
             let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
                 return refused(ConnectionRefused::Full);
             };
-            Ok(Admission { hello, claim, peer: None, level: None, permit: Some(permit) })
+            Ok(Admission { hello, claim, peer: None, level: None, founding, permit: Some(permit) })
         }
     }
 }
@@ -371,8 +395,8 @@ async fn run_connection(
     stream: Box<dyn ByteStream>,
     frames: FrameReader,
 ) -> ConnectionError {
-    let Admission { hello: Hello { from, lane, .. }, claim, peer, level, permit: _permit } =
-        admission;
+    let Admission { hello, claim, peer, level, founding, permit: _permit } = admission;
+    let Hello { from, lane, .. } = hello;
     let outbox = Arc::new(match &peer {
         Some(_) => Outbox::default(),
         None => Outbox::of_client(shared.answer_memory.clone()),
@@ -390,8 +414,16 @@ async fn run_connection(
     }
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
-    let connection =
-        Connection { stream, frames, outbox: outbox.clone(), counters, load, level, large_frames };
+    let connection = Connection {
+        stream,
+        frames,
+        outbox: outbox.clone(),
+        counters,
+        load,
+        level,
+        founding,
+        large_frames,
+    };
     let from = Arc::new(from);
     let take = |packet| handle_packet(shared, &from, &outbox, packet);
     let began = Instant::now();

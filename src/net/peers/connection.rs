@@ -10,12 +10,14 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
+use super::founding::{LinkFounding, OtherFounding};
 use super::level::{Behind, LinkLevel};
 use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
 use super::stats::Counters;
 use super::transport::ByteStream;
-use crate::frame::{FrameReader, MAX_FRAME, write_frame_front};
+use crate::CallError;
+use crate::frame::{FrameReader, MAX_FRAME, write_frame, write_frame_front};
 use crate::packet::{Frame, Packet, PacketError};
 
 /// How often each end sends a ping.
@@ -50,6 +52,12 @@ pub(super) enum ConnectionError {
     Behind(#[from] Behind),
     #[error("its feature level cannot be taken over: {0}")]
     Unrecorded(String),
+    #[error(transparent)]
+    Founding(#[from] OtherFounding),
+    #[error("this end has learnt which founding of the cluster it is of, and connects again")]
+    Founded,
+    #[error("the founding of its cluster cannot be recorded: {0}")]
+    Uncharted(String),
 }
 
 impl From<io::Error> for ConnectionError {
@@ -73,6 +81,8 @@ pub(super) struct Connection {
     pub(super) load: Arc<LinkLoad>,
     /// If both ends are servers.
     pub(super) level: Option<LinkLevel>,
+    /// Unless the other end is a client of an older release.
+    pub(super) founding: Option<LinkFounding>,
     /// If the other end is a client, it needs one of these slots for the rest of a large frame.
     pub(super) large_frames: Option<Arc<Semaphore>>,
 }
@@ -99,10 +109,15 @@ struct Activity {
     round_trip: AtomicU64,
     load: Arc<LinkLoad>,
     level: Option<LinkLevel>,
+    founding: Option<LinkFounding>,
 }
 
 impl Activity {
-    fn begin(load: Arc<LinkLoad>, level: Option<LinkLevel>) -> Self {
+    fn begin(
+        load: Arc<LinkLoad>,
+        level: Option<LinkLevel>,
+        founding: Option<LinkFounding>,
+    ) -> Self {
         Self {
             start: Instant::now(),
             received: AtomicU64::new(0),
@@ -111,7 +126,15 @@ impl Activity {
             round_trip: AtomicU64::new(0),
             load,
             level,
+            founding,
         }
+    }
+
+    /// Records the level that the other end has told, once it is known to be of the same founding.
+    /// That of another one must not spread through a server that is connected to both.
+    fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
+        let is_own = |_: &mut u32| self.founding.as_ref().is_none_or(LinkFounding::is_joined);
+        told.take_if(is_own).zip(self.level.as_ref()).map_or(Ok(()), |(told, it)| it.take(told))
     }
 
     fn round_trip(&self) -> Duration {
@@ -140,9 +163,9 @@ impl Connection {
         timeout: Duration,
         take: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
-        let Self { stream, frames, outbox, counters, load, level, large_frames } = self;
+        let Self { stream, frames, outbox, counters, load, level, founding, large_frames } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let (activity, slots) = (Activity::begin(load, level), large_frames.as_deref());
+        let (activity, slots) = (Activity::begin(load, level, founding), large_frames.as_deref());
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
             biased;
@@ -171,19 +194,26 @@ async fn read_loop(
     // The slot for a large frame, and when that must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
+    let (founding, mut told_level) = (activity.founding.as_ref(), None);
     loop {
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
             watch.frame_ended();
+            if founding.map_or(Ok(false), |it| it.take_notice(&bytes))? {
+                continue;
+            }
             if large_frames.is_some() && !Frame::may_be_from_client(&bytes) {
                 return Err(ConnectionError::Forbidden("a client may only send calls"));
             }
             match Frame::decode(&bytes)? {
                 Frame::Ping(number) if activity.load.take_notice(number) => {}
-                Frame::Ping(number) => match &activity.level {
-                    Some(level) if level.take_notice(number)? => {}
-                    _ => outbox.pong(number),
-                },
+                Frame::Ping(number) => {
+                    match activity.level.as_ref().and_then(|it| it.told_by(number)) {
+                        Some(level) => told_level = Some(level),
+                        None => outbox.pong(number),
+                    }
+                    activity.take_level(&mut told_level)?;
+                }
                 Frame::Pong(number) if is_notice(number) => {}
                 Frame::Pong(sent) => {
                     let round_trip = activity.nanos().saturating_sub(sent);
@@ -192,7 +222,12 @@ async fn read_loop(
                 }
                 Frame::Packet(packet) => {
                     let is_call = matches!(packet, Packet::Call { .. });
-                    take(packet)?;
+                    if founding.map_or(Ok(true), |it| it.passes(&packet))? {
+                        activity.take_level(&mut told_level)?;
+                        take(packet)?;
+                    } else if let Packet::Call { number, .. } = packet {
+                        outbox.push_answer(number, Err(CallError::Unreachable));
+                    }
                     if is_call && !outbox.begin_call() {
                         activity.pause(outbox.wait_for_room()).await;
                     }
@@ -238,7 +273,10 @@ async fn write_loop(
     let (mut batch, mut buffer) = (Vec::new(), Vec::new());
     loop {
         outbox.next_batch(&mut batch).await;
-        // Only now: the level may have risen just before the last of these was queued.
+        // Only now: either may have changed just before the last of these was queued.
+        if let Some(standing) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
+            write_frame(&mut buffer, |out| out.extend(standing));
+        }
         let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
         for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {
             let rest = write_frame_front(&mut buffer, |out| frame.encode_front(out));
@@ -327,6 +365,7 @@ mod tests {
             counters: Arc::default(),
             load: Arc::default(),
             level: None,
+            founding: None,
             large_frames: Some(large_frames.clone()),
         };
         let calls = calls.clone();

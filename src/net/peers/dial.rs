@@ -8,11 +8,13 @@ use tokio::time::{Instant, timeout};
 
 use super::backoff::{Backoff, TRIGGERED_DELAY};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
+use super::founding::OtherFounding;
 use super::level::{Behind, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
 use super::machine::OtherMachine;
 use super::transport::ByteStream;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
+use crate::charter::{Stage, Standing};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
@@ -48,6 +50,8 @@ enum DialError {
     Behind(#[from] Behind),
     #[error(transparent)]
     Machine(#[from] OtherMachine),
+    #[error(transparent)]
+    Founding(#[from] OtherFounding),
 }
 
 impl From<io::Error> for DialError {
@@ -162,7 +166,8 @@ async fn handshake(
         Security::Insecure => stream,
     };
     let mut greeting = Vec::new();
-    let own = Some(Appendix { level: NEWEST_LEVEL, claim });
+    let told = shared.founding.standing();
+    let own = Some(Appendix { level: NEWEST_LEVEL, claim, standing: Standing::clone(&told) });
     write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
@@ -173,8 +178,12 @@ async fn handshake(
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
-    let (reply, Appendix { level: understands, claim: other }) =
+    let (reply, Appendix { level: understands, claim: other, standing }) =
         decode_reply_with_appendix(&reply)?;
+    // Only a refusal for the founding has a standing.
+    if reply.is_err() && standing.stage != Stage::Untold {
+        shared.founding.compare(Some(peer.id), &standing)?;
+    }
     // Only a refusal for the state machine has a name.
     if reply.is_ok() || other != Claim::Nothing {
         shared.machines.admit(claim, Some(peer.id), other.name())?;
@@ -183,10 +192,11 @@ async fn handshake(
     shared.levels.remember(peer.id, understands);
     let is_server = matches!(shared.config.role, Role::Server(_));
     let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
+    let founding = Some(shared.founding.admit(Some(peer.id), told, standing)?);
     let outgoing = peer.lane(lane);
     let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
     let load = peer.load.clone();
-    Ok(Connection { stream, frames, outbox, counters, load, level, large_frames: None })
+    Ok(Connection { stream, frames, outbox, counters, load, level, founding, large_frames: None })
 }
 
 /// Uses a connection until it breaks, or until the server's address changes.

@@ -115,12 +115,13 @@ impl LinkLevel {
         Ok(is_news.then_some(NOTICE << 32 | u64::from(current)))
     }
 
-    /// Takes the number of a ping from the other end. Returns whether it told a level.
-    pub(super) fn take_notice(&self, number: u64) -> Result<bool, ConnectionError> {
-        let is_notice = number >> 32 == NOTICE && self.understands > FIRST_LEVEL;
-        if is_notice {
-            self.levels.raise(number as u32).map_err(ConnectionError::Unrecorded)?;
-        }
-        Ok(is_notice)
+    /// The level that the number of a ping from the other end tells, if it tells one.
+    pub(super) fn told_by(&self, number: u64) -> Option<u32> {
+        (number >> 32 == NOTICE && self.understands > FIRST_LEVEL).then_some(number as u32)
+    }
+
+    /// Takes over a level that the other end has told.
+    pub(super) fn take(&self, level: u32) -> Result<(), ConnectionError> {
+        self.levels.raise(level).map_err(ConnectionError::Unrecorded)
     }
 }

@@ -27,6 +27,7 @@ mod backoff;
 mod caller;
 mod connection;
 mod dial;
+mod founding;
 mod level;
 mod load;
 mod log_limiter;
@@ -49,6 +50,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use caller::Caller;
+pub use founding::{Founding, FoundingError};
 pub use level::{Levels, NEWEST_LEVEL};
 pub use machine::Machines;
 pub use stats::PeerStats;
@@ -189,6 +191,7 @@ pub struct Peers {
 struct Shared {
     config: PeersConfig,
     levels: Arc<Levels>,
+    founding: Arc<Founding>,
     machines: Machines,
     runtime: Handle,
     local: Option<SocketAddr>,
@@ -290,7 +293,8 @@ impl Peers {
         levels: Arc<Levels>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
-        Self::start_with(None, config, levels, inbound).await
+        let founding = Founding::in_memory(&config.role);
+        Self::start_with(None, config, levels, founding, inbound).await
     }
 
     /// Does what [`start`](Self::start) does, and refuses the servers and clients of other state
@@ -303,13 +307,18 @@ impl Peers {
         config: PeersConfig,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
-        Self::start_with(Some(machine), config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
+        let levels = Levels::new(FIRST_LEVEL, |_| Ok(()));
+        let founding = Founding::in_memory(&config.role);
+        Self::start_with(Some(machine), config, levels, founding, inbound).await
     }
 
-    async fn start_with(
+    /// Does the same for a server that keeps its feature level and its founding on a disk.
+    #[doc(hidden)]
+    pub async fn start_with(
         machine: Option<MachineName>,
         mut config: PeersConfig,
         levels: Arc<Levels>,
+        founding: Arc<Founding>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
         let mut listener = None;
@@ -327,6 +336,7 @@ impl Peers {
             machines: Machines::new(machine, &config.role),
             config,
             levels,
+            founding,
             runtime: Handle::current(),
             local,
             peers: Mutex::default(),
@@ -361,6 +371,11 @@ impl Peers {
     #[doc(hidden)]
     pub fn levels(&self) -> &Levels {
         &self.shared.levels
+    }
+
+    #[doc(hidden)]
+    pub fn founding(&self) -> &Founding {
+        &self.shared.founding
     }
 
     #[doc(hidden)]

@@ -43,6 +43,8 @@ pub(super) struct Founders {
     pub(super) servers: Vec<ServerId>,
     /// Whether it takes all of them, and not only a majority.
     pub(super) unanimous: bool,
+    /// What tells this founding from others. The connections of the server keep it up to date.
+    pub(super) charter: Option<String>,
 }
 
 /// Returns the lines of the file, each a name and its value, but for the format and the machine.
@@ -56,6 +58,7 @@ fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     if founders.unanimous {
         text += "founding unanimous\n";
     }
+    text.extend(founders.charter.iter().map(|charter| format!("charter {charter}\n")));
     text.extend(levels.founding.map(|level| format!("founding-level {level}\n")));
     text
 }
@@ -79,6 +82,14 @@ pub(super) fn set_format(directory: &Path, format: u32) -> Result<(), DataDirErr
 /// Durably changes the state machine, and nothing else.
 pub(super) fn set_machine(directory: &Path, machine: MachineName) -> Result<(), DataDirError> {
     replace(directory, levels(directory)?.format, Some(machine), &load(directory)?)
+}
+
+/// Durably changes the charter, and nothing else.
+pub(super) fn set_charter(directory: &Path, charter: &str) -> Result<(), DataDirError> {
+    let text = load(directory)?;
+    let others = text.lines().filter(|line| !line.starts_with("charter "));
+    let text = others.collect::<Vec<_>>().join("\n") + "\ncharter " + charter;
+    replace(directory, levels(directory)?.format, machine(directory)?, &text)
 }
 
 /// Writes this format and this machine, with the other lines of `text`.
@@ -124,12 +135,15 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 /// Reads the founders of the cluster; none if the server joined it.
 pub(super) fn founders(directory: &Path) -> Result<Founders, DataDirError> {
     let text = load(directory)?;
-    let Some(founders) = value(&text, "founders") else { return Ok(Founders::default()) };
+    let charter = value(&text, "charter").map(str::to_owned);
+    let Some(founders) = value(&text, "founders") else {
+        return Ok(Founders { charter, ..Founders::default() });
+    };
     let servers: Result<_, ParseIntError> =
         founders.split(',').map(|id| id.parse().map(ServerId)).collect();
     let path = directory.join(IDENTITY_FILE);
     let servers = servers.map_err(|_| DataDirError::Unreadable { path, what: "founders" })?;
-    Ok(Founders { servers, unanimous: value(&text, "founding") == Some("unanimous") })
+    Ok(Founders { servers, unanimous: value(&text, "founding") == Some("unanimous"), charter })
 }
 
 pub(super) fn levels(directory: &Path) -> Result<Levels, DataDirError> {

@@ -2,7 +2,7 @@
 //!
 //! | in the directory | what |
 //! |---|---|
-//! | `identity` | format, cluster, server, founders and state machine, as text |
+//! | `identity` | format, cluster, server, founders, charter and state machine, as text |
 //! | `lock` | locked by the process that uses the directory; contains its process ID as text |
 //! | `log/00000001.log` ... | the segments of the log |
 //! | `log/00000001.pack` ... | the chunks of the snapshots |
@@ -128,7 +128,8 @@ impl DataDir {
         level: u32,
         unanimous: bool,
     ) -> Result<(), DataDirError> {
-        let founders = Founders { servers: founding.snapshot.configuration.voters(), unanimous };
+        let servers = founding.snapshot.configuration.voters();
+        let founders = Founders { servers, unanimous, charter: Some("new".to_owned()) };
         let levels = Levels { founding: Some(level), ..Levels::FIRST };
         create_directory(path, identity, &founders, levels, None, || {
             create_log(path, identity, founding, FILE_OPTIONS)
@@ -145,7 +146,7 @@ impl DataDir {
         create_directory(
             path,
             identity,
-            &Founders { servers, unanimous: false },
+            &Founders { servers, ..Founders::default() },
             Levels::FIRST,
             None,
             || create_log(path, identity, founding, options),
@@ -187,7 +188,8 @@ impl DataDir {
         }
         let (old_identity, mut storage) = (directory.identity, directory.storage());
         let identity = Identity { cluster, ..old_identity };
-        let founders = Founders { servers: vec![old_identity.server], unanimous: false };
+        let (servers, charter) = (vec![old_identity.server], Some("salvaged".to_owned()));
+        let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..directory.levels };
         create_directory(path, &identity, &founders, levels, Self::machine_of(old)?, || {
             create_log(path, &identity, &salvaged_state(&*storage), FILE_OPTIONS)?;
@@ -325,6 +327,19 @@ impl DataDir {
     #[doc(hidden)]
     pub fn is_unanimous(&self) -> bool {
         self.founders.unanimous
+    }
+
+    /// Returns what it had recorded about the founding of its cluster when it was opened.
+    #[doc(hidden)]
+    pub fn charter(&self) -> Option<&str> {
+        self.founders.charter.as_deref()
+    }
+
+    /// Returns a function, for any thread, that durably replaces that record by a line of text.
+    #[doc(hidden)]
+    pub fn charter_writer(&self) -> impl Fn(&str) -> Result<(), DataDirError> + Send + use<> {
+        let path = self.path.clone();
+        move |charter| identity_file::set_charter(&path, charter)
     }
 
     /// Returns the feature level that a program had to understand to open it.

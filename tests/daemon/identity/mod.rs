@@ -2,5 +2,6 @@
 //! released program are ignored unless `scripts/check upgrade` runs them.
 
 mod directories;
+mod foundings;
 mod peers;
 mod program;

@@ -318,7 +318,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/watch",
         summary: "Sends changes of files as server-sent events, whose ids are log indexes",
-        parameters: &[&FROM, &PREFIX, &LAST_EVENT],
+        parameters: &[&FROM, &FOUNDING, &PREFIX, &LAST_EVENT],
         answers: &[(
             "200",
             "Changes as unnamed events, and `progress` events with an id and empty data, until the \

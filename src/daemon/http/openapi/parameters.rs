@@ -141,6 +141,12 @@ pub(super) const LIMIT: Parameter = query(
 );
 pub(super) const FROM: Parameter =
     query("from", "Only changes after this log index; by default, new changes.", Kind::Number);
+pub(super) const FOUNDING: Parameter = query(
+    "founding",
+    "The `X-Jangada-Founding` that came with the index. A cluster that has been founded again \
+     since then refuses the watch.",
+    Kind::Text,
+);
 pub(super) const PREFIX: Parameter =
     query("prefix", "Only files whose name begins with this, or did before a rename.", Kind::Text);
 pub(super) const QUESTION: Parameter =
@@ -198,7 +204,8 @@ pub(super) const IF_RANGE: Parameter =
     header("If-Range", "`Range` applies only to this version (ETag), or this date.", Kind::Text);
 pub(super) const LAST_EVENT: Parameter = header(
     "Last-Event-ID",
-    "The id of the last event received: only changes after this log index.",
+    "The id of the last event received: only changes after this log index. A browser sends \
+     `INDEX@FOUNDING`.",
     Kind::Number,
 );
 

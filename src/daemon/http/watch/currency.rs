@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the state of the server is looked at.
 const TICK: Duration = Duration::from_millis(50);
 /// A query that returns nothing but the index of its answer.
-pub(super) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
+pub(in crate::http) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
 
 /// Confirms that the server is current. Returns the index that the leader had applied.
 ///

@@ -281,11 +281,33 @@ fn golden_identity_of_format_2_is_written_read_and_salvaged() {
     directory.level_writer()(2).unwrap();
     directory.close().unwrap();
     let written = fs::read_to_string(path.join(identity_file::IDENTITY_FILE)).unwrap();
-    assert_eq!(written, fs::read_to_string(golden("v2.identity")).unwrap());
+    assert_eq!(written.replace(NO_CHARTER, ""), fs::read_to_string(golden("v2.identity")).unwrap());
     DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
     for path in [path, new] {
         assert_eq!(DataDir::open(&path, ExpectedIdentity::default()).unwrap().level(), 2);
     }
+}
+
+/// The line of a founder that has not started yet. Older releases do not write it, and ignore it.
+const NO_CHARTER: &str = "charter new\n";
+
+#[test]
+fn golden_identity_with_a_charter_is_written_and_read_but_not_salvaged() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    let open = |path| DataDir::open(path, ExpectedIdentity::default()).unwrap();
+    let expected = fs::read_to_string(golden("charter.identity")).unwrap();
+    let charter = expected.lines().find_map(|line| line.strip_prefix("charter "));
+    DataDir::create_founder(&path, &identity(), &founding(), 3, false).unwrap();
+    let directory = open(&path);
+    assert_eq!(directory.charter(), Some("new"));
+    directory.charter_writer()(charter.unwrap()).unwrap();
+    directory.level_writer()(3).unwrap();
+    directory.close().unwrap();
+    assert_eq!(fs::read_to_string(path.join(identity_file::IDENTITY_FILE)).unwrap(), expected);
+    assert_eq!(open(&path).charter(), charter);
+    DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
+    assert_eq!(open(&new).charter(), Some("salvaged"));
 }
 
 /// Programs that know no names must refuse it, at whatever feature level.
@@ -298,7 +320,8 @@ fn golden_identity_of_a_named_machine_is_written_read_and_salvaged() {
     DataDir::adopt(&path, bank, None).unwrap();
     DataDir::open(&path, ExpectedIdentity::default()).unwrap().level_writer()(2).unwrap();
     let written = fs::read_to_string(&file).unwrap();
-    assert_eq!(written, fs::read_to_string(golden("v1002.identity")).unwrap());
+    let released = fs::read_to_string(golden("v1002.identity")).unwrap();
+    assert_eq!(written.replace(NO_CHARTER, ""), released);
     DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
     for path in [&path, &new] {
         assert_eq!(DataDir::open(path, ExpectedIdentity::default()).unwrap().level(), 2);

@@ -1,0 +1,57 @@
+//! Keeps work that takes several requests within one founding of the cluster. Log indexes, and so
+//! the positions of lists and watches, mean something else in a cluster that was founded again.
+
+use std::sync::{Arc, OnceLock};
+
+use uuid::Uuid;
+
+use super::Client;
+use crate::answer::Answer;
+use crate::error::{Error, Refusal};
+
+/// The founding id that all answers must have, once there was one answer. It is `None` for a
+/// cluster that an older release has founded.
+pub(super) type Expected = Arc<OnceLock<Option<Uuid>>>;
+
+/// The code of the error if an answer has another.
+pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
+
+impl Client {
+    /// Returns the same client, which takes answers only from this founding of the cluster, and
+    /// fails with `other_cluster` at any other. Use it to go on with a watch from a log index that
+    /// was saved together with its [founding](crate::Watch::founding).
+    pub fn of_founding(&self, founding: Uuid) -> Self {
+        Self { founding: Some(Arc::new(Some(founding).into())), ..self.clone() }
+    }
+
+    /// The same for the founding that answers first, to this client or to one of its clones.
+    pub(crate) fn in_one_cluster(&self) -> Self {
+        Self { founding: Some(self.founding.clone().unwrap_or_default()), ..self.clone() }
+    }
+
+    /// The founding that it expects, if it expects one that has an id.
+    pub(crate) fn founding(&self) -> Option<Uuid> {
+        *self.founding.as_ref()?.get()?
+    }
+
+    /// Fails if an answer is from another founding than the expected one.
+    pub(super) fn check_founding(&self, answer: &Answer) -> Result<(), Error> {
+        let Some(expected) = &self.founding else { return Ok(()) };
+        let found = answer.header("x-jangada-founding").and_then(|id| id.parse().ok());
+        let expected = match answer.status.is_success() {
+            true => *expected.get_or_init(|| found),
+            // A refusal without an id may be that of a proxy, or of a server that has yet to join.
+            false if found.is_none() || answer.status.is_server_error() => found,
+            false => expected.get().copied().unwrap_or(found),
+        };
+        if expected == found {
+            return Ok(());
+        }
+        let detail = format!(
+            "{} is of another founding of the cluster than the one with which this began, and \
+             knows nothing of that one's files and changes: list the files again, and start over",
+            answer.endpoint
+        );
+        Err(Refusal::foreseen(410, OTHER_CLUSTER, detail))
+    }
+}

@@ -1,0 +1,149 @@
+//! What tells two foundings of a cluster apart, although they have the same uuid, certificates and
+//! settings. `peers/founding.rs` says how servers agree on it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use jangada_raft::ServerId;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The number of a disk that an older release has formatted or uses. Such a release knows nothing
+/// of charters.
+pub(crate) const OLD_DISK: Uuid = Uuid::nil();
+
+/// The founders that may take part in the first election, each with the random number that its disk
+/// has drawn. A charter of a later round replaces one that was not used. The empty charter is that
+/// of a cluster that an older release has founded.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Charter {
+    pub(crate) round: u32,
+    pub(crate) disks: BTreeMap<ServerId, Uuid>,
+}
+
+/// What one end of a connection tells the other about its founding.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// The number of its disk, if it began as a founder with an empty log.
+    pub(crate) disk: Option<Uuid>,
+    pub(crate) charter: Option<Charter>,
+    pub(crate) stage: Stage,
+}
+
+/// Whether an end may still change its charter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// It may, because it has nothing of any cluster yet.
+    #[default]
+    Open,
+    /// It has entries, an election or an answer under its charter, and keeps that.
+    Final,
+    /// It has told nothing, as the servers of older releases do. Its log may be empty or not.
+    Untold,
+}
+
+/// What a server keeps on its disk about its founding. As text, it is `DISK ROUND N=DISK,...`, with
+/// `-` for a disk without a number and for a charter without disks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Record {
+    pub(crate) disk: Option<Uuid>,
+    pub(crate) charter: Charter,
+}
+
+impl Charter {
+    /// The founding id: a random uuid, which changes if any of the disks is replaced. A cluster has
+    /// none if an older release took part in founding it, because that release could not keep it.
+    pub(crate) fn id(&self) -> Option<Uuid> {
+        let has_id = !self.disks.is_empty() && !self.names(OLD_DISK);
+        let bits = self.disks.values().fold(0, |bits, disk| bits ^ disk.as_u128());
+        has_id.then(|| uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
+    }
+
+    pub(crate) fn names(&self, disk: Uuid) -> bool {
+        self.disks.values().any(|named| *named == disk)
+    }
+}
+
+impl Standing {
+    /// The standing of a server that tells none.
+    pub(crate) fn untold() -> Self {
+        Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Untold }
+    }
+
+    pub(crate) fn id(&self) -> Option<Uuid> {
+        self.charter.as_ref()?.id()
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.stage == Stage::Open
+    }
+
+    /// Whether the two ends are of different foundings for good.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        !self.is_open() && !other.is_open() && self.id() != other.id()
+    }
+
+    /// Whether one of the two may vote for the other in the first election.
+    pub(crate) fn founds_with(&self, other: &Self) -> bool {
+        let (Some(own), Some(others)) = (&self.charter, &other.charter) else { return false };
+        let is_named = |end: &Self| end.disk.is_some_and(|disk| own.names(disk));
+        match own.id() {
+            Some(_) => own == others && is_named(self) && is_named(other),
+            None => others.id().is_none(),
+        }
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Charter { round, disks } = &self.charter;
+        let disks: Vec<_> = disks.iter().map(|(id, disk)| format!("{}={disk}", id.0)).collect();
+        let disks = if disks.is_empty() { "-".to_owned() } else { disks.join(",") };
+        let disk = self.disk.map_or_else(|| "-".to_owned(), |disk| disk.to_string());
+        write!(f, "{disk} {round} {disks}")
+    }
+}
+
+impl FromStr for Record {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let [disk, round, disks] = text.split(' ').collect::<Vec<_>>()[..] else { return Err(()) };
+        let named = |part: &str| {
+            let (id, disk) = part.split_once('=')?;
+            Some((ServerId(id.parse().ok()?), disk.parse().ok()?))
+        };
+        let disks = match disks {
+            "-" => BTreeMap::new(),
+            list => list.split(',').map(named).collect::<Option<_>>().ok_or(())?,
+        };
+        let disk = (disk != "-").then(|| disk.parse()).transpose().map_err(drop)?;
+        Ok(Self { disk, charter: Charter { round: round.parse().map_err(drop)?, disks } })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Data directories have these lines, and programs have the tokens with this id.
+    #[test]
+    fn records_and_their_ids_stay() {
+        let (one, other) =
+            ("5b0e7c3a-91d4-4f6b-8a27-c3e1f09d4b68", "e2a94d17-06bc-4358-b9f0-7d5a82c61e03");
+        let id = "b9a7312d-9768-4c33-b3d7-bebb725b556b".parse().ok();
+        for (text, id) in [
+            (format!("{one} 2 1={one},3={other}"), id),
+            (format!("- 2 1={one},3={other}"), id),
+            (format!("{one} 1 1={one},2={OLD_DISK}"), None),
+            ("- 0 -".to_owned(), None),
+        ] {
+            let record: Record = text.parse().unwrap();
+            assert_eq!((record.to_string(), record.charter.id()), (text, id));
+        }
+        for bad in ["", "- 0", "- x -", "x 0 -", "- 0 1", "- 0 1=x", "- 0 - -"] {
+            assert_eq!(bad.parse::<Record>(), Err(()), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! Keeps two foundings of a cluster apart.
+//!
+//! A cluster that is founded again has the same uuid, and its log has the same indexes and terms:
+//! Raft would take one log for the other. So the founders agree on a [`Charter`] before the first
+//! vote ([`agreement`]), from which the *founding id* follows. Every other server records the
+//! charter before it takes its first entry, and a client when it gets its first answer.
+//!
+//! Both ends of a connection tell their [`Standing`] in the handshake. While it is open, they tell
+//! each change in a frame of its own, ahead of whatever they send after it. Ends with different
+//! final ids refuse each other. An end with an open standing is connected to everybody, but only
+//! pre-votes pass, by which Raft finds out whether the cluster exists.
+//!
+//! A server of an older release tells nothing, and counts as one of a cluster without an id.
+//!
+//! [`Charter`]: crate::charter::Charter
+
+mod agreement;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use jangada_raft::{Message, PersistentState, ServerId};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use self::agreement::Agreement;
+use super::MAX_PEERS;
+use super::connection::ConnectionError;
+use crate::charter::{Charter, OLD_DISK, Record, Stage, Standing};
+use crate::handshake::{ConnectionRefused, Role};
+use crate::lock;
+use crate::packet::Packet;
+
+/// The first byte of a frame that tells a standing.
+const NOTICE: u8 = 11;
+/// For how long a refused server is remembered. One that runs tries again every second.
+const MEMORY: Duration = Duration::from_secs(10);
+
+/// The founding that a process belongs to, and the servers that it has refused for theirs.
+#[doc(hidden)]
+pub struct Founding {
+    is_client: bool,
+    /// The id, once it has been found to be final. Every answer over HTTP asks for it.
+    id: OnceLock<Option<Uuid>>,
+    state: Mutex<State>,
+}
+
+struct State {
+    agreement: Agreement,
+    /// How many connections there are with each server.
+    links: BTreeMap<ServerId, usize>,
+    strangers: BTreeMap<ServerId, (Instant, OtherFounding)>,
+}
+
+/// Why a server does not know its founding.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum FoundingError {
+    /// Its record is not valid.
+    Unreadable,
+    /// Its record cannot be written, for this reason.
+    Unrecorded(String),
+}
+
+/// The other end is of another founding.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) struct OtherFounding {
+    own: Option<Uuid>,
+    other: Option<Uuid>,
+    /// The other end has told no standing.
+    is_untold: bool,
+    is_client: bool,
+}
+
+/// What one connection knows of the founding at its other end.
+pub(super) struct LinkFounding {
+    founding: Arc<Founding>,
+    /// The server at the other end; `None` for a client.
+    peer: Option<ServerId>,
+    /// Both ends have the same id for good, and know it. Nearly nothing needs a look then.
+    is_settled: AtomicBool,
+    ends: Mutex<Ends>,
+}
+
+struct Ends {
+    /// What the other end was told last.
+    told: Arc<Standing>,
+    other: Arc<Standing>,
+}
+
+impl Founding {
+    /// For a server with a disk, whose state is given as `empty` if it has no entries. `record` is
+    /// what it has last been asked to `keep`. Before that, it is `new` for a founder, `salvaged` for
+    /// the only server of a cluster that begins with a log, and missing for all others and in the
+    /// directories of older releases.
+    ///
+    /// # Errors
+    /// As [`FoundingError`] says.
+    pub fn of_server(
+        server: ServerId,
+        empty: Option<&PersistentState>,
+        record: Option<&str>,
+        mut keep: impl FnMut(&str) -> Result<(), String> + Send + 'static,
+    ) -> Result<Arc<Self>, FoundingError> {
+        let founders = match (record, empty) {
+            (Some("salvaged"), _) => vec![server],
+            (_, Some(state)) => state.snapshot.configuration.voters(),
+            (_, None) => Vec::new(),
+        };
+        let founds = founders.contains(&server);
+        let (disk, charter) = match record {
+            // It is drawn only now, because a directory that never ran may have been copied.
+            Some("new" | "salvaged") => (founds.then(Uuid::new_v4), None),
+            Some(text) => {
+                let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
+                (disk, Some(charter))
+            }
+            None => (founds.then_some(OLD_DISK), None),
+        };
+        let own = if founds {
+            let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
+            Standing { disk, charter, stage: Stage::Open }
+        } else if empty.is_some() {
+            Standing::default()
+        } else {
+            Standing { disk, charter: charter.or(Some(Charter::default())), stage: Stage::Final }
+        };
+        let mut agreement = Agreement::new(own, Box::new(move |it| keep(&it.to_string())));
+        if founds {
+            let has_voted = empty.is_some_and(|state| !state.recovering);
+            agreement.found(server, founders, has_voted).map_err(FoundingError::Unrecorded)?;
+        }
+        Ok(Self::new(agreement, false))
+    }
+
+    /// For a client, or for a server that keeps no record. Such a server acts like one of an older
+    /// release, until it meets a server that has an id: then it takes that for its own.
+    pub(super) fn in_memory(role: &Role) -> Arc<Self> {
+        let is_client = matches!(role, Role::Client(_));
+        let own = if is_client { Standing::default() } else { Standing::untold() };
+        Self::new(Agreement::new(own, Box::new(|_| Ok(()))), is_client)
+    }
+
+    fn new(agreement: Agreement, is_client: bool) -> Arc<Self> {
+        let state = State { agreement, links: BTreeMap::new(), strangers: BTreeMap::new() };
+        Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
+    }
+
+    /// The founding id, once it is final. A cluster that an older release has founded has none.
+    pub fn id(&self) -> Option<Uuid> {
+        if let Some(id) = self.id.get() {
+            return *id;
+        }
+        let own = Some(self.standing()).filter(|own| own.stage == Stage::Final)?;
+        *self.id.get_or_init(|| own.id())
+    }
+
+    /// The servers that were refused lately for being of another founding, each with the reason.
+    pub fn strangers(&self) -> Vec<(ServerId, String)> {
+        let strangers = &lock(&self.state).strangers;
+        let recent = strangers.iter().filter(|(_, (at, _))| at.elapsed() < MEMORY);
+        recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
+    }
+
+    /// Whether this server is one of them.
+    pub fn is_stranger(&self, id: ServerId) -> bool {
+        lock(&self.state).strangers.get(&id).is_some_and(|(at, _)| at.elapsed() < MEMORY)
+    }
+
+    pub(super) fn standing(&self) -> Arc<Standing> {
+        lock(&self.state).agreement.own().clone()
+    }
+
+    /// Compares the standing of the other end with this one's. Returns this one's.
+    pub(super) fn compare(
+        &self,
+        peer: Option<ServerId>,
+        other: &Standing,
+    ) -> Result<Arc<Standing>, OtherFounding> {
+        let State { agreement, strangers, .. } = &mut *lock(&self.state);
+        if peer.is_some() {
+            agreement.borrow(other);
+        }
+        let own = agreement.own();
+        if !own.conflicts_with(other) {
+            return Ok(own.clone());
+        }
+        let (is_untold, is_client) =
+            (other.stage == Stage::Untold, self.is_client || peer.is_none());
+        let why = OtherFounding { own: own.id(), other: other.id(), is_untold, is_client };
+        strangers.retain(|_, (at, _)| at.elapsed() < MEMORY);
+        // Servers that are refused never become peers, and so need a limit of their own.
+        if let Some(id) =
+            peer.filter(|id| strangers.len() < MAX_PEERS || strangers.contains_key(id))
+        {
+            strangers.insert(id, (Instant::now(), why));
+        }
+        Err(why)
+    }
+
+    /// Admits a connection to an end with the `other` standing, which has been `told` this one's.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        peer: Option<ServerId>,
+        told: Arc<Standing>,
+        other: Standing,
+    ) -> Result<LinkFounding, OtherFounding> {
+        self.compare(peer, &other)?;
+        let other = Arc::new(other);
+        if let Some(id) = peer {
+            let state = &mut *lock(&self.state);
+            *state.links.entry(id).or_default() += 1;
+            state.strangers.remove(&id);
+            state.see(id, Some(other.clone()));
+        }
+        let (is_settled, ends) = (AtomicBool::new(false), Mutex::new(Ends { told, other }));
+        Ok(LinkFounding { founding: self.clone(), peer, is_settled, ends })
+    }
+}
+
+impl State {
+    fn see(&mut self, id: ServerId, standing: Option<Arc<Standing>>) {
+        if let Err(why) = self.agreement.see(id, standing) {
+            log::error!("this server cannot take part in founding the cluster: {why}");
+        }
+    }
+}
+
+impl LinkFounding {
+    /// The standing that the other end is told in the handshake.
+    pub(super) fn told(&self) -> Standing {
+        Standing::clone(&lock(&self.ends).told)
+    }
+
+    /// Whether both ends have a final standing, which is the same as long as the connection lasts.
+    pub(super) fn is_joined(&self) -> bool {
+        self.is_settled.load(Relaxed)
+            || !lock(&self.ends).other.is_open() && !self.founding.standing().is_open()
+    }
+
+    /// Returns the frame that has to precede whatever has been queued so far, if any.
+    pub(super) fn notice(&self) -> Result<Option<Vec<u8>>, ConnectionError> {
+        if self.is_settled.load(Relaxed) {
+            return Ok(None);
+        }
+        let Ends { told, other } = &mut *lock(&self.ends);
+        let own = self.founding.compare(self.peer, other)?;
+        let before = std::mem::replace(told, own.clone());
+        self.is_settled.store(own.stage == Stage::Final && !other.is_open(), Relaxed);
+        if before == own {
+            return Ok(None);
+        }
+        if before.stage == Stage::Untold {
+            return Err(ConnectionError::Founded);
+        }
+        let frame = || postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
+        Ok((other.stage != Stage::Untold).then(frame))
+    }
+
+    /// Takes a frame from the other end. Returns whether it told a standing.
+    pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
+        let [NOTICE, standing @ ..] = frame else { return Ok(false) };
+        let other = &mut lock(&self.ends).other;
+        let is_due = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
+        let Some(Ok(standing)) = is_due.then(|| postcard::from_bytes(standing)) else {
+            return Err(ConnectionError::Forbidden("its founding is final, or cannot be decoded"));
+        };
+        *other = Arc::new(standing);
+        self.founding.compare(self.peer, other)?;
+        self.peer.inspect(|id| lock(&self.founding.state).see(*id, Some(other.clone())));
+        Ok(true)
+    }
+
+    /// Whether a packet from the other end may be delivered.
+    pub(super) fn passes(&self, packet: &Packet) -> Result<bool, ConnectionError> {
+        let asks_for_vote =
+            matches!(packet, Packet::Message { message: Message::RequestVote(_), .. });
+        if self.is_settled.load(Relaxed) && !asks_for_vote {
+            return Ok(true);
+        }
+        let other = lock(&self.ends).other.clone();
+        let own = self.founding.compare(self.peer, &other)?;
+        let agreement = &mut lock(&self.founding.state).agreement;
+        // On a runtime with several threads, another connection may have been quicker.
+        if agreement.own().conflicts_with(&other) {
+            return Err(ConnectionError::Founded);
+        }
+        let passes = match (packet, self.peer) {
+            (Packet::Message { message, .. }, Some(id)) => agreement.passes((id, &other), message),
+            (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
+            // By the time that it is carried out, this server may be of another founding.
+            (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
+            // An answer may open a session, which means something in this founding only.
+            (Packet::Answer { answer: Ok(_), .. }, _) => agreement.follow(&other).map(|_| true),
+            _ => Ok(true),
+        };
+        passes.map_err(ConnectionError::Uncharted)
+    }
+}
+
+impl Drop for LinkFounding {
+    fn drop(&mut self) {
+        let Some(id) = self.peer else { return };
+        let state = &mut *lock(&self.founding.state);
+        let links = state.links.entry(id).or_insert(1);
+        *links -= 1;
+        if *links == 0 {
+            state.links.remove(&id);
+            state.see(id, None);
+        }
+    }
+}
+
+impl OtherFounding {
+    /// The refusal on the wire. It is followed by the standing; older releases show only this.
+    pub(super) fn refusal(&self, cluster: Uuid) -> ConnectionRefused {
+        ConnectionRefused::Cluster(self.own.unwrap_or(cluster))
+    }
+}
+
+impl fmt::Display for OtherFounding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |id: Option<Uuid>| {
+            id.map_or("a founding without an id".to_owned(), |id| format!("the founding {id}"))
+        };
+        let (own, other) = (name(self.own), name(self.other));
+        if self.is_untold && !self.is_client {
+            return write!(
+                f,
+                "it does not say which founding of the cluster it is of, and this end is of {own}: \
+                 upgrade it"
+            );
+        }
+        write!(
+            f,
+            "the cluster was founded twice: that end is of {other}, and this one of {own}. "
+        )?;
+        f.write_str(match self.is_client {
+            true => "The client's sessions are of no use in the other: start it again",
+            false => {
+                "Keep the servers that have the data that you need. Stop the others, move their \
+                 data directories away, and create new ones with `jangada join`"
+            }
+        })
+    }
+}

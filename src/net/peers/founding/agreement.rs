@@ -1,0 +1,204 @@
+//! How the founders come to one charter, and how other servers learn it. This knows no connections:
+//! it is told the standings of the others, and asked whether each of their messages may pass.
+//!
+//! A founder that has not voted signs the latest charter that it sees, and begins a new round if it
+//! sees a disk that the charter lacks. Raft's first election then makes one charter final, because
+//! votes pass only between servers that have signed the same, and that it names.
+//!
+//! **No founding has two ids.** The first leader has the votes of a majority under its charter. A
+//! voter keeps that charter unless it sees that no majority can vote under it. It cannot see that
+//! if a majority has, so no other charter gets one.
+//!
+//! **No id has two foundings.** The first election under a charter takes a majority of empty logs
+//! on the very disks that it names. Once an entry is committed, there is no such majority any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jangada_raft::{Message, Position, ServerId, Term, majority};
+
+use crate::charter::{Charter, Record, Stage, Standing};
+
+/// Durably keeps a record, or says why it cannot.
+pub(super) type Keep = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
+
+/// What one end knows about the founding of its cluster.
+pub(super) struct Agreement {
+    own: Arc<Standing>,
+    keep: Keep,
+    /// This server and all founders, if it is a founder with an empty log.
+    founders: Option<(ServerId, Vec<ServerId>)>,
+    /// The latest standings of the other founders that are connected.
+    others: BTreeMap<ServerId, Arc<Standing>>,
+    /// Whether it may have voted in a first election.
+    has_voted: bool,
+    /// The latest term in which it has got votes, and from whom. They are void if it has signed
+    /// another charter since.
+    votes: (Term, Option<BTreeSet<ServerId>>),
+}
+
+impl Agreement {
+    /// For an end that founds nothing.
+    pub(super) fn new(own: Standing, keep: Keep) -> Self {
+        let (others, votes) = (BTreeMap::new(), (Term(0), None));
+        Self { own: Arc::new(own), keep, founders: None, others, has_voted: false, votes }
+    }
+
+    /// Makes it one of these founders. A sole founder has nobody to agree with.
+    pub(super) fn found(
+        &mut self,
+        server: ServerId,
+        founders: Vec<ServerId>,
+        has_voted: bool,
+    ) -> Result<(), String> {
+        let is_alone = founders == [server];
+        (self.founders, self.has_voted) = (Some((server, founders)), has_voted);
+        self.settle()?;
+        if is_alone {
+            self.finish();
+        }
+        Ok(())
+    }
+
+    pub(super) fn own(&self) -> &Arc<Standing> {
+        &self.own
+    }
+
+    /// Takes the standing of another server, or `None` when the last connection with it has ended.
+    pub(super) fn see(
+        &mut self,
+        id: ServerId,
+        standing: Option<Arc<Standing>>,
+    ) -> Result<(), String> {
+        let is_founder = self.founders.as_ref().is_some_and(|(_, all)| all.contains(&id));
+        match standing.filter(|_| is_founder) {
+            Some(standing) => self.others.insert(id, standing),
+            None => self.others.remove(&id),
+        };
+        self.settle()
+    }
+
+    /// Whether Raft may have this message of a server whose standing does not conflict with this
+    /// one's. What is refused counts as lost.
+    pub(super) fn passes(
+        &mut self,
+        (from, sender): (ServerId, &Standing),
+        message: &Message,
+    ) -> Result<bool, String> {
+        let is_open = self.own.is_open();
+        Ok(match message {
+            _ if self.own.stage == Stage::Untold => true,
+            // These bind nobody. By them, Raft finds out whether the cluster exists.
+            Message::RequestVote(request) if request.pre_vote => true,
+            Message::RequestVoteReply(reply) if reply.vote.is_err() => true,
+            // With enough of these, a server votes for itself.
+            Message::RequestVoteReply(reply) if reply.pre_vote => self.own.charter.is_some(),
+            Message::RequestVote(request) if request.last_log == Position::default() => {
+                let may_vote = self.own.founds_with(sender);
+                self.has_voted |= may_vote;
+                may_vote
+            }
+            Message::RequestVoteReply(reply) if is_open => {
+                self.own.founds_with(sender) && self.count(from, reply.term)
+            }
+            Message::RequestVoteReply(_) if sender.is_open() => self.own.founds_with(sender),
+            Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
+                self.follow(sender)?
+            }
+            _ => !is_open && !sender.is_open(),
+        })
+    }
+
+    /// Takes over the final charter of another end, unless this one has its own. Returns whether
+    /// the other has one.
+    pub(super) fn follow(&mut self, other: &Standing) -> Result<bool, String> {
+        let Some(charter) = other.charter.as_ref().filter(|_| !other.is_open()) else {
+            return Ok(false);
+        };
+        if self.own.is_open() {
+            self.sign(charter.clone())?;
+            self.finish();
+        }
+        Ok(true)
+    }
+
+    /// Gives an end that keeps no record the id of the first server that has one.
+    pub(super) fn borrow(&mut self, other: &Standing) {
+        if self.own.stage == Stage::Untold && !other.is_open() && other.id().is_some() {
+            self.own = Arc::new(Standing { disk: None, ..other.clone() });
+        }
+    }
+
+    /// Counts a vote for this server, and returns whether it is valid. The one that wins the
+    /// election makes the charter final, before the first entry is written.
+    fn count(&mut self, voter: ServerId, term: Term) -> bool {
+        if term > self.votes.0 {
+            self.votes = (term, Some(BTreeSet::new()));
+        }
+        let needed = self.majority();
+        let (latest, Some(voters)) = &mut self.votes else { return false };
+        if term < *latest {
+            return false;
+        }
+        voters.insert(voter);
+        if voters.len() + 1 >= needed {
+            self.finish();
+        }
+        true
+    }
+
+    fn settle(&mut self) -> Result<(), String> {
+        self.next_charter().map_or(Ok(()), |charter| self.sign(charter))
+    }
+
+    /// The charter that this founder is to sign, if that is another than it has.
+    fn next_charter(&self) -> Option<Charter> {
+        let ((server, _), own) = (self.founders.as_ref()?, self.own.charter.as_ref());
+        if !self.own.is_open() || self.has_voted && own.is_some_and(|it| self.is_viable(it)) {
+            return None;
+        }
+        // An older server is included, because it may be needed for the majority.
+        let empty = || self.others.iter().filter(|(_, other)| other.stage != Stage::Final);
+        let signed = empty().filter_map(|(_, other)| other.charter.as_ref());
+        let latest = signed.chain(own).max().cloned().unwrap_or_default();
+        let mut disks = latest.disks.clone();
+        disks.extend(empty().filter_map(|(id, other)| Some((*id, other.disk?))));
+        disks.insert(*server, self.own.disk?);
+        let next = match disks == latest.disks {
+            true => latest,
+            false => Charter { round: latest.round.checked_add(1)?, disks },
+        };
+        (next.disks.len() >= self.majority() && Some(&next) != own).then_some(next)
+    }
+
+    /// Whether a majority may have voted under a charter, or may still. Those cannot that have lost
+    /// the disk that it names, or have gone on to another charter.
+    fn is_viable(&self, charter: &Charter) -> bool {
+        let stays = |(id, disk): &(&ServerId, &uuid::Uuid)| {
+            self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {
+                _ if other.disk != Some(**disk) => false,
+                (Stage::Final, signed) => signed.as_ref() == Some(charter),
+                (_, signed) => signed.as_ref() <= Some(charter),
+            })
+        };
+        charter.disks.iter().filter(stays).count() >= self.majority()
+    }
+
+    fn majority(&self) -> usize {
+        self.founders.as_ref().map_or(usize::MAX, |(_, all)| majority(all.len()))
+    }
+
+    fn sign(&mut self, charter: Charter) -> Result<(), String> {
+        if self.own.charter.as_ref() != Some(&charter) {
+            let record = Record { disk: self.own.disk, charter };
+            (self.keep)(&record)?;
+            Arc::make_mut(&mut self.own).charter = Some(record.charter);
+            self.votes.1 = None;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) {
+        Arc::make_mut(&mut self.own).stage = Stage::Final;
+    }
+}

@@ -1,0 +1,146 @@
+//! Clients that knew a cluster are told when it has been founded again.
+
+use std::fs;
+use std::time::Duration;
+
+use jangada::actors::{ClientError, NotDone};
+use jangada::client::{Client, Options};
+use jangada::node::{self, Machine, Node, connect};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::raw_client::{RawClient, ask, get};
+use super::{found_again, names, put};
+use crate::levels::endpoints;
+use crate::load::{patient, with_runtime};
+use crate::process::{Cluster, PATIENCE, reserve_port, run};
+
+/// Founds the cluster again, and takes its log beyond that of the old one.
+fn begin_again(cluster: &mut Cluster) {
+    found_again(cluster, &[1], "1");
+    (0..8).for_each(|number| put(cluster, 1, &format!("new{number}")));
+}
+
+/// The values of `id` in what a watch sends up to the change of the file `last`, each with whether
+/// it belongs to an event, which has data.
+fn ids(cluster: &Cluster, target: &str, headers: &str, last: &str) -> Vec<(String, bool)> {
+    let mut wire = RawClient::connect(cluster, 1);
+    wire.send(format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"));
+    assert!(wire.line().unwrap().contains(" 200 "));
+    while wire.line().unwrap() != "\r\n" {}
+    let mut text = String::new();
+    while !text.contains(&format!(r#""name":"{last}""#)) {
+        text += std::str::from_utf8(&wire.chunk().unwrap()).unwrap();
+    }
+    let id = |block: &str| block.lines().find_map(|it| it.strip_prefix("id: ")).map(str::to_owned);
+    text.split("\n\n").filter_map(|block| Some((id(block)?, block.contains("data:")))).collect()
+}
+
+#[test]
+fn a_browser_resumes_only_in_its_own_founding() {
+    let mut cluster = Cluster::alone(&[]);
+    put(&cluster, 1, "a");
+    let founding = get(&cluster, 1, "/v1/files").header("x-jangada-founding").unwrap().to_owned();
+    let is_number = |(id, _): &(String, bool)| id.parse::<u64>().is_ok();
+    assert!(ids(&cluster, "/v1/watch?from=0", "", "a").iter().all(is_number));
+    let sent = ids(&cluster, "/v1/watch?from=0", "Accept: text/event-stream\r\n", "a");
+    assert!(sent.iter().all(|it| is_number(it) == it.1), "{sent:?}");
+    assert_eq!(sent[0].0, format!("0@{founding}"));
+    let last = format!("Last-Event-ID: {}", sent.last().unwrap().0);
+    put(&cluster, 1, "b");
+    assert_eq!(ids(&cluster, "/v1/watch?from=0", &format!("{last}\r\n"), "b")[0].0, "4");
+
+    begin_again(&mut cluster);
+    let named = get(&cluster, 1, &format!("/v1/watch?from=3&founding={founding}"));
+    for answer in [ask(&cluster, 1, "GET", "/v1/watch", &[&last], b""), named] {
+        assert_eq!((answer.status, answer.problem().as_str()), (410, "history_gone"));
+    }
+}
+
+#[test]
+fn watches_of_programs_end_and_other_requests_go_on() {
+    let mut cluster = Cluster::alone(&[]);
+    put(&cluster, 1, "a");
+    let url = endpoints(&cluster);
+    let watch = |more: &[&str]| {
+        run(&[&["watch", "--endpoints", &url, "--limit", "1", "-o", "json"], more].concat())
+    };
+    let line: Value = serde_json::from_str(&watch(&["--from", "0"]).1).unwrap();
+    let saved = ["--from", "0", "--founding", line["founding"].as_str().unwrap()];
+    assert_eq!(watch(&saved).0, 0);
+    with_runtime(async {
+        let endpoints = vec![url.parse().unwrap()];
+        let client = Client::new(Options { endpoints, ..Options::default() }).unwrap();
+        let mut begun = client.watch(Some(0), "").await.unwrap();
+        assert_eq!(begun.next().await.unwrap().name, "a");
+        let mut waiting = client.watch(None, "").await.unwrap();
+        begin_again(&mut cluster);
+        for watch in [&mut begun, &mut waiting] {
+            assert_eq!(watch.next().await.unwrap_err().code(), "other_cluster");
+        }
+        assert_eq!(client.watch(Some(0), "").await.unwrap().next().await.unwrap().name, "new0");
+    });
+    let (code, changes, error) = watch(&saved);
+    assert!(code == 1 && changes.is_empty() && error.contains("another founding"), "{error}");
+}
+
+/// Both sessions have the same number, and the new cluster has an answer for the next serial one.
+#[test]
+fn a_native_client_takes_no_session_of_another_founding() {
+    let mut cluster = Cluster::alone(&[]);
+    with_runtime(async {
+        let old = patient(&cluster).await;
+        old.load_bytes("old", "").await.unwrap();
+        found_again(&mut cluster, &[1], "1");
+        let new = patient(&cluster).await;
+        new.load_bytes("a", "").await.unwrap();
+        new.load_bytes("b", "").await.unwrap();
+        // The first may be sent over the connection that is lost.
+        let _ = old.read_bytes("old").await;
+        let error = old.load_bytes("c", "").await.unwrap_err();
+        assert!(matches!(error, ClientError::NotDone(NotDone::OtherCluster { .. })), "{error}");
+    });
+    assert_eq!(names(&cluster, 1), ["a", "b"]);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Total(u64);
+
+impl Machine for Total {
+    const NAME: &'static str = "total";
+    type Command = u64;
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, amount: u64) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+#[test]
+fn nor_does_a_client_of_nodes() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), reserve_port(0).unwrap());
+    let members = [(1, port.local_addr().unwrap().as_socket().unwrap())];
+    let data = folder.path().join("1");
+    let builder = Node::<Total>::builder(1, &data).cluster("sums").members(members);
+    let start = || builder.clone().admin("127.0.0.1:0").start_blocking().unwrap();
+    let client = || {
+        let client = node::block_on(connect::<Total>("sums", members).into_future()).unwrap();
+        client.with_timeout(PATIENCE)
+    };
+    let (first, old) = (start(), client());
+    assert_eq!(node::block_on(old.propose(1)), Ok(1));
+    first.stop_blocking().unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    let (_second, new) = (start(), client());
+    assert_eq!([10, 20].map(|it| node::block_on(new.propose(it))), [Ok(10), Ok(30)]);
+    let error = node::block_on(old.with_timeout(Duration::from_secs(30)).propose(2)).unwrap_err();
+    assert!(error.to_string().contains("another founding"), "{error}");
+    assert_eq!(node::block_on(new.query(())), Ok(30));
+}
