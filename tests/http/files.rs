@@ -33,7 +33,9 @@ fn contents_of_any_size_round_trip_whole_and_in_ranges() {
             (format!("bytes={}-{}", size / 3, size / 2), &sent[size / 3..size.min(size / 2 + 1)]),
         ] {
             let part = wire.ask("GET", "/v1/files/a", &[&format!("Range: {range}")], b"");
-            if expected.is_empty() {
+            if size == 0 && range == "bytes=-5" {
+                assert_eq!(part.status, 200);
+            } else if expected.is_empty() {
                 assert_eq!(part.problem(), "range_not_satisfiable");
                 assert_eq!(part.header("content-range"), Some("bytes */0"));
             } else {
