@@ -277,6 +277,32 @@ mod tests {
         );
     }
 
+    #[test]
+    fn only_a_final_refusal_settles_an_unknown_outcome() {
+        let endpoint = "http://a:1".parse().unwrap();
+        let request = Request::keyed(Method::POST, "/");
+        let is_unknown = |is_lost: bool, status, code| {
+            let mut tries = RetryState::new(&request, 1, Duration::from_secs(2));
+            if is_lost {
+                tries.record_failure(FailureKind::MaybeApplied, Duration::ZERO);
+            }
+            matches!(
+                tries.give_up(&endpoint, Refusal::foreseen(status, code, "")),
+                Error::Unknown(_)
+            )
+        };
+        for (status, code, alone, after_a_lost_attempt) in [
+            (412, "precondition_failed", false, false),
+            (409, "lock_held", false, false),
+            (507, "store_full", false, true),
+            (401, "unauthorized", false, true),
+            (500, "internal", false, true),
+        ] {
+            let found = [false, true].map(|is_lost| is_unknown(is_lost, status, code));
+            assert_eq!(found, [alone, after_a_lost_attempt], "{code}");
+        }
+    }
+
     /// A log may be truncated between two attempts to append it. If the outcome were reported as a
     /// failure, the user would append it twice.
     #[test]
