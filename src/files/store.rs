@@ -29,7 +29,7 @@ use super::operation::{Operation, describe, open_envelope};
 use super::query::Query;
 use super::refusal::Refusal;
 use super::reply::{Answer, EncodedReply, PendingUploads, Reply, encode, encode_inline};
-use super::session::Sessions;
+use super::session::{Session, Sessions};
 use super::snapshot::{DurableBlocks, FrozenStore, ListFormat, Record, Restore, records};
 use super::timestamp::Timestamp;
 use super::tree_hash::TreeHash;
@@ -574,7 +574,7 @@ impl FileStore {
                 self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
             }
             Query::RecallSerial { session, serial } => {
-                let mut kept = self.sessions.get(session).into_iter().flat_map(|it| it.replies());
+                let mut kept = self.sessions.get(session).into_iter().flat_map(Session::replies);
                 let kept = kept.find(|it| it.serial == serial);
                 kept.map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it.reply))
             }

@@ -121,7 +121,7 @@ fn simulated(servers: u64) -> SandboxOptions {
     SandboxOptions { servers, disks: DiskKind::Simulated, ..SandboxOptions::default() }
 }
 
-fn for_each_case(test: impl AsyncFn(&World<'_>, &str, &str)) {
+fn for_each_case(test: impl AsyncFn(&World<'_>, &str, &str) + Copy) {
     for (write, obstacle) in WRITES.into_iter().flat_map(|it| OBSTACLES.map(|other| (it, other))) {
         println!("{write}, {obstacle}");
         cluster_of(simulated(1), async |sandbox| {
@@ -170,7 +170,7 @@ fn at_the_level_of_locks() -> SandboxOptions {
     SandboxOptions::default().with_state_machine(older)
 }
 
-fn needs_level<T>(result: Result<T, ClientError>) -> bool {
+fn needs_level<T>(result: &Result<T, ClientError>) -> bool {
     matches!(result, Err(ClientError::Refused(Refusal::NeedsLevel { .. })))
 }
 
@@ -178,9 +178,9 @@ fn needs_level<T>(result: Result<T, ClientError>) -> bool {
 fn a_key_that_was_refused_for_the_feature_level_stays_refused_when_that_is_raised() {
     cluster_of(at_the_level_of_locks(), async |sandbox| {
         let client = client_with_file(sandbox).await;
-        assert!(needs_level(client.with_key(KEY).copy(FILE, "copy", None).await));
+        assert!(needs_level(&client.with_key(KEY).copy(FILE, "copy", None).await));
         client.raise_level(FeatureLevel::ATTRIBUTES).await.unwrap();
-        assert!(needs_level(sandbox.client().with_key(KEY).copy(FILE, "copy", None).await));
+        assert!(needs_level(&sandbox.client().with_key(KEY).copy(FILE, "copy", None).await));
         assert_eq!(client.list().await.unwrap().len(), 1);
     });
 }
@@ -192,7 +192,7 @@ fn a_lost_attempt_that_arrives_after_the_feature_level_is_raised_is_not_applied(
         let command = Command::DeleteEach { files: vec![Deletion::new(FILE)] };
         let old = leader(sandbox).await;
         order(sandbox, Order::Pause(only(old))).await;
-        assert!(needs_level(client.change(command.clone(), &[]).await));
+        assert!(needs_level(&client.change(command.clone(), &[]).await));
         order(sandbox, Order::Crash(only(old))).await;
         sandbox.client().raise_level(FeatureLevel::ATTRIBUTES).await.unwrap();
         let session = client.session().await.unwrap();

@@ -118,14 +118,14 @@ impl<'a> World<'a> {
             "store limit" => drop(native.set_capacity(None, limit, None).await.unwrap()),
             "object renamed" => drop(native.rename(&format!("{from}/a"), &format!("{to}/a")).await),
             "object replaced" => {
-                drop(rig.put("a", if is_there { "other" } else { "content" }).await)
+                rig.put("a", if is_there { "other" } else { "content" }).await;
             }
             "part replaced" => {
                 let part = Request::new(&format!("PUT /box/parts?partNumber=1&uploadId={upload}"));
                 rig.send(part.body(if is_there { "other" } else { "part" })).await;
             }
             "upload aborted" => {
-                drop(rig.send(format!("DELETE /box/parts?uploadId={upload}")).await)
+                rig.send(format!("DELETE /box/parts?uploadId={upload}")).await;
             }
             "bucket gone" => {
                 let (folder, name) = (from.to_owned(), to.to_owned());
@@ -150,7 +150,7 @@ impl<'a> World<'a> {
     }
 }
 
-fn for_each_case(test: impl AsyncFn(&World<'_>, &str, &str)) {
+fn for_each_case(test: impl AsyncFn(&World<'_>, &str, &str) + Copy) {
     for (write, obstacle) in WRITES.into_iter().flat_map(|it| OBSTACLES.map(|other| (it, other))) {
         println!("{write}, {obstacle}");
         let options =

@@ -77,8 +77,8 @@ fn with_world(level: FeatureLevel, test: impl AsyncFnOnce(&World)) {
         let mut world =
             World { sandbox, other, body_limit, level: level.into(), token, upload, parts };
         world.other.load_bytes("file", "content").await.unwrap();
-        let text = |value: &Value| value.as_str().unwrap().to_owned();
-        world.token = text(&world.send("PUT /v1/locks/lock?ttl=1h", "", None).await.1["token"]);
+        let (_, lock) = world.send("PUT /v1/locks/lock?ttl=1h", "", None).await;
+        world.token = lock["token"].as_str().unwrap().into();
         if level >= FeatureLevel::ATTRIBUTES {
             let upload = world.other.begin_multipart("parts", Attributes::default()).await.unwrap();
             world.upload = format!("/v1/upload/{}/parts", upload.id);
@@ -154,7 +154,7 @@ impl World {
     }
 }
 
-fn for_each_case(test: impl AsyncFn(&World, (&str, &str), &str)) {
+fn for_each_case(test: impl AsyncFn(&World, (&str, &str), &str) + Copy) {
     for (write, obstacle) in WRITES.into_iter().flat_map(|it| OBSTACLES.map(|other| (it, other))) {
         println!("{write:?}, {obstacle}");
         with_world(FeatureLevel::NEWEST, async |world| test(world, write, obstacle).await);
