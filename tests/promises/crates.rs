@@ -61,7 +61,10 @@ fn find_conditions(path: &Path, found: &mut Vec<String>) {
         let mut lines = source.lines().map(str::trim);
         while let Some(attribute) = lines.find(|line| can_hide_an_item(line)) {
             let code = lines.find(|line| !line.starts_with(['#', '/'])).unwrap();
-            found.push(format!("{folder}: {attribute} {code}"));
+            let is_private_function = code.starts_with("pub(") && code.contains(" fn ");
+            if !is_private_function && !code.starts_with("use ") {
+                found.push(format!("{folder}: {attribute} {code}"));
+            }
         }
     }
 }

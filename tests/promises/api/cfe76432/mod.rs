@@ -5,6 +5,7 @@
 //! other lists have only what the first release lacks: new items, fields, variants and traits, and
 //! futures that have become `Send`.
 #![allow(unused_imports, reason = "to import a name is to check that it exists")]
+#![allow(clippy::extra_unused_lifetimes, reason = "the check for `Send` leaves the result out")]
 
 mod actors;
 mod client;
