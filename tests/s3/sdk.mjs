@@ -33,7 +33,8 @@ await s3.completeMultipartUpload({ ...parted, UploadId, MultipartUpload: { Parts
 assert.equal(await read(parted.Key), "one part");
 
 const large = { Bucket, Key: "js/a large one" };
-const { Location } = await new Upload({ client: s3, params: { ...large, Body: createReadStream("docs/large") } }).done();
+const params = { ...large, Body: createReadStream("docs/large") };
+const { Location } = await new Upload({ client: s3, params }).done();
 assert.equal(Location, `${process.env.AWS_ENDPOINT_URL}/notes/js/a%20large%20one`);
 assert.ok(readFileSync("docs/large").equals(await (await s3.getObject(large)).Body.transformToByteArray()));
 
