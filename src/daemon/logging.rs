@@ -58,24 +58,16 @@ struct ReloadableLogger;
 
 impl Log for ReloadableLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        !is_secret(metadata) && current_logger().is_some_and(|logger| logger.enabled(metadata))
+        current_logger().is_some_and(|logger| logger.enabled(metadata))
     }
 
     fn log(&self, record: &Record<'_>) {
-        if !is_secret(record.metadata())
-            && let Some(logger) = current_logger()
-        {
+        if let Some(logger) = current_logger() {
             logger.log(record);
         }
     }
 
     fn flush(&self) {}
-}
-
-/// Whether no filter may select a record. s3s logs whole requests, and for a wrong signature the
-/// right one.
-fn is_secret(metadata: &Metadata<'_>) -> bool {
-    metadata.target().starts_with("s3s")
 }
 
 fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
