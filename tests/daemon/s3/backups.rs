@@ -305,15 +305,26 @@ fn after_any_history_backup_and_restore_give_an_equal_store() {
         Config { cases, max_shrink_iters: 50, failure_persistence: None, ..Config::default() };
     let mut runner =
         TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let outcome = runner.run(&prop::collection::vec(calls(), 0..40), |history| {
+    let check = |history: Vec<Call>| {
         old.clear();
         assert_eq!(old.s3("PUT", "/notes", &[], b"").status, 200);
         old.make(&history);
         old.assert_is_restored_to(&new);
         old.assert_can_be_fetched_and_copied();
         Ok(())
-    });
-    outcome.unwrap();
+    };
+    // A few random histories may end without some kind of file.
+    let mut typed = Attributes::default();
+    typed.content_type = Some("text".to_owned());
+    let one_of_each = vec![
+        Call::Put(Door::S3, "notes/a".to_owned(), 1, typed),
+        Call::Join(Door::S3, "notes/a/b".to_owned(), vec![1; 4], true),
+        Call::Join(Door::Native, "notes/a/".to_owned(), vec![0, 1, 0, 70_000, 0], true),
+        Call::Join(Door::Http, "empty/".to_owned(), vec![0], false),
+        Call::Copy("notes/a/b".to_owned(), "notes/a/stat".to_owned()),
+    ];
+    check(one_of_each).unwrap();
+    runner.run(&prop::collection::vec(calls(), 0..40), check).unwrap();
 }
 
 /// What random histories do not reach: a file without a hash, which has been appended to, and is
