@@ -6,11 +6,15 @@ mod clients;
 mod raw_client;
 
 use std::fs;
+use std::time::Duration;
 
+use jangada::net::{Peers, PeersConfig, Role};
+use jangada::raft::ServerId;
 use serde_json::{Value, json};
 
 use self::raw_client::{ask, get};
 use crate::levels::{endpoints, founders};
+use crate::load::with_runtime;
 use crate::process::{Cluster, ClusterOptions, run, until};
 use crate::released::Release;
 
@@ -165,6 +169,44 @@ fn disks_that_are_lost_one_after_the_other_do_not_pass_the_founding_on() {
     }
     cluster.leader();
     assert_ne!(lock(&cluster, 1).split_once('@').unwrap().1, old.split_once('@').unwrap().1);
+}
+
+#[test]
+fn salvaging_twice_under_one_uuid_gives_two_foundings() {
+    let mut cluster = Cluster::alone(&[]);
+    put(&cluster, 1, "a");
+    cluster.kill(1);
+    let (data, old) = (cluster.data(1), cluster.path("old"));
+    fs::rename(&data, &old).unwrap();
+    cluster.uuid = uuid::Uuid::new_v4().to_string();
+    let tokens = [(); 2].map(|()| {
+        let (old, new) = (old.to_str().unwrap(), data.to_str().unwrap());
+        assert_eq!(run(&["salvage", old, new, "--cluster", &cluster.uuid]).0, 0);
+        cluster.serve(1, &[]);
+        let token = lock(&cluster, 1);
+        cluster.kill(1);
+        fs::remove_dir_all(&data).unwrap();
+        token.split_once('@').unwrap().1.to_owned()
+    });
+    assert_ne!(tokens[0], tokens[1]);
+}
+
+/// Such a server records no founding. It could join a cluster of `jangada serve` before there were
+/// founding ids, and still can.
+#[test]
+fn a_server_of_a_program_takes_the_founding_that_it_meets() {
+    let cluster = Cluster::alone(&[]);
+    let founding = get(&cluster, 1, "/livez").header("x-jangada-founding").unwrap().parse().ok();
+    with_runtime(async {
+        let (uuid, role) = (cluster.uuid.parse().unwrap(), Role::Server(ServerId(2)));
+        let mut config = PeersConfig::new(uuid, role, cluster.security());
+        config.peers = cluster.addresses();
+        let peers = Peers::start(config, drop).await.unwrap();
+        while !peers.is_connected(ServerId(1)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(peers.founding().id(), founding);
+    });
 }
 
 #[test]

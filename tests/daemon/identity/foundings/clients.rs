@@ -1,9 +1,10 @@
 //! Clients that knew a cluster are told when it has been founded again.
 
+use std::cell::{Cell, RefCell};
 use std::fs;
 use std::time::Duration;
 
-use jangada::actors::{ClientError, NotDone};
+use jangada::actors::{ClientError, Consistency, NotDone};
 use jangada::client::{Client, Options};
 use jangada::node::{self, Machine, Node, connect};
 use serde::{Deserialize, Serialize};
@@ -82,6 +83,24 @@ fn watches_of_programs_end_and_other_requests_go_on() {
     });
     let (code, changes, error) = watch(&saved);
     assert!(code == 1 && changes.is_empty() && error.contains("another founding"), "{error}");
+}
+
+#[test]
+fn a_backup_takes_nothing_from_another_founding() {
+    let cluster = RefCell::new(Cluster::alone(&[]));
+    put(&cluster.borrow(), 1, "new0");
+    let endpoints = vec![endpoints(&cluster.borrow()).parse().unwrap()];
+    let (folder, has_listed) = (tempfile::tempdir().unwrap(), Cell::new(false));
+    let progress = |_, _| {
+        if !has_listed.replace(true) {
+            begin_again(&mut cluster.borrow_mut());
+        }
+    };
+    let backup = with_runtime(async {
+        let client = Client::new(Options { endpoints, ..Options::default() }).unwrap();
+        Box::pin(client.backup(folder.path(), Consistency::Linearizable, progress)).await
+    });
+    assert_eq!(backup.unwrap_err().code(), "other_cluster");
 }
 
 /// Both sessions have the same number, and the new cluster has an answer for the next serial one.
