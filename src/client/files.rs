@@ -174,10 +174,28 @@ impl Client {
     /// # Errors
     /// See [`Error`]. It needs feature level 3. A missing file is no error.
     pub async fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
+        self.send_deletions(Names { names: names.to_vec(), s3_etags: None }).await
+    }
+
+    /// Deletes up to 1,000 listed files in one step, except those that have changed since. A file
+    /// that an S3 client has written again with the same content counts as unchanged.
+    ///
+    /// # Errors
+    /// As for [`delete_each`](Self::delete_each). Servers of version 0.1.0 refuse it.
+    pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
+        let etag = |FileDetails { file, attributes, .. }: &FileDetails| {
+            let default = || format!("{}-{}", file.uuid.simple(), file.revision);
+            attributes.etag.clone().unwrap_or_else(default)
+        };
+        let (names, etags) = files.iter().map(|it| (it.file.name.clone(), etag(it))).unzip();
+        self.send_deletions(Names { names, s3_etags: Some(etags) }).await
+    }
+
+    async fn send_deletions(&self, files: Names) -> Result<Deleted, Error> {
         let request = self.changing(Method::POST, DELETE.to_owned());
-        let answer = self.call_new(request.json(&Names { names: names.to_vec() })).await?;
+        let answer = self.call_new(request.json(&files)).await?;
         let done: Deleted = answer.json()?;
-        if done.deleted.len() != names.len() {
+        if done.deleted.len() != files.names.len() {
             return Err(answer.invalid("it does not have an answer for each name"));
         }
         Ok(done)

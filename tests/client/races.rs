@@ -54,6 +54,15 @@ fn a_stored_file_that_changes_after_the_listing_is_left_alone() {
 }
 
 #[test]
+fn listed_files_are_deleted_in_one_step() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh(r#"mkdir d; touch d/{a,b}; jangada put -r d
+        curl -fsS -T d/a "$JANGADA_ENDPOINTS/v1/files/d/c?s3_etag=7"
+        index=$(jangada stat d/c | sed -n 's/^index *//p'); jangada rm -r d
+        test $(jangada watch --from $index --limit 1 | grep -c deleted) = 3"#);
+}
+
+#[test]
 fn a_lock_that_is_taken_after_the_listing_is_not_copied() {
     let place = Place::new(Cluster::alone(&[]));
     for command in ["get -r d got -o json", "cp -r d copy -o json"] {

@@ -145,5 +145,11 @@ fn files_are_copied_listed_by_level_and_deleted_together() {
     names.push("d/a".to_owned());
     assert_eq!(delete(&names).problem(), "too_large");
     assert_eq!(delete(&["d/a".to_owned(), "..".to_owned()]).problem(), "bad_name");
+    let mut delete_if = |etags: &[&str]| {
+        let body = json!({ "names": ["d/a"], "s3_etags": etags });
+        wire.ask("POST", "/v1/delete", &[], body.to_string().as_bytes())
+    };
+    assert_eq!(delete_if(&[]).problem(), "bad_body");
+    assert_eq!(delete_if(&["other"]).good().json()["deleted"], json!([false]));
     wire.ask("GET", "/v1/files/d/a", &[], b"").good();
 }

@@ -144,16 +144,38 @@ pub(super) async fn listed(
         }
         Ok(())
     };
-    let Ok(()) = for_each(files, delete).await;
+    // Older servers and some proxies refuse the request for many files.
+    let mut takes_many = true;
+    for files in files.chunks(MAX_DELETIONS) {
+        let mut deleted = vec![false; files.len()];
+        if takes_many && !report.is_stopped() {
+            match client.delete_unchanged(files).await {
+                Ok(done) => deleted = done.deleted,
+                Err(error) if is_only_refused_for_many(&error) => takes_many = false,
+                Err(error) => {
+                    report.fail_all(files.iter().map(|it| &it.file.name[prefix.len()..]), &error);
+                    continue;
+                }
+            }
+        }
+        let mut rest = Vec::new();
+        for (listed, is_deleted) in files.iter().zip(deleted) {
+            if is_deleted {
+                report.bar.inc(1);
+                report.done(Action::Delete, &listed.file.name[prefix.len()..], 0);
+            } else {
+                rest.push(*listed);
+            }
+        }
+        let Ok(()) = for_each(&rest, &delete).await;
+    }
 }
 
 /// The outcome for each name, or one error for all. `None` if they must be deleted one by one,
 /// because the cluster is too old, or only this request was refused, perhaps for its size.
 async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64, Error>>> {
     let done = match client.delete_each(names).await {
-        Err(error) if error.code() == "needs_upgrade" || !folder::affects_all_files(&error) => {
-            return None;
-        }
+        Err(error) if is_only_refused_for_many(&error) => return None,
         Err(error) => return Some(vec![Err(error)]),
         Ok(done) => done,
     };
@@ -162,6 +184,10 @@ async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64
         false => Err(folder::absent(format!("no file is named `{}`", name.escape_debug()))),
     };
     Some(names.iter().zip(&done.deleted).map(outcome).collect())
+}
+
+fn is_only_refused_for_many(error: &Error) -> bool {
+    error.code() == "needs_upgrade" || !folder::affects_all_files(error)
 }
 
 fn ends_all(outcome: &Result<u64, Error>) -> bool {

@@ -72,6 +72,9 @@ pub struct Names {
     /// Their names.
     #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
     pub names: Vec<String>,
+    /// For each name, the ETag that its file must have at the S3 port. A file with another stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3_etags: Option<Vec<String>>,
 }
 
 /// The result of deleting many files in one step.

@@ -12,7 +12,7 @@ use jangada_client::api::attributes::to_parameters;
 use jangada_client::api::{Appended, Deleted, File, Names, Renamed, Version, etag, file_location};
 use jangada_files::{
     Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, IdempotencyKey, LockToken,
-    MAX_DELETIONS, Removal,
+    MAX_DELETIONS, Removal, Test,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -375,13 +375,20 @@ impl Worker {
         let Fenced { fenced } = parameters::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) = self.list_body(request, payload, auth).await?;
-        let Names { names } = parameters::json(&body)?;
+        let Names { names, s3_etags } = parameters::json(&body)?;
         if names.len() > MAX_DELETIONS {
             let detail = format!("there are {} names, the limit is {MAX_DELETIONS}", names.len());
             return Err(Problem::new(Code::TooLarge, detail));
         }
         names.iter().try_for_each(|name| checked_name(name).map(drop))?;
-        let command = Command::DeleteEach { files: names.into_iter().map(Deletion::new).collect() };
+        if s3_etags.as_ref().is_some_and(|etags| etags.len() != names.len()) {
+            return Err(Problem::new(Code::BadBody, "`s3_etags` must have one ETag for each name"));
+        }
+        let mut files: Vec<_> = names.into_iter().map(Deletion::new).collect();
+        for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
+            file.tests.push(Test::EtagIn(vec![etag]));
+        }
+        let command = Command::DeleteEach { files };
         let done = self.change_as_requested(request, sender, command, &body).await?;
         let Answer::Removals(removals) = done.answer else { return Err(unexpected()) };
         let deleted = removals.iter().map(|removal| *removal == Removal::Deleted).collect();

@@ -128,6 +128,15 @@ impl<'a> Report<'a> {
         self.fail_with(path.as_bytes(), error.to_string(), code_of(error));
     }
 
+    /// Records the error of one request for many files, and prints it for the first.
+    pub(crate) fn fail_all<'p>(&self, mut paths: impl Iterator<Item = &'p str>, error: &Error) {
+        paths.next().into_iter().for_each(|first| self.fail(first, error));
+        let (error, exit_code) = (error.to_string(), code_of(error));
+        let others =
+            paths.map(|it| Failed { path: it.to_owned(), error: error.clone(), exit_code });
+        self.failures.borrow_mut().extend(others);
+    }
+
     fn fail_with(&self, path: &[u8], error: String, exit_code: u8) {
         self.bar.suspend(|| print_error(&format!("jangada: {}: {error}", self.name(path))));
         self.failures.borrow_mut().push(Failed { path: shown(path), error, exit_code });
