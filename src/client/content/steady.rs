@@ -95,10 +95,9 @@ impl Content {
 
     /// Turns the error of [`check_pass`](Self::check_pass) into a conflict, and keeps all others.
     pub(crate) fn explain(error: Error) -> Error {
+        let is_changed = <dyn std::error::Error + Send + Sync>::is::<Changed>;
         match &error {
-            Error::Local { what, error }
-                if error.get_ref().is_some_and(|it| it.is::<Changed>()) =>
-            {
+            Error::Local { what, error } if error.get_ref().is_some_and(is_changed) => {
                 changed(what)
             }
             _ => error,

@@ -60,9 +60,8 @@ impl Compare {
 pub(super) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
     let is_skipped = |path| source.reason(path).is_some_and(|it| *it != Reason::Excluded);
     let paths = dest.entries.keys().filter(|path| {
-        !source.entries.contains_key(*path)
-            && !downwards(path).any(is_skipped)
-            && !(is_folder(path) && dest.spares_below(path))
+        let holds_something = is_folder(path) && dest.spares_below(path);
+        !(source.entries.contains_key(*path) || downwards(path).any(is_skipped) || holds_something)
     });
     paths.cloned().collect()
 }

@@ -150,16 +150,13 @@ impl Rules {
 
 impl Rule {
     fn parse(text: &[u8]) -> Result<Self, String> {
-        let (includes, pattern) = match text {
-            [b'+', b' ', pattern @ ..] => (true, pattern),
-            [b'-', b' ', pattern @ ..] => (false, pattern),
-            [b'!', ..] => {
-                let reason = "`!` does not negate; put a rule `+ PATTERN` first for an exception, \
-                              or write `[\\!]` for the character";
-                return Err(reason.to_owned());
-            }
-            pattern => (false, pattern),
-        };
+        if text.starts_with(b"!") {
+            let reason = "`!` does not negate; put a rule `+ PATTERN` first for an exception, or \
+                          write `[\\!]` for the character";
+            return Err(reason.to_owned());
+        }
+        let includes = text.starts_with(b"+ ");
+        let pattern = if includes || text.starts_with(b"- ") { &text[2..] } else { text };
         let path = pattern.strip_suffix(b"/").unwrap_or(pattern);
         let relative = path.strip_prefix(b"/").unwrap_or(path);
         if relative.is_empty() {
