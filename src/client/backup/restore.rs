@@ -194,7 +194,9 @@ impl Client {
                     continue;
                 }
                 report.present += 1;
-                report.losses.extend((!lacks.is_empty()).then(|| Loss { name: file.name, lacks }));
+                report
+                    .losses
+                    .extend((!lacks.is_empty()).then_some(Loss { name: file.name, lacks }));
             }
         }
         let mut others = missing.values().filter_map(|(entry, exists)| exists.then_some(entry));

@@ -179,7 +179,7 @@ impl Store {
                 http.complete_upload(&upload, parts, always).await.unwrap();
             }
             Call::Append(name, size) => {
-                drop(http.append(&name, &content(size), always, |_| {}).await)
+                drop(http.append(&name, &content(size), always, |_| {}).await);
             }
             Call::Copy(from, to) => drop(http.copy(&from, &to, None, always).await),
             Call::Rename(from, to) => drop(native.rename(&from, &to).await),
