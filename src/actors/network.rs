@@ -431,6 +431,16 @@ impl Links for Network {
         }
     }
 
+    fn tell_room(&self, room: jangada_net::Room) {
+        if let Some((_, transport)) = &self.0.borrow().transport {
+            transport.tell_room(room);
+        }
+    }
+
+    fn room_of(&self, server: ServerId) -> Option<jangada_net::Room> {
+        self.0.borrow().transport.as_ref()?.1.room_of(server)
+    }
+
     #[cfg(feature = "tcp")]
     fn nameless_peers(&self) -> Option<(jangada_raft::MachineName, Vec<ServerId>)> {
         let inner = self.0.borrow();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada_net::{Attachment, Audit, CallError, Request};
+use jangada_net::{Attachment, Audit, CallError, Request, Room};
 #[cfg(feature = "tcp")]
 use jangada_net::{Founding, Machines, Peers};
 use jangada_raft::{Message, ServerId};
@@ -31,6 +31,22 @@ pub trait PeerTransport: Send + Sync {
     /// is not enough.
     fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
         false
+    }
+
+    /// Tells all servers how much room this one's disk has, if the transport can.
+    #[doc(hidden)]
+    fn tell_room(&self, _room: Room) {}
+
+    /// Returns what a server has last told of that, this one included.
+    #[doc(hidden)]
+    fn room_of(&self, _server: ServerId) -> Option<Room> {
+        None
+    }
+
+    /// Whether a server may be reachable, as far as the transport can tell.
+    #[doc(hidden)]
+    fn reaches(&self, _server: ServerId) -> bool {
+        true
     }
 
     /// Returns what keeps the servers of other state machines away, if there is such a thing.
@@ -68,6 +84,18 @@ impl PeerTransport for Peers {
 
     fn is_sending(&self, to: ServerId, within: Duration) -> bool {
         Peers::is_sending(self, to, within)
+    }
+
+    fn tell_room(&self, room: Room) {
+        Peers::tell_room(self, room);
+    }
+
+    fn room_of(&self, server: ServerId) -> Option<Room> {
+        Peers::room_of(self, server)
+    }
+
+    fn reaches(&self, server: ServerId) -> bool {
+        self.is_connected(server)
     }
 
     fn machines(&self) -> Option<&Machines> {

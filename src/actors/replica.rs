@@ -8,6 +8,7 @@
 mod batching;
 mod beside;
 mod disturb;
+mod room;
 
 use std::cell::Cell;
 use std::path::Path;

@@ -41,6 +41,8 @@ struct Removals {
     /// How many bytes were removed after the entry at `last`.
     bytes: u64,
     last: Index,
+    /// How many were removed up to that entry, since the server started.
+    total: u64,
 }
 
 /// The hashes of the state after each of the latest entries, [`MAX_STATE_HASHES`] at most.
@@ -152,10 +154,21 @@ impl SharedStatus {
         let shrunk = removals.state_bytes.saturating_sub(bytes);
         removals.bytes = removals.bytes.saturating_add(counted.max(shrunk));
         (removals.state_bytes, removals.freed) = (bytes, freed.unwrap_or(0));
-        if removals.bytes >= MIN_REMOVED_BYTES {
-            (removals.bytes, removals.last) = (0, self.applied());
-        }
         self.0.removals.set(removals);
+        self.conclude_removal(MIN_REMOVED_BYTES);
+    }
+
+    /// Counts the last applied entry as a [removal](Self::last_removal), if at least this many bytes
+    /// were removed since the one before.
+    pub(crate) fn conclude_removal(&self, bytes: u64) {
+        if self.0.removals.get().bytes >= bytes {
+            self.record_removal(self.applied());
+        }
+    }
+
+    /// Returns how many bytes were removed up to the [last removal](Self::last_removal).
+    pub(crate) fn removed_bytes(&self) -> u64 {
+        self.0.removals.get().total
     }
 
     /// Records that the state was restored, and counts its freed bytes from zero again.
@@ -165,7 +178,10 @@ impl SharedStatus {
 
     /// Records that much may have been removed up to this entry.
     pub(crate) fn record_removal(&self, last: Index) {
-        self.0.removals.update(|removals| Removals { bytes: 0, last, ..removals });
+        self.0.removals.update(|removals| {
+            let total = removals.total.saturating_add(removals.bytes);
+            Removals { bytes: 0, last, total, ..removals }
+        });
     }
 
     /// Returns the last entry with which much was removed from the state. Snapshots that cover it

@@ -188,6 +188,10 @@ impl Admin for AdminService {
         })
     }
 
+    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
+        Box::pin(async move { Ok(self.handle.lack_of_room(bytes, hopeful).await) })
+    }
+
     fn snapshot(&self) {
         self.handle.take_snapshot();
     }

@@ -19,6 +19,7 @@ mod link_rule;
 pub mod packet;
 #[cfg(feature = "tcp")]
 mod peers;
+mod room;
 #[cfg(feature = "tcp")]
 pub mod tls;
 
@@ -40,6 +41,7 @@ pub use hosts::host_of;
 pub use link_rule::LinkOutcome;
 #[cfg(feature = "tcp")]
 pub use peers::{Founding, FoundingError, Levels, Machines, NEWEST_LEVEL};
+pub use room::Room;
 
 /// Locks a mutex. Its value is valid even if a holder has panicked: every change is complete before
 /// anything can panic.

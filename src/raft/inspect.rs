@@ -80,6 +80,16 @@ impl Node {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
+    /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any other
+    /// server.
+    #[doc(hidden)]
+    pub fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
+        self.live_peers(now).find(|peer| peer.id == server).map_or(0, |peer| {
+            let acknowledged = peer.match_index.max(self.log.base().index);
+            self.log.bytes_between(acknowledged, self.log.last().index)
+        })
+    }
+
     /// Whether a snapshot is being sent to any server that `is_meant`.
     #[doc(hidden)]
     pub fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {

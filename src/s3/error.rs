@@ -79,7 +79,7 @@ pub(crate) fn custom(status: StatusCode, code: &'static str, message: &dyn ToStr
     error
 }
 
-fn full(reason: &dyn ToString) -> S3Error {
+pub(crate) fn full(reason: &dyn ToString) -> S3Error {
     custom(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", reason)
 }
 

@@ -48,6 +48,18 @@ pub trait Host {
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>>;
 
+    /// Says why a content of this length does not fit on the disks, if that is known.
+    #[doc(hidden)]
+    fn check_room(&self, _length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(async { None })
+    }
+
+    /// Names the disks that are too full for any upload, if that is known.
+    #[doc(hidden)]
+    fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the time since 1970.
     fn now(&self) -> Duration;
 }

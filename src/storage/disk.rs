@@ -156,6 +156,11 @@ pub(crate) trait Disk: DiskFiles {
     fn reserve(&self) -> Option<u64> {
         None
     }
+
+    /// Returns how many bytes are free for new segments, and the size of the whole disk, if it knows.
+    fn space(&self) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 impl FileId {

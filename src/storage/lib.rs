@@ -240,6 +240,13 @@ pub trait Storage: ChunkReader {
         None
     }
 
+    /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is left
+    /// out, for small ones. While there is little, the storage takes more trouble to free some.
+    #[doc(hidden)]
+    fn measure_room(&mut self) -> Option<u64> {
+        None
+    }
+
     /// Allows all writes that are waiting for space to use up to three quarters of the reserve, or
     /// more if they are small. Returns whether there is something to retry now.
     fn use_reserve(&mut self) -> bool {
@@ -433,6 +440,10 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn reserve_bytes(&self) -> Option<(u64, u64)> {
         self.borrow().reserve_bytes()
+    }
+
+    fn measure_room(&mut self) -> Option<u64> {
+        self.borrow_mut().measure_room()
     }
 
     fn use_reserve(&mut self) -> bool {

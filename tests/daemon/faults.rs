@@ -1,5 +1,7 @@
 //! Faults in a cluster of processes and on its disks.
 
+mod room;
+
 use std::time::Duration;
 
 use jangada::actors::ClientError;

@@ -70,6 +70,11 @@ impl Server {
                     self.refuse(reply, Refusal::DiskFull);
                 }
                 Request::Write(command)
+                    if self.lacks_room_for(command.len(), sizes) && !self.makes_room(&command) =>
+                {
+                    self.refuse(reply, Refusal::DiskFull);
+                }
+                Request::Write(command)
                     if accepts_only_cleanup && place >= vetted && self.needs_vetting(&command) =>
                 {
                     self.vet(command, reply, ctx);

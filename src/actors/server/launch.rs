@@ -17,8 +17,8 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, CallQueue, DiskSpace, Links, Reclaim, Renewals, Repairs, Scratch, Scrub,
-    Server, SnapshotPolicy, Snapshots,
+    AdminCalls, Auditor, CallQueue, DiskSpace, Links, OwnRoom, Reclaim, Renewals, Repairs, Scratch,
+    Scrub, Server, SnapshotPolicy, Snapshots,
 };
 use crate::clock::{Clock, LocalClock};
 use crate::event::EventKind;
@@ -131,6 +131,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         repairs: Repairs::default(),
         scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
+        room: OwnRoom::default(),
         reclaim: Reclaim::new(clock.now()),
         admin_calls: AdminCalls::default(),
         auditor: Auditor::default(),

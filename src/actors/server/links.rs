@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::{Attachment, Audit};
+use jangada_net::{Attachment, Audit, Room};
 use jangada_raft::{Configuration, Index, MachineName, Message, ServerId};
 use jangada_storage::StorageError;
 use uuid::Uuid;
@@ -19,6 +19,14 @@ pub(crate) trait Links {
     /// Whether data is moving from one server to another, or was at most `within` ago, so that
     /// messages wait behind it.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
+
+    /// Tells all servers how much room this one's disk has. It may be lost.
+    fn tell_room(&self, _room: Room) {}
+
+    /// Returns what a server has last told of that, this one included.
+    fn room_of(&self, _server: ServerId) -> Option<Room> {
+        None
+    }
 
     /// Returns the server's machine and the peers that do not name theirs, if there are any.
     fn nameless_peers(&self) -> Option<(MachineName, Vec<ServerId>)> {

@@ -15,6 +15,7 @@ mod peers;
 mod reclaim;
 mod renewals;
 mod repair;
+mod room;
 mod scrub;
 mod snapshots;
 mod strangers;
@@ -47,6 +48,9 @@ pub(crate) use peers::deliver_rpc;
 use reclaim::Reclaim;
 use renewals::Renewals;
 use repair::Repairs;
+use room::OwnRoom;
+#[cfg(feature = "tcp")]
+pub(crate) use room::too_full;
 use scrub::Scrub;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
@@ -107,6 +111,7 @@ pub struct Server {
     scrub: Option<Scrub>,
     disk_space: DiskSpace,
     reclaim: Reclaim,
+    room: OwnRoom,
     /// Operators that wait for an answer.
     admin_calls: AdminCalls,
     auditor: Auditor,
@@ -244,6 +249,7 @@ impl Server {
                 self.step_once(now, Input::Persisted { term, last }, InputData::Nothing);
             }
             self.durable = durable;
+            self.poll_room(now);
             self.poll_reclaim(now);
             self.poll_snapshots(now);
             self.poll_disk_space(now);

@@ -214,7 +214,7 @@ impl Snapshots {
     }
 
     /// Whether all snapshots that are kept cover this entry.
-    fn all_cover(&self, index: Index) -> bool {
+    pub(super) fn all_cover(&self, index: Index) -> bool {
         let covers = |it: &Snapshot| it.meta.last_included.index >= index;
         index == Index(0)
             || self.latest.as_ref().is_some_and(covers) && self.previous.as_ref().is_none_or(covers)

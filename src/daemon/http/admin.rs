@@ -27,6 +27,10 @@ pub(crate) trait Admin: Send + Sync + 'static {
     /// Raises the feature level. Only the leader can. Completes when it has applied that.
     fn raise_level(&self, to: u32) -> AdminFuture<'_, ()>;
 
+    /// Names the disks that are too full, if no majority has room for a content of this size. What
+    /// they are about to free counts as room if `hopeful`. Contacts no other server.
+    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
+
     /// Makes this server take a snapshot.
     fn snapshot(&self);
 

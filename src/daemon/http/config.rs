@@ -1,6 +1,5 @@
 //! The configuration of the HTTP server.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +15,6 @@ pub(crate) struct Config {
     pub(crate) server: ServerId,
     /// The name of its state machine, unless that is the file store.
     pub(crate) machine: Option<MachineName>,
-    /// Its data directory, whose disk a large content has to fit on.
-    pub(crate) data: PathBuf,
     /// The certificates for HTTPS; `None` for plain HTTP.
     pub(crate) tls: Option<Arc<Https>>,
     /// The host names that requests may be addressed to, besides IP addresses and `localhost`:

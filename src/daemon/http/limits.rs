@@ -1,23 +1,26 @@
 //! The limits of the store, which all servers share, and its feature level.
 
+use std::time::Duration;
+
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_actors::{Client, ClientError, Consistency};
 use jangada_client::api::{NewLimits, StoreLimits};
 use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
-use rustix::fs::statvfs;
+use jangada_raft::Refusal::DiskFull;
 
 use super::auth::AuthContext;
-use super::config::Config;
 use super::files::{Sender, json, unexpected};
 use super::parameters::{self, NoParameters};
 use super::prefer::with_wait;
 use super::problem::{Code, Problem};
 use super::worker::Worker;
 
-/// A larger content is refused at once by a server whose disk has no room for it. Smaller ones are
-/// left to the majority, which may have room, and says so within seconds.
-const LARGE: u64 = 1 << 30;
+/// How long the servers may take to tell each other of a deletion that was just answered.
+const ROOM_DELAY: Duration = Duration::from_millis(600);
+/// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk, and
+/// those that one server has in flight.
+const UPLOAD_ROOM: u64 = 5 << 20;
 
 /// What a content does to the file that it is for.
 #[derive(Clone, Copy)]
@@ -49,8 +52,8 @@ impl Worker {
         Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
     }
 
-    /// Refuses a content of this length before it is sent, if it is beyond a limit. Without an
-    /// answer from the cluster it passes: the change itself is checked, too.
+    /// Refuses a content of this length before it is sent, if it is beyond a limit or does not fit
+    /// on the disks. Without an answer from the cluster it passes: the change itself is checked, too.
     pub(super) async fn check_limits(
         &self,
         file: &str,
@@ -68,21 +71,40 @@ impl Worker {
         {
             return Err(problem);
         }
-        if length > LARGE { self.check_disk(length) } else { Ok(()) }
+        match self.check_room(length).await {
+            Some(reason) => Err(Problem::new(Code::StoreFull, reason)),
+            None => Ok(()),
+        }
     }
 
-    fn check_disk(&self, length: u64) -> Result<(), Problem> {
-        let Config { server, data, .. } = &self.shared.config;
-        match statvfs(data).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
-            Ok(free) if length > free => {
-                let (length, free) = (ByteSize(length), ByteSize(free));
-                let detail = format!(
-                    "{length} do not fit: the disk of {server} has {free} free, and every server \
-                     holds all files. Delete files, or enlarge the disks"
-                );
-                Err(Problem::new(Code::StoreFull, detail))
-            }
-            _ => Ok(()),
+    /// Says why a content of this length does not fit on the disks of a majority, if it does not.
+    pub(super) async fn check_room(&self, length: u64) -> Option<String> {
+        let admin = &self.shared.admin;
+        admin.lack_of_room(length, true).await.ok()??;
+        tokio::time::sleep(ROOM_DELAY).await;
+        let disks = admin.lack_of_room(length, true).await.ok()??;
+        Some(format!(
+            "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge the disks",
+            ByteSize(length)
+        ))
+    }
+
+    /// Names the disks that have no room for the chunks of an upload, if those of a majority have
+    /// none. The refusal of a leader cannot name them.
+    pub(super) async fn full_disks(&self) -> Option<String> {
+        self.shared.admin.lack_of_room(UPLOAD_ROOM, false).await.ok()?
+    }
+
+    /// Adds them to a problem that they may have caused. Chunks that wait for space are not confirmed,
+    /// and their upload counts as lost: to send it again would not help.
+    pub(super) async fn with_full_disks(&self, problem: Problem) -> Problem {
+        let is_refused = || problem.detail.contains(&DiskFull.to_string());
+        if problem.code != Code::UploadLost && !(problem.code == Code::StoreFull && is_refused()) {
+            return problem;
+        }
+        match self.full_disks().await {
+            Some(disks) => Problem::new(Code::StoreFull, format!("{}; {disks}", problem.detail)),
+            None => problem,
         }
     }
 

@@ -42,7 +42,6 @@ fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
     let config = Config {
         server: ServerId(1),
         machine: None,
-        data: std::env::temp_dir(),
         tls: None,
         hosts: Vec::new(),
         origins: Vec::new(),
@@ -99,6 +98,10 @@ impl Admin for StubAdmin {
 
     fn raise_level(&self, _: u32) -> AdminFuture<'_, ()> {
         ended()
+    }
+
+    fn lack_of_room(&self, _: u64, _: bool) -> AdminFuture<'_, Option<String>> {
+        Box::pin(async { Ok(None) })
     }
 
     fn snapshot(&self) {}

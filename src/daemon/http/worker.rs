@@ -74,8 +74,10 @@ impl Worker {
             Ok(auth) => self.dispatch(&request, payload, route, &auth).await,
             Err(refused) => Err(refused),
         };
-        let mut response =
-            answer.unwrap_or_else(|problem| self.with_known_leader(problem).response());
+        let mut response = match answer {
+            Ok(response) => response,
+            Err(problem) => self.with_known_leader(self.with_full_disks(problem).await).response(),
+        };
         insert_common_headers(response.headers_mut(), origin);
         if let Some(founding) = self.founding_header() {
             response.headers_mut().insert(FOUNDING, founding);

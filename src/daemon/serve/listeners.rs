@@ -53,7 +53,6 @@ pub(super) fn start_http(
     let config = http::Config {
         server: settings.id,
         machine: control.machine,
-        data: settings.data.clone(),
         tls,
         hosts: hosts.into_iter().chain(own).chain(certified).collect(),
         origins,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::KEEPALIVE_TIMEOUT;
-use crate::lock;
+use crate::{Room, lock};
 
 /// Marks a ping as a notice. The other bits are the nanoseconds for which the link counts as busy.
 const NOTICE: u64 = 1 << 63;
@@ -22,6 +22,8 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct LinkLoad {
     pub(super) incoming: BusyUntil,
     pub(super) outgoing: BusyUntil,
+    /// What that server last said about its disk.
+    pub(super) room: Mutex<Option<Room>>,
 }
 
 /// Until when one direction of a link counts as busy.
@@ -40,19 +42,23 @@ impl LinkLoad {
     /// Forgets the load, because a connection has ended: what was on its way will not arrive.
     pub(super) fn clear(&self) {
         (*lock(&self.incoming.0), *lock(&self.outgoing.0)) = (None, None);
+        *lock(&self.room) = None;
     }
 
     /// Takes the number of a ping from the other end. Returns whether it was a notice.
     pub(super) fn take_notice(&self, number: u64) -> bool {
-        if is_notice(number) {
+        if let Some(room) = Room::from_ping(number) {
+            *lock(&self.room) = Some(room);
+        } else if is_notice(number) {
             self.outgoing.extend(Instant::now(), Duration::from_nanos(number & !NOTICE));
         }
         is_notice(number)
     }
 }
 
+/// Whether a ping tells of the load or of [room](crate::Room), and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
-    number & NOTICE != 0
+    number & NOTICE != 0 || Room::from_ping(number).is_some()
 }
 
 impl BusyUntil {

@@ -67,6 +67,7 @@ use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
 use super::packet::Packet;
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response, lock};
+use crate::Room;
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;
@@ -208,6 +209,8 @@ struct Shared {
     large_frames: Arc<Semaphore>,
     /// The memory for answers that clients have not taken, in bytes.
     answer_memory: Arc<Semaphore>,
+    /// What this server last told the others about its disk.
+    room: Mutex<Option<Room>>,
 }
 
 /// One other server.
@@ -344,6 +347,7 @@ impl Peers {
             inbound: Box::new(inbound),
             rejection_log: Mutex::default(),
             large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
+            room: Mutex::default(),
             answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
         });
         let listener =
@@ -464,6 +468,24 @@ impl Peers {
         }
         peer.incoming.iter().for_each(|lane| lane.counters.add_to(&mut stats));
         Some(stats)
+    }
+
+    /// Tells all servers how much room this one's disk has. It may be lost.
+    #[doc(hidden)]
+    pub fn tell_room(&self, room: Room) {
+        *lock(&self.shared.room) = Some(room);
+        for peer in self.shared.peers().values() {
+            peer.lane(Lane::Consensus).outbox.tell_room(room.to_ping());
+        }
+    }
+
+    /// What this server or a connected one has last told of its room. Released ones tell nothing.
+    #[doc(hidden)]
+    pub fn room_of(&self, id: ServerId) -> Option<Room> {
+        match self.shared.config.role == Role::Server(id) {
+            true => *lock(&self.shared.room),
+            false => *lock(&self.shared.peer(id)?.load.room),
+        }
     }
 
     /// Whether there is a connection to a server.

@@ -48,6 +48,8 @@ struct Queue {
     pong: Option<u64>,
     /// A ping that says that a frame is arriving (`load.rs`).
     notice: Option<u64>,
+    /// A ping that says how much room the disk has.
+    room: Option<u64>,
     messages: PacketQueue,
     /// Calls, or answers to calls.
     calls: PacketQueue,
@@ -191,6 +193,11 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    pub(super) fn tell_room(&self, number: u64) {
+        lock(&self.queue).room = Some(number);
+        self.wake.notify_one();
+    }
+
     pub(super) fn pong(&self, number: u64) {
         lock(&self.queue).pong = Some(number);
         self.wake.notify_one();
@@ -205,6 +212,8 @@ impl Outbox {
 
     fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
         let queue = &mut *lock(&self.queue);
+        // First: an older server answers it, and only the last of several pings.
+        batch.extend(queue.room.take().map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));
         batch.extend(queue.pong.take().map(Frame::Pong));

@@ -11,7 +11,7 @@ use jangada_files::{Answer, CHUNK_BYTES, Command, IdempotencyKey, KEY_WINDOW, Re
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use super::{Call, attributes};
-use crate::error::{OrS3, failed};
+use crate::error::{OrS3, failed, full};
 use crate::gate::Operation;
 use crate::host::{Direction, Reservation};
 use crate::payload::Payload;
@@ -127,7 +127,12 @@ impl Call<'_> {
                 Err(refused)
             }
             (Ok(is_first), Err(error)) => {
-                let failure = Failure::from(error);
+                let is_not_done = matches!(error, ClientError::NotDone(_));
+                let mut failure = Failure::from(error);
+                if is_not_done && let Some(disks) = self.host.full_disks().await {
+                    let reason = failure.error.message().unwrap_or_default();
+                    failure.error = full(&format!("{reason}; {disks}"));
+                }
                 if is_first && failure.refusal.is_none() {
                     return Err(failure.error);
                 }

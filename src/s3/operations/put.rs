@@ -9,7 +9,7 @@ use super::conditions::Conditions;
 use super::once::{Received, answer, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
-use crate::error::{OrS3, is_missing};
+use crate::error::{OrS3, full, is_missing};
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, empty, quoted};
 use crate::text::hex;
@@ -100,7 +100,7 @@ impl Call<'_> {
         if length > most {
             return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
         }
-        Ok(())
+        self.host.check_room(length).await.map_or(Ok(()), |reason| Err(full(&reason)))
     }
 }
 

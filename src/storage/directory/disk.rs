@@ -1,7 +1,7 @@
 //! A disk of files, with a thread that applies its batches.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +29,9 @@ pub(crate) struct FileDisk {
     thread: Option<JoinHandle<()>>,
     /// How many bytes are left of the reserve.
     reserve: Arc<AtomicU64>,
+    /// The size of the files that are ready to become segments.
+    spare: Arc<AtomicU64>,
+    path: PathBuf,
 }
 
 impl FileDisk {
@@ -46,7 +49,12 @@ impl FileDisk {
         let (orders, batches) = sync_channel::<Vec<Change>>(1);
         let (done, outcomes) = sync_channel(1);
         let reserve = Arc::new(AtomicU64::new(writer.reserve()));
-        let left = reserve.clone();
+        let spare = Arc::new(AtomicU64::new(writer.spare_bytes()));
+        let sizes = (reserve.clone(), spare.clone());
+        let publish = move |writer: &Writer<OsVfs>| {
+            sizes.0.store(writer.reserve(), Ordering::Relaxed);
+            sizes.1.store(writer.spare_bytes(), Ordering::Relaxed);
+        };
         let work = move || {
             // The directory remains locked until this thread has ended.
             let _lock = lock;
@@ -54,7 +62,7 @@ impl FileDisk {
                 let bytes = bytes_written(&changes);
                 let outcome = metrics.time(bytes, || writer.apply(changes));
                 let is_small = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
-                left.store(writer.reserve(), Ordering::Relaxed);
+                publish(&writer);
                 if done.send(outcome).is_err() {
                     return;
                 }
@@ -63,13 +71,21 @@ impl FileDisk {
                 }
                 if is_small {
                     writer.preallocate();
-                    left.store(writer.reserve(), Ordering::Relaxed);
+                    publish(&writer);
                 }
             }
         };
         let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work);
         let thread = thread.map_err(|error| DiskError::io("start a thread for", path, &error))?;
-        Ok(Self { reader, orders: Some(orders), outcomes, thread: Some(thread), reserve })
+        Ok(Self {
+            reader,
+            orders: Some(orders),
+            outcomes,
+            thread: Some(thread),
+            reserve,
+            spare,
+            path: path.to_owned(),
+        })
     }
 }
 
@@ -92,6 +108,14 @@ impl HasReader for FileDisk {
 impl Disk for FileDisk {
     fn reserve(&self) -> Option<u64> {
         Some(self.reserve.load(Ordering::Relaxed))
+    }
+
+    fn space(&self) -> Option<(u64, u64)> {
+        // Some file systems report no size at all.
+        let disk = rustix::fs::statvfs(&self.path).ok().filter(|disk| disk.f_blocks > 0)?;
+        let [free, size] =
+            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+        Some((free.saturating_add(self.spare.load(Ordering::Relaxed)), size))
     }
 
     fn submit(&mut self, changes: Vec<Change>, _: Time) {

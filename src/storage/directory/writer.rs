@@ -105,6 +105,12 @@ impl<F: Vfs> Writer<F> {
         self.reserve
     }
 
+    /// Returns the size of the files that are ready to become segments.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        let files = self.recycled.len() + usize::from(matches!(self.spare, Spare::Begun(..)));
+        files as u64 * self.segment_bytes
+    }
+
     /// Replenishes the reserve if it is incomplete, and writes some of the next segment's zeros.
     pub(super) fn preallocate(&mut self) {
         if self.replenish_reserve().is_err() {

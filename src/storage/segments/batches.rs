@@ -195,7 +195,9 @@ impl<D: Disk> SegmentLog<D> {
     /// Frees space, one step at a time.
     pub(super) fn reclaim_space(&mut self) {
         self.segments.set_needed(self.log.base, self.extents.first_segment(), self.sequence);
-        if let Some(awaited) = self.segments.awaited_for_new_segment() {
+        if let Some(awaited) = self.segments.awaited_for_new_segment()
+            && self.is_new_segment_worthwhile()
+        {
             // What is waiting for space must not keep this from freeing some.
             self.purpose.makes_room = true;
             if awaited <= self.synced {
@@ -211,11 +213,11 @@ impl<D: Disk> SegmentLog<D> {
         self.reclaim_packs();
     }
 
-    /// Removes packs that are not needed, and rewrites chunks earlier if only the reserve is left.
+    /// Removes packs that are not needed, and rewrites chunks earlier if little space is left.
     pub(super) fn reclaim_packs(&mut self) {
         let needs_space = match self.reserve() {
             Reserve::None => false,
-            Reserve::Whole => self.full,
+            Reserve::Whole => self.full || self.nearly_full,
             Reserve::Spent => true,
         };
         let room = needs_space.then(|| self.room_for_rewriting());

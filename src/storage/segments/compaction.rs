@@ -7,7 +7,8 @@
 //! removed. So whatever a crash leaves of them, the last readable header tells removed segments
 //! from lost ones.
 //!
-//! A new segment is created for this alone only if that frees two or more.
+//! A new segment is created for this alone only if that frees two or more. A nearly full disk has
+//! a rule of its own (`room.rs`).
 
 use std::collections::VecDeque;
 
@@ -135,11 +136,21 @@ impl Segments {
         }
     }
 
-    /// Returns the record that has to be synced before a segment is created to state where the log
-    /// begins, if that is worth it.
+    /// Returns the record that has to be synced before a new segment can state a later beginning of
+    /// the log, if there is one.
     pub(super) fn awaited_for_new_segment(&self) -> Option<u64> {
-        let worth = |(beginning, _): &(Beginning, u64)| beginning.file >= self.stated.file + 2;
-        self.planned.filter(worth).map(|(_, needs)| needs)
+        self.planned.map(|(_, needs)| needs)
+    }
+
+    /// Returns whether that would free two segments or more.
+    pub(super) fn frees_several(&self) -> bool {
+        self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
+    }
+
+    /// Returns the segments that it would free.
+    pub(super) fn unneeded(&self) -> impl Iterator<Item = &SegmentFile> {
+        let unneeded = self.stated.file..self.planned.map_or(0, |(beginning, _)| beginning.file);
+        self.files.iter().filter(move |file| unneeded.contains(&file.number))
     }
 
     /// Removes the segments that are no longer needed, and that no crash can revert to. Returns

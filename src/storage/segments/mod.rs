@@ -10,7 +10,7 @@
 //! - `extents.rs`: where the entries are on the disk.
 //! - `packs.rs`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
-//!   when there is no space.
+//!   when there is no space; `room.rs`: how much there is.
 //!
 //! **Detecting damage.** Every record states how far the log was known to be synced when the record
 //! was written. Record `n` is therefore protected once a record written after its sync is durable
@@ -43,6 +43,7 @@ mod payload;
 mod payload_index;
 mod record;
 mod recovery;
+mod room;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -176,6 +177,8 @@ pub(crate) struct SegmentLog<D> {
     retry_at: Option<Time>,
     /// Whether there was no space for the last batch.
     full: bool,
+    /// Whether the disk had no room for a whole segment of large entries when it was last measured.
+    nearly_full: bool,
     /// What the queued changes are for.
     purpose: Purpose,
     /// When the sync mark is due, if it is.
@@ -345,6 +348,7 @@ impl<D: Disk> SegmentLog<D> {
             release_at: Time::default(),
             retry_at: None,
             full: false,
+            nearly_full: false,
             purpose: Purpose::default(),
             mark_at: None,
             probe: Some(Time::default()),
@@ -638,6 +642,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn reserve_bytes(&self) -> Option<(u64, u64)> {
         Some((self.disk.reserve()?, self.options.segment_bytes))
+    }
+
+    fn measure_room(&mut self) -> Option<u64> {
+        self.update_room()
     }
 
     fn use_reserve(&mut self) -> bool {

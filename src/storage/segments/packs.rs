@@ -151,6 +151,11 @@ impl Packs {
         })
     }
 
+    /// Returns how many bytes of a segment are chunks that are needed.
+    pub(super) fn live_bytes_in(&self, segment: u64) -> u64 {
+        self.files.get(FileId::Log(segment)).map_or(0, |pack| pack.live)
+    }
+
     pub(super) fn has(&self, id: &ChunkId) -> bool {
         self.chunks.place(id).is_some() || self.waiting.contains_key(id)
     }

@@ -213,7 +213,7 @@ impl StateMachineActor {
     pub(super) fn report_size(&self) {
         let (files, bytes) = self.machine.size();
         let store = self.machine.file_store();
-        self.shared.record_state_size(bytes, store.map(|store| store.freed_bytes()));
+        self.shared.record_state_size(bytes, store.map(jangada_files::FileStore::freed_bytes));
         if let Some(store) = store {
             self.shared.set_applied_level(store.level());
         }

@@ -175,6 +175,14 @@ impl Host for Worker {
         })
     }
 
+    fn check_room(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(Worker::check_room(self, length))
+    }
+
+    fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(Worker::full_disks(self))
+    }
+
     #[expect(
         clippy::disallowed_types,
         clippy::disallowed_methods,

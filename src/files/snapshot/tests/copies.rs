@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::content::Content;
+use crate::file::File;
 use crate::pieces::RUN_PIECES;
 use crate::testing::objects::{complete, copy, label, typed};
 
@@ -44,7 +45,7 @@ fn allocations(store: &FileStore) -> [usize; 3] {
     let files = || store.files.catalogue.iter().map(|(_, file)| file);
     let parts = store.files.multiparts.iter().flat_map(|(_, upload)| upload.parts.values());
     let contents: Vec<&Content> =
-        files().map(|file| file.content()).chain(parts.map(|part| &part.content)).collect();
+        files().map(File::content).chain(parts.map(|part| &part.content)).collect();
     let runs: BTreeSet<_> = contents.iter().filter_map(|it| it.run(0)).map(Rc::as_ptr).collect();
     let rest = contents.iter().flat_map(|it| it.pieces_from(it.run(0).map_or(0, |_| RUN_PIECES)));
     let pieces: BTreeSet<_> = rest.map(|piece| Rc::as_ptr(&piece)).collect();

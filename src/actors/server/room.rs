@@ -1,0 +1,145 @@
+//! Refuses large writes shortly before the disks are full, so that small ones go on.
+//!
+//! Once the disks of a majority are full, everything waits behind the entry that does not fit
+//! (`disk_space.rs`). So each server tells the others how much room its disk has, and the leader
+//! takes a large command only if a majority has room for it. An upload that cannot fit then fails at
+//! one of its chunks, and is discarded. Any server can also tell in advance that it would.
+
+use std::time::Duration;
+
+use jangada_net::Room;
+use jangada_raft::{Configuration, Index, RoleKind, ServerId, Time};
+
+use super::Server;
+
+/// A command of this size is large. So are the chunks of an upload, except for the last.
+const LARGE_COMMAND: usize = 16 << 10;
+/// How often a server measures its disk, which others may fill, too.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// It does so sooner when its log has grown by this part of the room, but by this many bytes at least.
+const GROWTH: (u64, u64) = (64, 256 << 10);
+/// With less room than this, the space of what is deleted is freed at once.
+const LITTLE_ROOM: u64 = 256 << 20;
+/// With less than this, that is worth it for this many bytes already.
+const HARDLY_ANY_ROOM: (u64, u64) = (16 << 20, 1 << 20);
+/// How long the disk may take to remove the files that no snapshot needs any more.
+const REMOVAL_TIME: Duration = Duration::from_secs(3);
+
+/// What a server knows about the room on its own disk.
+#[derive(Default)]
+pub(super) struct OwnRoom {
+    /// When to measure it again, and after how many more bytes of the log.
+    due: Time,
+    bytes_until_due: u64,
+    /// How many of the bytes that were ever removed from the state take no space any more.
+    freed: u64,
+    /// The next removal to wait for.
+    awaited: Option<AwaitedRemoval>,
+}
+
+struct AwaitedRemoval {
+    index: Index,
+    /// All bytes that were removed up to that entry.
+    removed: u64,
+    /// Since when no snapshot contains them.
+    covered_at: Option<Time>,
+}
+
+impl OwnRoom {
+    pub(super) fn note_appended(&mut self, bytes: u64) {
+        self.bytes_until_due = self.bytes_until_due.saturating_sub(bytes);
+    }
+}
+
+impl Server {
+    /// Measures the disk and tells the others, if it is time.
+    pub(super) fn poll_room(&mut self, now: Time) {
+        if now < self.room.due && self.room.bytes_until_due > 0 {
+            return;
+        }
+        let measured = self.storage.measure_room();
+        self.room.due = now + INTERVAL;
+        self.room.bytes_until_due = measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
+        let Some(bytes) = measured else { return };
+        if bytes < HARDLY_ANY_ROOM.0 {
+            self.shared.conclude_removal(HARDLY_ANY_ROOM.1);
+        }
+        if bytes < LITTLE_ROOM {
+            self.disk_space.clear_up_to(self.shared.last_removal());
+        }
+        let freeing = self.freeing(now);
+        self.network.tell_room(Room { bytes, freeing });
+    }
+
+    /// Returns how many bytes were removed from the state, and may still take space.
+    fn freeing(&mut self, now: Time) -> u64 {
+        let (index, removed) = (self.shared.last_removal(), self.shared.removed_bytes());
+        let OwnRoom { freed, awaited, .. } = &mut self.room;
+        if removed > *freed {
+            let next = awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
+            if self.snapshots.all_cover(next.index)
+                && now.since(*next.covered_at.get_or_insert(now)) >= REMOVAL_TIME
+            {
+                (*freed, *awaited) = (next.removed, None);
+            }
+        }
+        removed - *freed
+    }
+
+    /// Whether this server leads, and a command of this size is large and does not fit. It would
+    /// follow the commands of the sizes in `proposed`.
+    pub(super) fn lacks_room_for(&self, bytes: usize, proposed: &[u32]) -> bool {
+        if bytes < LARGE_COMMAND || self.node.role() != RoleKind::Leader {
+            return false;
+        }
+        let needed = bytes as u64 + proposed.iter().copied().map(u64::from).sum::<u64>();
+        let now = self.local.at(self.clock.now());
+        let is_up = |server| server == self.id || self.node.counts_on(server, now);
+        // A follower that lags has told of room that is spoken for.
+        let room_of = |server| {
+            let told = self.network.room_of(server)?.bytes;
+            Some(told.saturating_sub(self.node.unacknowledged_bytes(server, now)))
+        };
+        !too_full(self.node.configuration(), is_up, room_of, needed).is_empty()
+    }
+}
+
+/// Returns the voters whose disks have no room for this many bytes, if a majority is up but has none
+/// without them. A server whose room is unknown counts as having enough.
+pub(crate) fn too_full(
+    members: &Configuration,
+    is_up: impl Fn(ServerId) -> bool,
+    room_of: impl Fn(ServerId) -> Option<u64>,
+    bytes: u64,
+) -> Vec<ServerId> {
+    let is_too_full = |server| room_of(server).is_some_and(|room| room < bytes);
+    if members.reached_by_quorum(|server| is_up(server) && !is_too_full(server))
+        || !members.reached_by_quorum(&is_up)
+    {
+        return Vec::new();
+    }
+    let mut servers = members.members();
+    servers.retain(|server| members.is_voter(*server) && is_up(*server) && is_too_full(*server));
+    servers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_without_room_refuses() {
+        let members = Configuration::new([1, 2, 3].map(ServerId));
+        let refusing = |rooms: [Option<u64>; 3], down: &[u64]| {
+            let room_of = |server: ServerId| rooms[server.0 as usize - 1];
+            let servers = too_full(&members, |server| !down.contains(&server.0), room_of, 10);
+            servers.into_iter().map(|server| server.0).collect::<Vec<_>>()
+        };
+        let (small, large) = (Some(9), Some(10));
+        assert_eq!(refusing([large, small, small], &[]), [2, 3]);
+        assert_eq!(refusing([large, small, large], &[3]), [2]);
+        assert!(refusing([small, large, large], &[]).is_empty());
+        assert!(refusing([small, None, None], &[]).is_empty(), "older servers tell nothing");
+        assert!(refusing([small, small, small], &[2, 3]).is_empty(), "that is no quorum");
+    }
+}

@@ -1,0 +1,57 @@
+//! How much more a server's disk can take, which each server tells all others.
+//!
+//! It travels as a ping whose number has the third highest bit set, and none above. Wire version 1
+//! allows any number, and an end that knows nothing of this just sends it back.
+
+/// How many bytes of large writes fit on a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
+pub struct Room {
+    /// What fits now.
+    pub bytes: u64,
+    /// What was deleted, and will fit besides within seconds, at most.
+    pub freeing: u64,
+}
+
+#[cfg(feature = "tcp")]
+impl Room {
+    /// Each number has this many bits, and counts in units of this many bytes: up to 64 TiB.
+    const BITS: u32 = 30;
+    const UNIT: u64 = 64 << 10;
+    const LARGEST: u64 = (1 << Self::BITS) - 1;
+    /// The bits above the two numbers.
+    const TAG: u64 = 0b0010;
+
+    /// Returns the number of the ping that tells it, rounded down.
+    pub(crate) fn to_ping(self) -> u64 {
+        let [bytes, freeing] =
+            [self.bytes, self.freeing].map(|it| (it / Self::UNIT).min(Self::LARGEST));
+        (Self::TAG << Self::BITS | freeing) << Self::BITS | bytes
+    }
+
+    /// Returns what a ping with this number tells, if it is of this kind.
+    pub(crate) fn from_ping(number: u64) -> Option<Self> {
+        let [bytes, freeing] =
+            [number, number >> Self::BITS].map(|it| (it & Self::LARGEST) * Self::UNIT);
+        (number >> (2 * Self::BITS) == Self::TAG).then_some(Self { bytes, freeing })
+    }
+}
+
+#[cfg(all(test, feature = "tcp"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn room_is_told_by_a_ping_that_no_other_kind_has() {
+        let ping = Room { bytes: (5 << 20) + 1, freeing: u64::MAX }.to_ping();
+        assert_eq!(ping, 0x2fff_ffff_c000_0050);
+        assert_eq!(
+            Room::from_ping(ping),
+            Some(Room { bytes: 5 << 20, freeing: (64 << 40) - (64 << 10) })
+        );
+        // The age of a connection of 30 years, a feature level, and a busy link.
+        for other in [946 * 10_u64.pow(15), 1 << 62 | 3, 1 << 63 | 1 << 61] {
+            assert_eq!(Room::from_ping(other), None);
+        }
+    }
+}
