@@ -40,7 +40,7 @@ pub use peers::{
 pub use hosts::host_of;
 pub use link_rule::LinkOutcome;
 #[cfg(feature = "tcp")]
-pub use peers::{Founding, FoundingError, Levels, Machines, NEWEST_LEVEL};
+pub use peers::{Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL};
 pub use room::Room;
 
 /// Locks a mutex. Its value is valid even if a holder has panicked: every change is complete before

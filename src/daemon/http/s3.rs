@@ -7,10 +7,11 @@ mod gateway;
 mod metrics;
 mod secret;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use actix_web::http::StatusCode;
 use bytes::Bytes;
+use jangada_net::LogLimiter;
 use jangada_net::tls::Https;
 
 pub(super) use gateway::Gateway;
@@ -30,6 +31,9 @@ pub(crate) struct S3Port {
     pub(crate) tls: Option<Arc<Https>>,
     pub(crate) metrics: S3Metrics,
     domains: Vec<String>,
+    /// For the refusals of requests without a valid signature, and for those of the others.
+    /// Strangers are not to crowd out what the users of the port need to know.
+    refusal_logs: [Mutex<LogLimiter>; 2],
 }
 
 impl S3Port {
@@ -43,6 +47,7 @@ impl S3Port {
             tls: Https::load(None, settings.certificate.clone())?.or(https),
             metrics: S3Metrics::new(),
             domains: settings.domains.clone(),
+            refusal_logs: Default::default(),
         })
     }
 

@@ -10,8 +10,10 @@ const TIME: Duration = Duration::from_secs(10);
 /// How long a line is not repeated by [`LogLimiter::allow_new`].
 const REPEAT_TIME: Duration = Duration::from_secs(60);
 
+/// Allows 10 lines in 10 s, and counts the others.
+#[doc(hidden)]
 #[derive(Debug, Default)]
-pub(super) struct LogLimiter {
+pub struct LogLimiter {
     since: Option<Instant>,
     lines: u32,
     left_out: u64,
@@ -34,8 +36,8 @@ impl LogLimiter {
         Some(std::mem::take(&mut self.left_out))
     }
 
-    /// As [`allow`](Self::allow), but leaves out a line that was allowed within the last minute.
-    pub(super) fn allow_new(&mut self, line: String) -> Option<u64> {
+    /// As `allow`, but leaves out a line that was allowed within the last minute.
+    pub fn allow_new(&mut self, line: String) -> Option<u64> {
         let now = Instant::now();
         self.latest.retain(|(at, _)| now - *at < REPEAT_TIME);
         if self.latest.iter().any(|(_, other)| *other == line) {

@@ -52,6 +52,7 @@ use uuid::Uuid;
 pub use caller::Caller;
 pub use founding::{Founding, FoundingError};
 pub use level::{Levels, NEWEST_LEVEL};
+pub use log_limiter::LogLimiter;
 pub use machine::Machines;
 pub use stats::PeerStats;
 pub use transport::{BoxFuture, ByteStream, Listener, Tcp, Transport};
@@ -60,7 +61,6 @@ use jangada_raft::{MachineName, Message, ServerId};
 
 use self::connection::MAX_LARGE_FRAMES;
 use self::load::LinkLoad;
-use self::log_limiter::LogLimiter;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};

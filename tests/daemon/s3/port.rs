@@ -101,6 +101,30 @@ fn requests_and_bytes_are_counted() {
 }
 
 #[test]
+fn a_refusal_is_logged_once_with_its_reason_and_is_no_failure() {
+    let (cluster, key) = start(1, &[]);
+    for _ in 0..3 {
+        let refused = key.ask(&cluster.s3(1), "PUT", "/notes/a%0Ab?retention=", "");
+        assert_eq!(refused.outcome(), (501, "NotImplemented"));
+    }
+    let stranger = Key { secret: "wrong".to_owned(), ..key };
+    assert_eq!(stranger.ask(&cluster.s3(1), "GET", "/notes", "").status, 403);
+    let log = until("the last is logged", || {
+        Some(cluster.log(1)).filter(|log| log.contains("SignatureDoesNotMatch"))
+    });
+    let lines: Vec<_> = log.lines().filter(|it| it.contains("an S3 request was refused")).collect();
+    assert_eq!(lines.len(), 2, "{log}");
+    for part in ["INFO", r#"request="PUT /notes/a\nb""#, "retention", &stranger.id] {
+        assert!(lines[0].contains(part), "{part}: {}", lines[0]);
+    }
+    let count = |status| {
+        let labels = format!(r#"operation="Unknown",status="{status}""#);
+        cluster.metric(1, &format!("jangada_s3_requests_total{{{labels}}}"))
+    };
+    assert_eq!((count("501"), count("5xx")), (Some(3), None));
+}
+
+#[test]
 fn an_upload_is_finished_before_the_server_stops() {
     let (mut cluster, key) = start(1, &["--shutdown-timeout", "25s"]);
     let mut upload = begin_upload(&cluster, &key, b"late");

@@ -15,8 +15,9 @@ use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_core::Stream;
 use jangada_actors::{Client, Consistency};
+use jangada_net::lock;
 pub(super) use jangada_s3::RootKey;
-use jangada_s3::{Answer, Direction, Host, RequestBody, Reservation, Service, slow_down};
+use jangada_s3::{Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
@@ -87,15 +88,37 @@ impl Gateway {
     ) -> (&'static str, HttpResponse) {
         let _permit = match self.worker.shared.acquire_request() {
             Ok(permit) => permit,
-            Err(problem) => return (UNKNOWN, self.response(request, slow_down(&problem.detail))),
+            Err(problem) => {
+                self.log(request, UNKNOWN, unread("SlowDown", &problem.detail));
+                return (UNKNOWN, self.response(request, slow_down(&problem.detail)));
+            }
         };
         let Ok(converted) = self.request(request, payload) else {
             let why = "the target or a header of the request is malformed";
+            self.log(request, UNKNOWN, unread("BadRequest", why));
             let document = error_document("BadRequest", why);
             return (UNKNOWN, HttpResponse::BadRequest().content_type(XML).body(document));
         };
-        let Answer { operation, response, .. } = self.service.answer(converted).await;
+        let Answer { operation, response, refusal } = self.service.answer(converted).await;
+        if let Some(refusal) = refusal {
+            self.log(request, operation, refusal);
+        }
         (operation, self.response(request, response))
+    }
+
+    /// Many clients show nothing of an error but its status, or not even that.
+    fn log(&self, from: &HttpRequest, operation: &str, refusal: Refusal) {
+        let Refusal { code, reason, request, access_key } = refusal;
+        let limiter = &self.port.refusal_logs[usize::from(access_key.is_some())];
+        let access_key = access_key.unwrap_or_default();
+        // A client that is refused for each of its files takes one line a minute.
+        let kind = format!("{access_key} {operation} {code} {reason}");
+        let Some(left_out) = lock(limiter).allow_new(kind) else { return };
+        let client = from.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
+        log::info!(
+            operation, request:%, code:%, reason:%, access_key:%, client:%, left_out;
+            "an S3 request was refused"
+        );
     }
 
     /// Converts a request. Signatures cover its target as it was sent.
@@ -191,6 +214,12 @@ impl Host for Worker {
     fn now(&self) -> Duration {
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
     }
+}
+
+/// The refusal of a request that has not been read.
+fn unread(code: &str, reason: &str) -> Refusal {
+    let (code, reason) = (code.to_owned(), reason.to_owned());
+    Refusal { code, reason, request: String::new(), access_key: None }
 }
 
 fn next_piece(mut body: Box<Body>) -> NextPiece {
