@@ -40,6 +40,8 @@ fn a_backup_is_verified_without_a_cluster() {
             let found = ran.json();
             assert_eq!(names_in(&found["damaged"]), damaged);
             assert_eq!(found["doubt"].is_string(), damaged.is_empty());
+            let ran = jangada(&place, &http(&place.cluster, 1), &format!("restore {path}"));
+            assert_eq!(ran.code, 1, "{}", ran.error);
         }
     }
 }

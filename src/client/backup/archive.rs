@@ -216,7 +216,8 @@ fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error>
     Ok((manifest, contents))
 }
 
-/// Reads an archive to its end. Behind a damaged header, it goes on at the next sound one.
+/// Reads an archive to its end. Behind a damaged header, it goes on at the next sound one. That may
+/// lie inside a content which is an archive itself, so no end mark is trusted from there on.
 fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
@@ -232,8 +233,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
                 return Err(invalid("it is not a tar archive; if it is compressed, decompress it"));
             }
             _ if input.has_ended || found.entries == 0 => break,
-            // Zeros mark the end, unless they are in a content or in place of a header.
-            Ok(()) if found.manifest.is_some() && !is_astray => break,
+            // Zeros before the manifest are in place of a header.
+            Ok(()) if found.manifest.is_some() && found.first_damage.is_none() => break,
             _ => found.first_damage = found.first_damage.or(Some(input.at)),
         }
     }
@@ -274,7 +275,13 @@ impl Found {
                 let text = jangada_text::read_from(&mut entry, MAX_MANIFEST_BYTES);
                 let text = text.map_err(|error| invalid(format!("{MANIFEST}: {error}")))?;
                 if self.manifest.replace(text).is_some() {
-                    return Err(invalid("it has more than one backup"));
+                    return Err(invalid(match self.first_damage {
+                        None => "it has more than one backup".to_owned(),
+                        Some(at) => format!(
+                            "it is damaged before its byte {at}, and its own {MANIFEST} cannot be \
+                             told from that of an archive among its files"
+                        ),
+                    }));
                 }
             } else if is(FORMAT_ENTRY) {
                 let mut line = Vec::new();
@@ -454,6 +461,18 @@ mod tests {
             );
             assert!(source.manifest.doubt.unwrap().ends_with("before its byte 1536"));
         }
+    }
+
+    #[test]
+    fn a_damaged_header_does_not_let_a_stored_backup_pose_as_the_archive() {
+        let [outer, inner] = ["1.1", "2.1"].map(|version| std::fs::read(golden(version)).unwrap());
+        let (format, rest) = outer.split_at(2 * BLOCK as usize);
+        let mut stored = Vec::new();
+        write_entry(&mut stored, "contents/old", inner.len() as u64, &inner[..]).unwrap();
+        assert!(read(&[format, &stored, rest].concat()).is_ok());
+        stored[0] ^= 1;
+        let error = read(&[format, &stored, rest].concat()).unwrap_err();
+        assert!(error.contains("an archive among its files"), "{error}");
     }
 
     #[test]

@@ -50,6 +50,9 @@ pub struct RestoreReport {
     pub left_out: LeftOut,
     /// Why the backup may differ from what the saved cluster had, if it may.
     pub doubts: Vec<String>,
+    /// Whether the manifest or the archive around it was damaged or edited, as one of the doubts
+    /// says.
+    pub is_altered: bool,
 }
 
 /// What a restored file does not have as it was saved.
@@ -332,6 +335,7 @@ impl RestoreReport {
             failed: manifest.damaged(),
             left_out: manifest.left_out().clone(),
             doubts: incomplete.chain(manifest.doubt.clone()).collect(),
+            is_altered: manifest.doubt.is_some(),
             ..Self::default()
         }
     }

@@ -73,9 +73,9 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     screen.show(report, message)?;
     let mut codes = failed.iter().map(|file| code_of(&file.error));
     match codes.next() {
-        None => Ok(()),
+        None if !report.is_altered => Ok(()),
         Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),
-        Some(_) => Err(Failure::AlreadyReported(FAILED)),
+        _ => Err(Failure::AlreadyReported(FAILED)),
     }
 }
 
