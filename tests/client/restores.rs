@@ -67,6 +67,19 @@ fn a_restore_goes_on_past_bad_files_and_lists_them() {
 }
 
 #[test]
+fn a_restore_replaces_no_lock() {
+    let place = Place::new(Cluster::alone(&[]));
+    let left = place.sh("for name in a equal held; do printf saved | jangada put - $name; done
+        jangada backup saved; jangada rm equal held; printf new | jangada put - a
+        curl -fsS -X PUT -d saved \"$JANGADA_ENDPOINTS/v1/locks/equal?ttl=1h\" >&2
+        curl -fsS -X PUT -d ada \"$JANGADA_ENDPOINTS/v1/locks/held?ttl=1h\" >&2
+        fails 5 jangada restore saved --replace -o json > report; jangada cat a held");
+    assert_eq!(left, "savedada");
+    let report: Value = serde_json::from_str(&place.sh("cat report")).unwrap();
+    assert_eq!(names_in(&report["failed"]), ["equal", "held"]);
+}
+
+#[test]
 fn a_restore_ends_if_the_cluster_takes_no_file() {
     let place = Place::new(Cluster::alone(&[]));
     place.sh("mkdir d; touch d/{1..40}; jangada put -r d; jangada backup saved; jangada rm -r d");

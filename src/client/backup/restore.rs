@@ -77,7 +77,6 @@ struct Shape {
 struct Restoring<'a> {
     client: &'a Client,
     source: &'a BackupSource,
-    precondition: Precondition,
     /// Whether the cluster has turned out to be below feature level 3.
     keeps_only_contents: AtomicBool,
 }
@@ -135,20 +134,16 @@ impl Client {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
         let missing = self.missing_files(manifest, replace, &mut report).await?;
-        let restoring = Restoring {
-            client: self,
-            source,
-            precondition: if replace { Precondition::Always } else { Precondition::Absent },
-            keeps_only_contents: AtomicBool::new(false),
-        };
+        let restoring =
+            Restoring { client: self, source, keeps_only_contents: AtomicBool::new(false) };
         let (count, in_a_row) = (manifest.backup.files.len(), AtomicUsize::new(0));
         report.not_tried = missing.len();
         // With the mutex, a closure that is `Send` need not be `Sync`.
         let (progress, shared) = (Mutex::new(progress), Mutex::new(report));
         let all = for_each_index(missing.len(), async |number| {
-            let (entry, left) = (missing[number], locked(&shared).not_tried);
+            let ((entry, precondition), left) = (missing[number], locked(&shared).not_tried);
             locked(&progress)(count - left, count);
-            let outcome = restoring.restore_file(entry).await;
+            let outcome = restoring.restore_file(entry, precondition).await;
             match &outcome {
                 Err(error) if !is_about_the_file(error) => in_a_row.fetch_add(1, Relaxed),
                 _ => in_a_row.swap(0, Relaxed),
@@ -170,22 +165,29 @@ impl Client {
         Ok(report)
     }
 
-    /// Returns the sound files of a backup that are to be stored, the largest first, and adds those
-    /// that the cluster has to the report.
+    /// Returns the sound files of a backup that are to be stored, the largest first, each with what
+    /// it replaces. Adds those that the cluster has to the report.
     async fn missing_files<'a>(
         &self,
         manifest: &'a Manifest,
         replace: bool,
         report: &mut RestoreReport,
-    ) -> Result<Vec<&'a BackupEntry>, Error> {
-        // Each with whether another file has its name. The cluster's list is read page by page: it
-        // may be far longer than that of the backup.
+    ) -> Result<Vec<(&'a BackupEntry, Precondition)>, Error> {
+        // The cluster's list is read page by page: it may be far longer than that of the backup.
         let mut missing = BTreeMap::new();
-        missing.extend(manifest.sound_files().map(|entry| (entry.name.as_str(), (entry, false))));
+        for entry in manifest.sound_files() {
+            missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
+        }
         let mut list = self.list("", Consistency::Linearizable);
         while let Some(page) = list.next_page().await? {
-            for FileDetails { file, attributes, parts, .. } in page.files {
+            for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
+                if ttl_ms.is_some() {
+                    let reason = "a lock has this name; restore again when it is released";
+                    let error = Error::Conflict(reason.to_owned());
+                    report.failed.push(FailedFile { name: file.name, error });
+                    continue;
+                }
                 // An older backup knows no layouts, and may know no attributes.
                 let saved = manifest.attributes(&entry.name);
                 let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
@@ -193,7 +195,8 @@ impl Client {
                     lacks.push("layout");
                 }
                 if (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await? {
-                    missing.insert(&entry.name, (entry, true));
+                    let seen = Precondition::Version(file.uuid, file.revision);
+                    missing.insert(&entry.name, (entry, seen));
                     continue;
                 }
                 report.present += 1;
@@ -202,16 +205,16 @@ impl Client {
                     .extend((!lacks.is_empty()).then_some(Loss { name: file.name, lacks }));
             }
         }
-        let mut others = missing.values().filter_map(|(entry, exists)| exists.then_some(entry));
-        if let Some(first) = others.next().filter(|_| !replace) {
+        let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
+        if let Some((first, _)) = others.next().filter(|_| !replace) {
             let (first, count) = (&first.name, 1 + others.count());
             return Err(Error::Conflict(format!(
                 "{count} of the files exist with other contents, such as `{first}`; nothing was \
                  restored. Use --replace to overwrite them"
             )));
         }
-        let mut missing: Vec<_> = missing.into_values().map(|(entry, _)| entry).collect();
-        missing.sort_by_key(|entry| Reverse(entry.size));
+        let mut missing: Vec<_> = missing.into_values().collect();
+        missing.sort_by_key(|(entry, _)| Reverse(entry.size));
         Ok(missing)
     }
 
@@ -229,15 +232,21 @@ impl Client {
 impl Restoring<'_> {
     /// Stores a file with as much as the cluster keeps. Returns what it lacks, or `None` for the
     /// marker of a folder that the cluster cannot have.
-    async fn restore_file(&self, entry: &BackupEntry) -> Result<Option<Vec<&'static str>>, Error> {
+    async fn restore_file(
+        &self,
+        entry: &BackupEntry,
+        precondition: Precondition,
+    ) -> Result<Option<Vec<&'static str>>, Error> {
         let (saved, content) =
             (Shape::of(&self.source.manifest, entry), self.source.content(entry)?);
+        let (store, bare) =
+            (|shape| self.store(entry, &content, shape, precondition), Shape::default());
         let has_old_name = FileName::new(&entry.name).is_ok();
         let mut shapes = vec![saved.clone(), saved.for_older_server()];
         shapes.dedup();
         if !self.keeps_only_contents.load(Relaxed) {
             for shape in &shapes {
-                match self.store(entry, &content, shape).await {
+                match store(shape).await {
                     Err(error) if error.code() == "needs_upgrade" => {}
                     Err(error) if error.code() == "bad_name" && !has_old_name => {}
                     stored => return stored.map(|()| Some(saved.lacking_in(shape))),
@@ -245,13 +254,13 @@ impl Restoring<'_> {
             }
             // One server of a cluster that has just been founded or raised may not know its level.
             if self.client.level().await?.level >= FeatureLevel::ATTRIBUTES.get() {
-                return self.store(entry, &content, &saved).await.map(|()| Some(Vec::new()));
+                return store(&saved).await.map(|()| Some(Vec::new()));
             }
             self.keeps_only_contents.store(true, Relaxed);
         }
         if has_old_name {
-            self.store(entry, &content, &Shape::default()).await?;
-            return Ok(Some(saved.lacking_in(&Shape::default())));
+            store(&bare).await?;
+            return Ok(Some(saved.lacking_in(&bare)));
         }
         if entry.name.ends_with('/') && entry.size == 0 {
             return Ok(None);
@@ -265,14 +274,10 @@ impl Restoring<'_> {
         entry: &BackupEntry,
         content: &Content,
         shape: &Shape,
+        precondition: Precondition,
     ) -> Result<(), Error> {
         let Shape { attributes, layout } = shape.clone();
-        let options = PutOptions {
-            precondition: self.precondition,
-            attributes,
-            layout,
-            ..PutOptions::default()
-        };
+        let options = PutOptions { precondition, attributes, layout, ..PutOptions::default() };
         let stored = self.client.put_with(&entry.name, content, &options, |_| {}).await?;
         let hash = match stored.hash.clone() {
             Some(hash) => hash,
