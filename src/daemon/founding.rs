@@ -68,18 +68,22 @@ pub(crate) fn of_directory(directory: &DataDir) -> Result<Arc<Founding>, ServerE
     let is_empty =
         storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty();
     let empty = is_empty.then(|| storage.load().persistent);
-    Founding::of_server(id, empty.as_ref(), directory.charter(), keep).map_err(
-        |error| match error {
-            FoundingError::Unreadable => {
-                let path = directory.path().join("identity");
-                DataDirError::Unreadable { path, what: "charter" }.into()
-            }
-            FoundingError::Unrecorded(why) => ServerError::System {
-                what: "a record of the founding",
-                error: io::Error::other(why),
-            },
-        },
-    )
+    // An older release may have served a salvaged directory since, and left the record as it was.
+    // That cluster has been founded without an id, and its other servers know none.
+    let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
+    let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
+        Some(term) => is_current(term).then_some("salvaged"),
+        None => directory.charter(),
+    };
+    Founding::of_server(id, empty.as_ref(), record, keep).map_err(|error| match error {
+        FoundingError::Unreadable => {
+            let path = directory.path().join("identity");
+            DataDirError::Unreadable { path, what: "charter" }.into()
+        }
+        FoundingError::Unrecorded(why) => {
+            ServerError::System { what: "a record of the founding", error: io::Error::other(why) }
+        }
+    })
 }
 
 /// The replicas that are no founders. They may be the only ones that still have the data.

@@ -188,7 +188,9 @@ impl DataDir {
         }
         let (old_identity, mut storage) = (directory.identity, directory.storage());
         let identity = Identity { cluster, ..old_identity };
-        let (servers, charter) = (vec![old_identity.server], Some("salvaged".to_owned()));
+        // The new cluster begins in the next term. A later one shows that a server has run.
+        let charter = format!("salvaged {}", storage.load().persistent.current_term.0 + 1);
+        let (servers, charter) = (vec![old_identity.server], Some(charter));
         let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..directory.levels };
         create_directory(path, &identity, &founders, levels, Self::machine_of(old)?, || {

@@ -191,6 +191,26 @@ fn salvaging_twice_under_one_uuid_gives_two_foundings() {
     assert_ne!(tokens[0], tokens[1]);
 }
 
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn a_salvaged_cluster_that_the_release_has_served_gets_no_id_by_an_upgrade() {
+    let mut cluster = Cluster::alone(&[]);
+    put(&cluster, 1, "a");
+    cluster.kill(1);
+    let (data, old) = (cluster.data(1), cluster.path("old"));
+    fs::rename(&data, &old).unwrap();
+    cluster.uuid = uuid::Uuid::new_v4().to_string();
+    let (old, new) = (old.to_str().unwrap(), data.to_str().unwrap());
+    assert_eq!(run(&["salvage", old, new, "--cluster", &cluster.uuid]).0, 0);
+    cluster.install(1, Some(&Release::Second.program()));
+    cluster.serve(1, &[]);
+    put(&cluster, 1, "b");
+    cluster.kill(1);
+    cluster.install(1, None);
+    cluster.serve(1, &[]);
+    assert_eq!(lock(&cluster, 1).split_once('@').unwrap().1, cluster.uuid);
+}
+
 /// Such a server records no founding. It could join a cluster of `jangada serve` before there were
 /// founding ids, and still can.
 #[test]

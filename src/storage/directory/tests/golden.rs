@@ -307,7 +307,7 @@ fn golden_identity_with_a_charter_is_written_and_read_but_not_salvaged() {
     assert_eq!(fs::read_to_string(path.join(identity_file::IDENTITY_FILE)).unwrap(), expected);
     assert_eq!(open(&path).charter(), charter);
     DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
-    assert_eq!(open(&new).charter(), Some("salvaged"));
+    assert_eq!(open(&new).charter(), Some("salvaged 1"));
 }
 
 /// Programs that know no names must refuse it, at whatever feature level.
