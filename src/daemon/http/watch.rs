@@ -217,7 +217,7 @@ impl Watch {
 
     /// Applies a step, and returns the events to send; empty if no change matches.
     fn render(&mut self, step: &Step) -> String {
-        let mut text = String::new();
+        let (mut text, before) = (String::new(), self.last_sent);
         match step {
             Step::Page(page) => {
                 let position = self.position;
@@ -264,6 +264,10 @@ impl Watch {
             // a change, so the field is empty.
             let _ = write!(text, "event: progress\nid: {}\ndata:\n\n", self.position);
             self.last_sent = self.position;
+        }
+        // An event without an id inherits the last one, which a page must see as a number.
+        if self.founding.is_some() && (text.starts_with("data:") || matches!(step, Step::Gone(_))) {
+            text.insert_str(0, &format!("event: bookmark\nid: {before}\n\n"));
         }
         if !text.is_empty() {
             text.extend(self.bookmark());

@@ -22,8 +22,8 @@ fn begin_again(cluster: &mut Cluster) {
     (0..8).for_each(|number| put(cluster, 1, &format!("new{number}")));
 }
 
-/// The values of `id` in what a watch sends up to the change of the file `last`, each with whether
-/// it belongs to an event, which has data.
+/// The id in force after each block that a watch sends up to the change of the file `last`, with
+/// whether that block is an event, which has data.
 fn ids(cluster: &Cluster, target: &str, headers: &str, last: &str) -> Vec<(String, bool)> {
     let mut wire = RawClient::connect(cluster, 1);
     wire.send(format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"));
@@ -34,7 +34,12 @@ fn ids(cluster: &Cluster, target: &str, headers: &str, last: &str) -> Vec<(Strin
         text += std::str::from_utf8(&wire.chunk().unwrap()).unwrap();
     }
     let id = |block: &str| block.lines().find_map(|it| it.strip_prefix("id: ")).map(str::to_owned);
-    text.split("\n\n").filter_map(|block| Some((id(block)?, block.contains("data:")))).collect()
+    let mut current = String::new();
+    let in_force = |block| {
+        current = id(block).unwrap_or_else(|| current.clone());
+        (current.clone(), block.contains("data:"))
+    };
+    text.split_terminator("\n\n").map(in_force).collect()
 }
 
 #[test]
@@ -50,6 +55,12 @@ fn a_browser_resumes_only_in_its_own_founding() {
     let last = format!("Last-Event-ID: {}", sent.last().unwrap().0);
     put(&cluster, 1, "b");
     assert_eq!(ids(&cluster, "/v1/watch?from=0", &format!("{last}\r\n"), "b")[0].0, "4");
+
+    // Of the changes of one step, only the last has an id of its own.
+    ["d/1", "d/2"].into_iter().for_each(|name| put(&cluster, 1, name));
+    assert_eq!(run(&["mv", "d/", "e/", "--endpoints", &endpoints(&cluster)]).0, 0);
+    let sent = ids(&cluster, "/v1/watch?from=6", "Accept: text/event-stream\r\n", "e/2");
+    assert!(sent.iter().filter(|(_, is_event)| *is_event).all(is_number), "{sent:?}");
 
     begin_again(&mut cluster);
     let named = get(&cluster, 1, &format!("/v1/watch?from=3&founding={founding}"));
