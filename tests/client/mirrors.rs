@@ -89,6 +89,15 @@ fn a_folder_becomes_a_file_and_back_only_with_delete() {
 }
 
 #[test]
+fn a_copy_opens_an_existing_folder_only_if_asked_to() {
+    let modes =
+        place().sh("mkdir -m 700 private private/in; mkdir -m 755 open open/in; touch open/a
+        jangada sync -q private d; jangada sync -q open o; jangada cp -r o d; jangada get -rp d kept
+        jangada cp -rp o d; jangada get -rp d opened; stat -c %a {kept,opened}/{,in} | xargs");
+    assert_eq!(modes, "700 700 755 755\n");
+}
+
+#[test]
 fn private_and_read_only_folders_stay_so() {
     let modes = place().sh("mkdir -m 700 tree; mkdir -m 1777 tree/shared; mkdir tree/fixed
         echo 1 | tee tree/key tree/fixed/a > /dev/null; chmod 600 tree/key; chmod 555 tree/fixed

@@ -63,8 +63,12 @@ impl Cp {
             return Err(folder::nothing_below(&self.from).into());
         }
         let dest = to.list(true, |_| false).await?;
-        let settings =
-            Settings { folders: true, no_replace: self.no_replace, ..Settings::default() };
+        let settings = Settings {
+            folders: true,
+            preserve: self.preserve,
+            no_replace: self.no_replace,
+            ..Settings::default()
+        };
         let report = Report::of_count(screen, "copied", &self.from);
         let route = Route::Within(&from, &to, &|own| self.attributes_of_copy(own));
         folder::transfer(route, &source, dest, settings, &report).await;

@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
         let surplus = plan::surplus(self.source, &self.dest);
         let doomed = || surplus.iter().filter(|path| !self.dest.entries[*path].is_implied());
         let count = doomed().count();
-        if self.source.entries.keys().all(|path| is_folder(path)) {
+        if count > 0 && self.source.entries.keys().all(|path| is_folder(path)) {
             self.report.warn(format!(
                 "the source has no files to copy, so --delete is for everything in the destination \
                  that is not left alone ({count} in all); --max-delete guards against such a mistake"

@@ -59,6 +59,11 @@ impl Run<'_> {
                 Err(Error::Conflict(reason))
             };
         }
+        // As with `cp`, a folder that exists keeps its permissions, unless `-p` is given.
+        let keeps_folders = matches!(self.route, Route::Within(..)) && !self.settings.preserve;
+        if keeps_folders && entry.kind == Kind::Folder && there.is_some() {
+            return Ok(Outcome::Nothing);
+        }
         let equal = match difference {
             // The marker of the top may be the record of a bucket, with attributes of its own.
             Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => {
