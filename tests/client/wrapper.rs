@@ -102,6 +102,19 @@ fn the_job_does_not_outlive_its_watchdog() {
     wrapper.assert_exits(128 + 9, "");
 }
 
+/// The watchdog may be hit before or after it has reported the start. Both must end alike.
+#[test]
+fn the_job_does_not_outlive_a_watchdog_that_is_hit_at_its_start() {
+    let cluster = Cluster::insecure(1);
+    let endpoints = all_endpoints(&cluster);
+    for (signal, code) in [("KILL", 128 + 9), ("KILL", 128 + 9), ("STOP", 0)] {
+        let command = format!("sh -c 'sleep 600 & echo $!; kill -{signal} $PPID'");
+        let mut wrapper = Holder::start(&endpoints, &format!("lock a --ttl 6s -- {command}"));
+        assert_succeeded_by_another(&endpoints, &wrapper.line(0));
+        wrapper.assert_exits(code, "");
+    }
+}
+
 #[test]
 fn a_daemon_of_the_job_may_end_cleanly_and_an_earlier_child_of_the_wrapper_is_spared() {
     let cluster = Cluster::insecure(1);

@@ -18,7 +18,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{
     Pid, Signal, WaitOptions, getpgrp, getpid, kill_process, kill_process_group, wait,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::channel::{Channel, Exit, Order, Report};
 use super::processes::{self, Process};
@@ -27,6 +27,8 @@ use super::watchdog;
 
 /// How often a wrapper that has lost its watchdog kills what is left of the job.
 const KILL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a watchdog is continued while the wrapper waits for the start of the command.
+const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A watchdog that waits for its command. It ends when this is dropped.
 pub(super) struct Watchdog {
@@ -77,20 +79,26 @@ impl Watchdog {
         deadline: Instant,
     ) -> Result<Job, StartError> {
         let (command, token) = (command.to_vec(), token.to_string());
-        self.has_job = true;
-        self.resume();
-        self.channel.send(&Order::Start { command, token, deadline: deadline.into() }).await;
-        match self.channel.receive().await {
-            Some(Report::Started { process }) => {
-                let group = Pid::from_raw(process).ok_or(StartError::WatchdogEnded)?;
-                Ok(Job { group, deadline, watchdog: self })
-            }
-            Some(Report::NotStarted { is_missing, reason }) => {
-                self.has_job = false;
-                Err(StartError::Command { is_missing, reason })
-            }
-            _ => Err(StartError::WatchdogEnded),
+        if !self.resume() {
+            return Err(StartError::WatchdogEnded);
         }
+        self.has_job = true;
+        self.channel.send(&Order::Start { command, token, deadline: deadline.into() }).await;
+        let group = loop {
+            match timeout(RESUME_INTERVAL, self.channel.receive()).await {
+                Ok(Some(Report::Started { process })) => break Pid::from_raw(process),
+                Ok(Some(Report::NotStarted { is_missing, reason })) => {
+                    self.has_job = false;
+                    return Err(StartError::Command { is_missing, reason });
+                }
+                Ok(_) => break None,
+                Err(_) => _ = self.resume(),
+            }
+        };
+        // A watchdog that was killed before its report may have started the command. That job is
+        // ended like any other that has lost its watchdog, whose empty group stands in for its own.
+        let group = group.unwrap_or(Pid::from_child(&self.process));
+        Ok(Job { group, deadline, watchdog: self })
     }
 
     fn order(&mut self, order: &Order) {
@@ -98,11 +106,10 @@ impl Watchdog {
         self.resume();
     }
 
-    /// Continues the watchdog, in case that somebody has stopped it.
-    fn resume(&mut self) {
-        if matches!(self.process.try_wait(), Ok(None)) {
-            let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
-        }
+    /// Continues the watchdog, in case that somebody has stopped it. Returns whether it exists.
+    fn resume(&mut self) -> bool {
+        matches!(self.process.try_wait(), Ok(None))
+            && kill_process(Pid::from_child(&self.process), Signal::CONT).is_ok()
     }
 }
 
