@@ -22,8 +22,8 @@ fn the_command_has_the_input_and_the_token_and_gives_its_status() {
     };
     let done = lock(&["sh", "-c", "cat; echo $JANGADA_LOCK; exit 7"]);
     assert_eq!((done.code, done.error.as_str()), (7, ""));
-    assert!(done.text().starts_with("input\n"), "{done:?}");
-    assert!(done.text().ends_with(&format!("@{}\n", cluster.uuid)), "{done:?}");
+    let token = done.text().trim_end().strip_prefix("input\n");
+    assert!(token.unwrap().parse::<jangada::files::LockToken>().is_ok(), "{done:?}");
     assert_eq!(lock(&["sh", "-c", "kill -USR1 $$"]).code, 128 + 10);
     let missing = lock(&["no-such-command"]);
     assert!(missing.code == 127 && missing.error.contains("`no-such-command`"), "{missing:?}");

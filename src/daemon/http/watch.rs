@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use actix_web::body::{self, BodySize, MessageBody};
-use actix_web::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
 use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
@@ -85,7 +85,6 @@ const PROGRESS_ENTRIES: u64 = 1024;
 /// The most changes that a watch sends at a time, and that it queries itself while it is further
 /// behind. They are not counted towards the memory for bodies, and names may be long.
 const PIECE_CHANGES: usize = 64;
-const EVENT_STREAM: &str = "text/event-stream";
 
 impl Worker {
     /// Responds with the changes after `Last-Event-ID`, or else `from`, or else the current index.
@@ -112,7 +111,7 @@ impl Worker {
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
         let applied = self.reader(Consistency::Stale).query(query).await?.index.0;
         let mut response = HttpResponse::Ok();
-        response.insert_header((CONTENT_TYPE, EVENT_STREAM));
+        response.insert_header((CONTENT_TYPE, "text/event-stream"));
         response.insert_header((CACHE_CONTROL, "no-store"));
         // Otherwise nginx buffers events until it has a page of them.
         response.insert_header(("x-accel-buffering", "no"));
@@ -123,8 +122,10 @@ impl Worker {
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
         watch.began = last;
-        let accepts = request.headers().get(ACCEPT).and_then(|it| it.to_str().ok());
-        watch.founding = founding.filter(|_| accepts.is_some_and(|it| it.contains(EVENT_STREAM)));
+        // Only browsers get bookmarks. Some libraries would show them to programs as events.
+        let agent = request.headers().get(USER_AGENT);
+        watch.founding =
+            founding.filter(|_| agent.is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/")));
         watch.opening = watch.bookmark();
         if start.is_none() {
             // Send the starting index at once: if the connection breaks before the first change,

@@ -16,6 +16,8 @@ use crate::levels::endpoints;
 use crate::load::{patient, with_runtime};
 use crate::process::{Cluster, PATIENCE, reserve_port, run};
 
+const BROWSER: &str = "User-Agent: Mozilla/5.0\r\n";
+
 /// Founds the cluster again, and takes its log beyond that of the old one.
 fn begin_again(cluster: &mut Cluster) {
     found_again(cluster, &[1], "1");
@@ -48,8 +50,9 @@ fn a_browser_resumes_only_in_its_own_founding() {
     put(&cluster, 1, "a");
     let founding = get(&cluster, 1, "/v1/files").header("x-jangada-founding").unwrap().to_owned();
     let is_number = |(id, _): &(String, bool)| id.parse::<u64>().is_ok();
-    assert!(ids(&cluster, "/v1/watch?from=0", "", "a").iter().all(is_number));
-    let sent = ids(&cluster, "/v1/watch?from=0", "Accept: text/event-stream\r\n", "a");
+    let library = "Accept: text/event-stream\r\n";
+    assert!(ids(&cluster, "/v1/watch?from=0", library, "a").iter().all(is_number));
+    let sent = ids(&cluster, "/v1/watch?from=0", BROWSER, "a");
     assert!(sent.iter().all(|it| is_number(it) == it.1), "{sent:?}");
     assert_eq!(sent[0].0, format!("0@{founding}"));
     let last = format!("Last-Event-ID: {}", sent.last().unwrap().0);
@@ -59,7 +62,7 @@ fn a_browser_resumes_only_in_its_own_founding() {
     // Of the changes of one step, only the last has an id of its own.
     ["d/1", "d/2"].into_iter().for_each(|name| put(&cluster, 1, name));
     assert_eq!(run(&["mv", "d/", "e/", "--endpoints", &endpoints(&cluster)]).0, 0);
-    let sent = ids(&cluster, "/v1/watch?from=6", "Accept: text/event-stream\r\n", "e/2");
+    let sent = ids(&cluster, "/v1/watch?from=6", BROWSER, "e/2");
     assert!(sent.iter().filter(|(_, is_event)| *is_event).all(is_number), "{sent:?}");
 
     begin_again(&mut cluster);
