@@ -30,6 +30,7 @@ pub(super) struct Change {
 }
 
 /// What has become of the content of a request.
+#[expect(clippy::large_enum_variant, reason = "the large one is the usual one, and is not stored")]
 pub(super) enum Received {
     /// It waits for its command. The writer has its key, and the reservation is for its memory.
     Staged(Client, Staged, Option<Reservation>),
