@@ -30,7 +30,7 @@ impl Operation {
     /// A request with a subresource that is not supported is `Unknown`, and never taken for one
     /// without it.
     pub(crate) fn of(head: &Head) -> Self {
-        let mut subresources = head.query.keys().filter(|name| super::is_subresource(name));
+        let mut subresources = super::setting::subresources(head);
         let (subresource, None) = (subresources.next(), subresources.next()) else {
             return Self::Unknown;
         };

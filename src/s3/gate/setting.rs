@@ -13,6 +13,9 @@ const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes
     versioning versions website \
     events lambdaArn replication-check replication-metrics";
 
+/// Those of them that an object has. To a read of an object, the others are hints.
+const OF_OBJECT_READS: Names = "acl annotation attributes lambdaArn legal-hold retention select tagging torrent uploadId uploads";
+
 /// A setting of a feature that is not supported, and which therefore keeps its default.
 pub(crate) struct Setting {
     pub(crate) subresource: &'static str,
@@ -93,9 +96,16 @@ impl Setting {
     /// The setting of a bucket or an object that a request names.
     pub(crate) fn of(head: &super::Head) -> Option<&'static Self> {
         let all: &[Self] = if head.key.is_empty() { &OF_BUCKETS } else { &OF_OBJECTS };
-        let first = head.query.keys().find(|name| is_subresource(name))?;
+        let first = subresources(head).next()?;
         all.iter().find(|setting| setting.subresource == first)
     }
+}
+
+/// The parameters that say what a request is about.
+pub(super) fn subresources(head: &super::Head) -> impl Iterator<Item = &String> {
+    let reads_object = !head.key.is_empty() && matches!(head.method.as_str(), "GET" | "HEAD");
+    let names = if reads_object { OF_OBJECT_READS } else { SUBRESOURCES };
+    head.query.keys().filter(move |name| contains(names, name))
 }
 
 pub(crate) fn is_subresource(parameter: &str) -> bool {

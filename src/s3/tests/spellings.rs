@@ -116,6 +116,7 @@ fn a_read_may_have_any_hint() {
                 assert_eq!(rig.ok(hinted).await.text(), plain.text(), "{line}{hint}");
             }
         }
+        assert_eq!(rig.ok("GET /box/a?location=x&session=1").await.text(), "content");
         assert_eq!(rig.ok("GET /box?encoding-type=URL&list-type=1&hint").await.all("Key"), ["a"]);
         assert_eq!(
             rig.ok(Request::new("GET /box/a").header("range", "Bytes=1-2")).await.text(),
