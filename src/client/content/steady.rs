@@ -37,7 +37,12 @@ const ATTEMPTS: u32 = 100;
 impl Content {
     /// The content of a regular file. A small one is read at once: files in /proc report a size of
     /// 0, and those in /sys that of a page.
-    pub(super) fn from_regular(mut file: File, what: String) -> Result<Self, Error> {
+    pub(super) fn from_regular(file: File, what: String) -> Result<Self, Error> {
+        Self::from_passes(file, what, || ())
+    }
+
+    /// Calls `between` after each first pass over a small file, so that a test can change it then.
+    fn from_passes(mut file: File, what: String, mut between: impl FnMut()) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.clone(), error };
         for _ in 0..ATTEMPTS {
             let status @ (size, ..) = status_of(&file.metadata().map_err(failed)?);
@@ -46,6 +51,7 @@ impl Content {
                 return Ok(Self { opened, ..Self::from_part(Arc::new(file), 0, size, what) });
             }
             let content = Self::from_reader(&file, &what)?;
+            between();
             // Such a file is made up anew for each pass.
             let is_virtual =
                 content.size != size && file.metadata().is_ok_and(|now| status_of(&now) == status);
@@ -135,35 +141,21 @@ fn changed(what: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
     use super::*;
 
-    /// The writer counts up at the start, and then at the end.
     #[test]
-    fn a_small_file_is_never_read_half_old_and_half_new() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        file.as_file().set_len(PAGE).unwrap();
-        let is_over = AtomicBool::new(false);
-        let counts = |content: Content| {
-            [0, PAGE - 8]
-                .map(|at| u64::from_le_bytes(content.read(at, 8).unwrap()[..].try_into().unwrap()))
+    fn a_small_file_is_read_until_two_passes_agree() {
+        let read = |overwrites: u8| {
+            let (file, mut count) = (tempfile::NamedTempFile::new().unwrap(), 0);
+            file.as_file().set_len(PAGE).unwrap();
+            let overwrite = || {
+                count = overwrites.min(count + 1);
+                file.as_file().write_all_at(&[count], PAGE - 1).unwrap();
+            };
+            Content::from_passes(file.reopen().unwrap(), "file".to_owned(), overwrite)
         };
-        let read: Vec<_> = std::thread::scope(|threads| {
-            threads.spawn(|| {
-                for count in (1_u64..).take_while(|_| !is_over.load(Relaxed)) {
-                    for at in [0, PAGE - 8] {
-                        file.as_file().write_all_at(&count.to_le_bytes(), at).unwrap();
-                    }
-                }
-            });
-            let read =
-                (0..300).filter_map(|_| Content::from_file(file.path()).ok()).map(counts).collect();
-            is_over.store(true, Relaxed);
-            read
-        });
-        assert!(read.iter().all(|[first, last]| [*last, last + 1].contains(first)), "{read:?}");
-        assert!(Content::from_file(file.path()).is_ok(), "a file at rest is read");
+        assert_eq!(read(3).unwrap().read(PAGE - 1, 1).unwrap()[..], [3]);
+        assert!(matches!(read(u8::MAX), Err(Error::Conflict(_))));
     }
 
     #[test]
