@@ -350,14 +350,18 @@ fn watch_continues_at_server_with_longer_history() {
 #[test]
 fn a_watch_that_is_ended_goes_on_at_another_server() {
     let cluster = Cluster::alone(&[]);
-    let mut watched = false;
-    let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
-        false => write!(client, "HTTP/1.1 {WATCH}\r\nContent-Length: 0\r\n\r\n").unwrap(),
-        true => refuse(client, 500, "internal"),
-    });
     let other = http(&cluster, 1);
     run_anywhere(&other, &["put", "-", "a"], b"0").good();
     let watch = ["watch", "--from", "0", "--limit", "1"];
+    let change = run_anywhere(&other, &[&watch[..], &["-o", "json"]].concat(), b"").good().json();
+    let founding = format!("X-Jangada-Founding: {}", change["founding"].as_str().unwrap());
+    let mut watched = false;
+    let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
+        false => {
+            write!(client, "HTTP/1.1 {WATCH}\r\n{founding}\r\nContent-Length: 0\r\n\r\n").unwrap()
+        }
+        true => refuse(client, 500, "internal"),
+    });
     let output = run_anywhere(&format!("{stopping},{other}"), &watch, b"").good();
     assert!(output.text().contains("created"), "{}", output.text());
 }

@@ -67,7 +67,9 @@ fn a_limit_is_named_before_the_body_is_sent() {
     set(json!({ "file_bytes": 1_u64 << 60, "store_bytes": 1_u64 << 60 })).good();
     let no_disk_has_room = announce("PUT /v1/files/b", 1 << 59).answer().unwrap();
     assert_eq!(no_disk_has_room.problem(), "store_full");
-    assert!(no_disk_has_room.json()["detail"].as_str().unwrap().contains("the disk of S1 has"));
+    assert!(
+        no_disk_has_room.json()["detail"].as_str().unwrap().contains("the disk of S1 is too full")
+    );
     set(json!({ "file_bytes": 3 << 20, "store_bytes": 3 << 20 })).good();
     let limits = get(&cluster, 1, "/v1/cluster/limits").json();
     assert_eq!([&limits["files"], &limits["used_files"]], [10_000_000, 1]);

@@ -2,8 +2,9 @@
 //! stopped. No increment may be lost or doubled.
 //!
 //! The counter is a file with a line for each increment: its number and its token. An increment
-//! reads the file and replaces it. It runs in a session of its own, where no wrapper can end it:
-//! only the fence keeps a stalled one from overwriting the work of its successors.
+//! reads the file and replaces it. It runs beside the job, which only passes the token on, so no
+//! wrapper can end it: only the fence keeps a stalled one from overwriting the work of its
+//! successors.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,9 +16,13 @@ use crate::process::{Cluster, output_of, send_signal, shell, until};
 const CONTENDERS: usize = 3;
 
 const CONTENDER: &str = r#"
+    mkfifo token$$ end$$
     until [[ -e over ]]; do
-        jangada lock counter.lock --ttl 1s --wait 2s -- \
-            sh -c 'exec setsid --wait bash -euo pipefail increment $PPID' || true
+        jangada lock counter.lock --ttl 1s --wait 2s -- sh -c 'echo $JANGADA_LOCK; cat' \
+            > token$$ < end$$ &
+        { read -r token && JANGADA_LOCK=$token bash -euo pipefail increment $!; } \
+            < token$$ 3> end$$ || true
+        wait $! || true
     done
 "#;
 
