@@ -106,18 +106,24 @@ fn too_late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "no connection in time")
 }
 
+/// The reasons for a failed connection that waiting does not remove. The last is that of rustls.
+pub(super) const MISTAKES: [&str; 4] = [NO_TLS, NO_HTTP, NO_AUTHORITY, "invalid peer certificate"];
+const NO_TLS: &str = "it does not speak TLS; should its address begin with `http://`?";
+pub(super) const NO_HTTP: &str =
+    "it does not speak HTTP; should its address begin with `https://`?";
+const NO_AUTHORITY: &str = "an unknown authority has signed its certificate; give the certificate \
+                            of that authority, such as the cluster's ca.pem, with --cacert";
+
 /// Says in words why there is no connection.
 pub(super) fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|it| it.downcast_ref()) {
         // A plain HTTP server answers a TLS handshake like this.
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it does not speak TLS; should its address begin with `http://`?".to_owned()
+            NO_TLS.to_owned()
         }
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => "an unknown authority has signed its certificate; give the certificate of that \
-               authority, such as the cluster's ca.pem, with --cacert"
-            .to_owned(),
+        )) => NO_AUTHORITY.to_owned(),
         _ => error.to_string(),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::header::HeaderMap;
 use serde::Deserialize;
 
+use super::connector::MISTAKES;
 use super::endpoint::Endpoint;
 use super::proxy;
 
@@ -110,6 +111,15 @@ impl Error {
         match self {
             Self::Refused(refusal) => &refusal.code,
             _ => "",
+        }
+    }
+
+    /// Whether the cluster is down or did not answer, so that the same request may succeed later.
+    /// That is not so if an address has the wrong scheme, or a certificate is not trusted.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Unavailable(reason) => !MISTAKES.iter().any(|mistake| reason.contains(mistake)),
+            _ => matches!(self, Self::Unknown(_) | Self::Timeout { .. }),
         }
     }
 

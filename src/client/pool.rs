@@ -108,8 +108,7 @@ fn classify(error: &hyper::Error) -> (FailureKind, String) {
         (FailureKind::MaybeApplied, "it closed the connection".to_owned())
     } else if error.is_parse() && cause.contains("HTTP version") {
         // An HTTPS server answers plain HTTP like this. It has not understood the request.
-        let reason = "it does not speak HTTP; should its address begin with `https://`?";
-        (FailureKind::Unreachable, reason.to_owned())
+        (FailureKind::Unreachable, connector::NO_HTTP.to_owned())
     } else {
         (FailureKind::MaybeApplied, cause)
     }

@@ -153,6 +153,8 @@ fn the_lock_is_kept_for_a_process_that_cannot_be_killed() {
 fn all_commands_wait_for_a_cluster_that_is_down() {
     let mut cluster = Cluster::insecure(1);
     let endpoints = all_endpoints(&cluster);
+    let mistyped = endpoints.replace("http:", "https:");
+    Holder::start(&mistyped, "lock a -- true").assert_exits(125, "does not speak TLS");
     cluster.kill(1);
     let waiters = [
         ("lock a -- echo locked", "locked"),

@@ -214,9 +214,7 @@ async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
     let left = || wait.saturating_sub(began.elapsed());
     loop {
         match request(left()).await {
-            Err(error @ (Error::Unavailable(_) | Error::Unknown(_) | Error::Timeout { .. }))
-                if !left().is_zero() =>
-            {
+            Err(error) if error.is_outage() && !left().is_zero() => {
                 if !std::mem::replace(&mut has_said, true) {
                     screen.say(format_args!("jangada: {error}; waiting for the cluster"));
                 }
