@@ -185,7 +185,15 @@ fn run(cli: Cli) -> Outcome {
         // them.
         let variable = || std::env::var("RUST_LOG").ok().filter(|text| log_filter(text).is_ok());
         let log = cli.log.or_else(variable);
-        env_logger::Builder::new().parse_filters(log.as_deref().unwrap_or(quiet)).init();
+        let mut logger = env_logger::Builder::new();
+        // Unless a log is asked for, the client's warnings look like the command's other messages.
+        if log.is_none() && matches!(cli.command, Some(Command::Remote(_))) {
+            logger.format(|line, record| {
+                let warning = record.args().to_string();
+                writeln!(line, "jangada: warning: {}", escape_control(&warning))
+            });
+        }
+        logger.parse_filters(log.as_deref().unwrap_or(quiet)).init();
     }
     match cli.command {
         Some(Command::Cluster(arguments)) => cluster::run(&arguments),

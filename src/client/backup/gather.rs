@@ -365,8 +365,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             let mut download = self.client.read(name, options).await?;
             if parts == 0 && download.is_joined() && !self.has_warned.swap(true, Relaxed) {
                 log::warn!(
-                    "{name}: the servers are too old to tell the layout of parts, so the backup has \
-                     such files in one piece"
+                    "the servers are too old to tell the layout of parts, so the backup has `{name}` \
+                     and every other file from parts in one piece"
                 );
             }
             self.target.keep(&mut download).await?;
