@@ -2,14 +2,16 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::fake_servers::{answer_of, refuse, server};
 use crate::process::{Cluster, output_of, shell};
-use crate::support::{all_endpoints, run};
+use crate::support::{all_endpoints, http, run};
 
 /// Makes the folder `days` with two files.
 fn make_days(path: &Path) {
@@ -217,4 +219,26 @@ fn twins_of_names_are_pointed_out() {
         );
     }
     assert_eq!(run(&["ls", "--names"]).good().text(), format!("{decomposed}\n{composed}\n"));
+}
+
+#[test]
+fn a_token_that_may_only_write_stores_and_renames_folders() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, cluster) = (folder.path(), Cluster::alone(&[]));
+    make_days(path);
+    let (reader, behind) = (http(&cluster, 1), http(&cluster, 1));
+    let writer = server(move |client, request| match request.starts_with(b"GET") {
+        true => refuse(client, 403, "forbidden"),
+        false => drop(client.write_all(&answer_of(&behind, request))),
+    });
+    for (command, code) in [
+        ("put -r days", 0),
+        ("put -rp days", 0),
+        ("put -r days --no-replace", 5),
+        ("mv days/ d/", 0),
+    ] {
+        let done = run(&writer, path, &command.split(' ').collect::<Vec<_>>(), b"");
+        assert_eq!(done.code, code, "{command}: {}", done.error);
+    }
+    run(&reader, path, &["stat", "d/monday"], b"").good();
 }

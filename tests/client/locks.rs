@@ -177,6 +177,7 @@ fn an_older_server_cannot_ignore_a_fence() {
     let older = server(|client, request| match String::from_utf8_lossy(request).lines().next() {
         Some(line) if line.contains("/v1/lock") => refuse(client, 404, "no_such_route"),
         Some(line) if line.contains("fenced=true") => refuse(client, 400, "bad_parameter"),
+        Some(line) if line.starts_with("GET /v1/files?") => refuse(client, 403, "forbidden"),
         _ => refuse(client, 500, "the_change_was_made"),
     });
     let token = format!("7@{}", uuid::Uuid::nil());

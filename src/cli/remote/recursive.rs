@@ -60,7 +60,7 @@ impl Tree {
         options: &PutOptions,
     ) -> Result<(), Failure> {
         let local = LocalFolder::new(&self.dir);
-        let stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
+        let mut stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
         let settings = Settings {
             preserve: self.preserve,
             folders: self.preserve,
@@ -68,7 +68,15 @@ impl Tree {
             ..Settings::default()
         };
         let report = Report::of_count(screen, "stored", &self.prefix);
-        match stored.list(self.links, |_| false).await {
+        let dest = match stored.list(self.links, |_| false).await {
+            // A token may write without the right to read.
+            Err(error) if error.code() == "forbidden" => {
+                stored.replaces_unseen = !settings.no_replace;
+                Ok(Side::default())
+            }
+            listed => listed,
+        };
+        match dest {
             Ok(dest) => {
                 let route = Route::Up(&local, &stored, options);
                 folder::transfer(route, &self.found, dest, settings, &report).await;

@@ -16,6 +16,8 @@ pub(crate) struct StoredFolder<'a> {
     pub(super) client: &'a Client,
     pub(super) prefix: &'a str,
     consistency: Consistency,
+    /// Whether a file is stored whatever has its name, because the folder could not be listed.
+    pub(crate) replaces_unseen: bool,
 }
 
 /// A link is stored as s3fs stores it: its content is the target, and this metadata has the
@@ -26,7 +28,7 @@ const LINK_TYPE: &str = "inode/symlink";
 
 impl<'a> StoredFolder<'a> {
     pub(crate) fn new(client: &'a Client, prefix: &'a str, consistency: Consistency) -> Self {
-        Self { client, prefix, consistency }
+        Self { client, prefix, consistency, replaces_unseen: false }
     }
 
     /// Lists the folder. `excludes` is asked about each path, which ends in `/` for a folder.
@@ -81,7 +83,8 @@ impl<'a> StoredFolder<'a> {
         there: Option<&Entry>,
     ) -> Result<(), Error> {
         let name = self.name(path);
-        options.precondition = still(there);
+        options.precondition =
+            if self.replaces_unseen { Precondition::Always } else { still(there) };
         if kind == Kind::Link {
             options.attributes.content_type = Some(LINK_TYPE.to_owned());
             options.attributes.metadata.insert(MODE_METADATA.to_owned(), LINK_MODE.to_string());
