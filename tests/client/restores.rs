@@ -67,6 +67,21 @@ fn a_restore_goes_on_past_bad_files_and_lists_them() {
 }
 
 #[test]
+fn a_restore_sends_the_content_of_copies_once() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("seq 1000 | jangada put - d/a --meta by=ada; jangada cp d/a d/b --meta by=bob
+        for name in {1..12}; do jangada cp d/a d/$name; done; jangada backup saved; jangada rm -r d");
+    let (behind, (sent, puts)) = (http(&place.cluster, 1), std::sync::mpsc::channel());
+    let proxy = server(move |client, request| {
+        sent.send(request.starts_with(b"PUT")).unwrap();
+        let _ = client.write_all(&answer_of(&behind, request));
+    });
+    assert_eq!(jangada(&place, &proxy, "restore saved -o json").good().json()["stored"], 14);
+    assert_eq!(puts.try_iter().filter(|is_put| *is_put).count(), 1);
+    place.sh("jangada cat d/b | cmp - <(seq 1000); jangada stat d/b | grep bob");
+}
+
+#[test]
 fn a_restore_replaces_no_lock() {
     let place = Place::new(Cluster::alone(&[]));
     let left = place.sh("for name in a equal held; do printf saved | jangada put - $name; done

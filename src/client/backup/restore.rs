@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use jangada_actors::Consistency;
 use jangada_files::{Attributes, FeatureLevel, FileName};
 use serde::Serialize;
+use tokio::sync::Mutex as AsyncMutex;
 
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest};
 use crate::api::FilePart;
@@ -77,6 +78,8 @@ struct Shape {
 struct Restoring<'a> {
     client: &'a Client,
     source: &'a BackupSource,
+    /// For the hash of each content that several files have, the first of them that was stored.
+    originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
     /// Whether the cluster has turned out to be below feature level 3.
     keeps_only_contents: AtomicBool,
 }
@@ -134,8 +137,14 @@ impl Client {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
         let missing = self.missing_files(manifest, replace, &mut report).await?;
-        let restoring =
-            Restoring { client: self, source, keeps_only_contents: AtomicBool::new(false) };
+        let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
+        let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
+        let restoring = Restoring {
+            client: self,
+            source,
+            originals,
+            keeps_only_contents: AtomicBool::new(false),
+        };
         let (count, in_a_row) = (manifest.backup.files.len(), AtomicUsize::new(0));
         report.not_tried = missing.len();
         // With the mutex, a closure that is `Send` need not be `Sync`.
@@ -165,8 +174,8 @@ impl Client {
         Ok(report)
     }
 
-    /// Returns the sound files of a backup that are to be stored, the largest first, each with what
-    /// it replaces. Adds those that the cluster has to the report.
+    /// Returns the sound files of a backup that are to be stored, each with what it replaces: the
+    /// largest first, and equal contents together. Adds those that the cluster has to the report.
     async fn missing_files<'a>(
         &self,
         manifest: &'a Manifest,
@@ -214,7 +223,7 @@ impl Client {
             )));
         }
         let mut missing: Vec<_> = missing.into_values().collect();
-        missing.sort_by_key(|(entry, _)| Reverse(entry.size));
+        missing.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
         Ok(missing)
     }
 
@@ -229,10 +238,59 @@ impl Client {
     }
 }
 
-impl Restoring<'_> {
+impl<'a> Restoring<'a> {
+    /// Does what [`send`](Self::send) does, but sends each content only once if the cluster can copy
+    /// it. Copies then share their bytes, as they did in the saved cluster.
+    async fn restore_file(
+        &self,
+        entry: &'a BackupEntry,
+        mut precondition: Precondition,
+    ) -> Result<Option<Vec<&'static str>>, Error> {
+        let Some(original) = self.originals.get(&*entry.hash).filter(|_| entry.size > 0) else {
+            return self.send(entry, precondition).await;
+        };
+        let original = {
+            let mut original = original.lock().await;
+            let Some(original) = *original else {
+                let lacks = self.send(entry, precondition).await?;
+                *original = lacks.as_ref().is_some_and(Vec::is_empty).then_some(entry);
+                return Ok(lacks);
+            };
+            original
+        };
+        if let Some(copy) = self.copy(original, entry, precondition).await? {
+            // Somebody may have changed the original since it was restored.
+            if copy.hash.as_ref() == Some(&entry.hash) {
+                return Ok(Some(Vec::new()));
+            }
+            precondition = Precondition::Version(copy.uuid, copy.revision);
+        }
+        self.send(entry, precondition).await
+    }
+
+    /// Stores an entry as a copy of a restored file. Returns `None` if that cannot give the entry
+    /// all that was saved of it, or if the cluster refuses.
+    async fn copy(
+        &self,
+        original: &BackupEntry,
+        entry: &BackupEntry,
+        precondition: Precondition,
+    ) -> Result<Option<FileInfo>, Error> {
+        let [from, to] = [original, entry].map(|it| Shape::of(&self.source.manifest, it));
+        if from.inherited() != to.inherited() || self.keeps_only_contents.load(Relaxed) {
+            return Ok(None);
+        }
+        let mut attributes = to.attributes;
+        (attributes.etag, attributes.checksum) = (None, None);
+        match self.client.copy(&original.name, &entry.name, Some(&attributes), precondition).await {
+            Err(Error::Refused(_)) => Ok(None),
+            copied => copied.map(Some),
+        }
+    }
+
     /// Stores a file with as much as the cluster keeps. Returns what it lacks, or `None` for the
     /// marker of a folder that the cluster cannot have.
-    async fn restore_file(
+    async fn send(
         &self,
         entry: &BackupEntry,
         precondition: Precondition,
@@ -313,6 +371,11 @@ impl Shape {
     fn of(manifest: &Manifest, entry: &BackupEntry) -> Self {
         let attributes = manifest.attributes(&entry.name).cloned().unwrap_or_default();
         Self { attributes, layout: manifest.layout(&entry.name).to_vec() }
+    }
+
+    /// What a copy has from its source, whatever attributes it is given.
+    fn inherited(&self) -> (&[FilePart], [Option<&str>; 2]) {
+        (&self.layout, [self.attributes.etag.as_deref(), self.attributes.checksum.as_deref()])
     }
 
     /// What the servers of the first release with feature level 3 take of it.
