@@ -15,7 +15,8 @@ pub enum StorageError {
     #[error(
         "its disk has no log: it was never formatted, or all its data is lost. Without its log, \
          the server could vote twice in a term, and lose writes that it acknowledged: it must join \
-         again with an empty disk, and get everything from the others"
+         again with an empty disk, and get everything from the others. If there are none, restore \
+         a backup into a new cluster"
     )]
     NotFormatted,
     /// A log was to be created where there is one already.
@@ -25,7 +26,8 @@ pub enum StorageError {
     #[error(
         "{file} is damaged at byte {at}: record {sequence} is missing, although another one shows \
          that it was synced. It may have held acknowledged data: the server must join again with \
-         an empty disk, and get everything from the others"
+         an empty disk, and get everything from the others. If there are none, restore a backup into \
+         a new cluster"
     )]
     Damaged {
         /// The file.
@@ -39,7 +41,8 @@ pub enum StorageError {
     #[error(
         "{file} is truncated: it has {bytes} bytes, but had more when it was created, and a crash \
          cannot shorten it. The missing part may have held acknowledged data: the server must join \
-         again with an empty disk, and get everything from the others"
+         again with an empty disk, and get everything from the others. If there are none, restore \
+         a backup into a new cluster"
     )]
     Truncated {
         /// The file.
@@ -61,7 +64,8 @@ pub enum StorageError {
     /// The disk does not return part of the log when the server starts.
     #[error(
         "{0}. Check the disk, then start the server again. If that does not help, it must join \
-         again with an empty disk, and get everything from the others"
+         again with an empty disk, and get everything from the others. If there are none, restore \
+         a backup into a new cluster"
     )]
     ReadFailed(DiskError),
     /// A chunk of the snapshot cannot be read.
