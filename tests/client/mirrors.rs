@@ -89,6 +89,21 @@ fn a_folder_becomes_a_file_and_back_only_with_delete() {
 }
 
 #[test]
+fn what_s3fs_has_made_private_stays_so() {
+    let modes = place().sh("echo 1 | jangada put - d/in/key --meta mode=$((0100600))
+        echo 2 | jangada put - d/other --meta mode=384; umask 022
+        curl -fsS -X PUT -d '' \"$JANGADA_ENDPOINTS/v1/files/d/in/?verbatim=true&meta.mode=$((040700))\" >&2
+        jangada sync -q --down d got; stat -c %a got/{in,in/key,other} | xargs");
+    assert_eq!(modes, "700 600 644\n");
+}
+
+#[test]
+fn a_line_break_in_a_name_breaks_no_message() {
+    let said = place().sh("mkdir d; touch d/$'a\\nb'; jangada sync d d 2>&1 || true");
+    assert!(said.contains("a\\nb") && !said.contains("a\nb"), "{said}");
+}
+
+#[test]
 fn a_copy_opens_an_existing_folder_only_if_asked_to() {
     let modes =
         place().sh("mkdir -m 700 private private/in; mkdir -m 755 open open/in; touch open/a

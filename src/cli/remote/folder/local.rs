@@ -174,12 +174,14 @@ impl<'a> LocalFolder<'a> {
         &self,
         path: &str,
         download: &mut Download<'_>,
+        listed: Stamp,
         preserve: bool,
         there: Option<&Entry>,
     ) -> Result<bool, Error> {
         let failed = |error| self.error(path, hint_at_name(error));
         let (place, found) = self.check(path, there)?;
-        let stored = Stamp::new(download.modified(), download.mode());
+        // Only the listing has the mode of a file from s3fs.
+        let stored = Stamp::new(download.modified(), download.mode().or(listed.mode()));
         let stamp = if preserve { stored } else { Stamp::NONE };
         let old = found.as_ref().filter(|found| found.is_file());
         let default_mode = stamp.mode().is_none().then(|| stored.mode().unwrap_or(0o666) & 0o666);

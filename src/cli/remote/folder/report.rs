@@ -221,7 +221,7 @@ impl<'a> Report<'a> {
     /// A path as messages have it.
     fn name(&self, path: &[u8]) -> String {
         let prefix = if let Style::Count { prefix, .. } = self.style { prefix } else { "" };
-        escape_control(&shown(&[prefix.as_bytes(), path].concat())).into_owned()
+        escape_control(&shown(&[prefix.as_bytes(), path].concat())).replace('\n', "\\n")
     }
 }
 

@@ -25,6 +25,10 @@ pub(crate) struct StoredFolder<'a> {
 const MODE_METADATA: &str = "mode";
 const LINK_MODE: u16 = 0o120_777;
 const LINK_TYPE: &str = "inode/symlink";
+/// The bits of an `st_mode` that tell its type, and their values for a file and for a folder.
+const TYPE_BITS: u16 = 0o170_000;
+const FILE_BITS: u16 = 0o100_000;
+const FOLDER_BITS: u16 = 0o040_000;
 
 impl<'a> StoredFolder<'a> {
     pub(crate) fn new(client: &'a Client, prefix: &'a str, consistency: Consistency) -> Self {
@@ -147,9 +151,13 @@ impl<'a> StoredFolder<'a> {
     }
 }
 
+/// The `st_mode` that s3fs keeps in the metadata, with the bits of the file's type.
+fn s3fs_mode(details: &FileDetails) -> Option<u16> {
+    details.attributes.metadata.get(MODE_METADATA)?.parse().ok()
+}
+
 fn kind_of(details: &FileDetails) -> Kind {
-    let mode = details.attributes.metadata.get(MODE_METADATA).and_then(|it| it.parse::<u16>().ok());
-    match mode {
+    match s3fs_mode(details) {
         _ if is_folder(&details.file.name) => Kind::Folder,
         Some(mode) if mode | 0o777 == LINK_MODE => Kind::Link,
         _ => Kind::File,
@@ -158,9 +166,11 @@ fn kind_of(details: &FileDetails) -> Kind {
 
 fn entry_of(details: FileDetails) -> Entry {
     let (kind, Attributes { modified, mode, .. }) = (kind_of(&details), &details.attributes);
+    // Without the bits of its type, the number is some other program's.
+    let of_s3fs = |bits| s3fs_mode(&details).filter(|it| it & TYPE_BITS == bits).map(u32::from);
     let stamp = match kind {
-        Kind::File => Stamp::new(*modified, *mode),
-        Kind::Folder => Stamp::of_folder(*modified, *mode),
+        Kind::File => Stamp::new(*modified, mode.or(of_s3fs(FILE_BITS))),
+        Kind::Folder => Stamp::of_folder(*modified, mode.or(of_s3fs(FOLDER_BITS))),
         Kind::Link => Stamp::new(*modified, None),
     };
     Entry { kind, size: details.file.size, stamp, origin: Origin::Stored(Box::new(details)) }

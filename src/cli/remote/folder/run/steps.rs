@@ -176,7 +176,7 @@ impl Run<'_> {
                 };
                 let is_kept = match entry.kind {
                     Kind::Link => local.write_link(path, &mut read, preserve, there).await?,
-                    _ => local.write_file(path, &mut read, preserve, there).await?,
+                    _ => local.write_file(path, &mut read, entry.stamp, preserve, there).await?,
                 };
                 if !is_kept {
                     self.report.skip(path, &Reason::AttributesNotKept);
