@@ -150,8 +150,11 @@ impl Model {
         let session = self.sessions.entry(id).or_default();
         let Some(told) = Seen::of_result(told) else {
             if let Err(ClientError::NotDone(reason)) = told {
+                // A client holds back a refusal for the level until its stand-in is answered.
+                let refused = (call.clone(), Err(NEEDS_LEVEL.to_owned()));
                 match session.open.iter().position(|open| open == call) {
                     Some(place) => drop(session.open.remove(place)),
+                    None if session.applied == [refused] => {}
                     None => self.fail(format!("{call:?} is \"not done: {reason}\", but it was")),
                 }
             }

@@ -20,7 +20,11 @@ struct Pair {
 impl Pair {
     /// Has the files `model-a` and `model-b`, which entry 2 has created.
     fn new() -> Self {
-        let store = FileStore::default().with_level(FeatureLevel::NEWEST);
+        Self::at(FeatureLevel::NEWEST)
+    }
+
+    fn at(level: FeatureLevel) -> Self {
+        let store = FileStore::default().with_level(level);
         let mut pair = Self { store, model: Model::new() };
         let answer = pair.store.apply(SESSION, &open_session());
         pair.model.follow(SESSION, &open_session(), &answer, &pair.store);
@@ -99,6 +103,18 @@ fn what_is_not_done_is_never_applied() {
     late.model.end(SESSION, &call, &not_done());
     late.apply(&call).unwrap();
     late.assert_violated("which no client waits for");
+}
+
+/// The client has got the refusal, and then no answer to its stand-in.
+#[test]
+fn a_command_that_was_refused_for_the_level_may_be_reported_as_not_done() {
+    let mut pair = Pair::at(FeatureLevel::LOCKS);
+    let limits = Command::SetCapacity { file_bytes: Some(1), store_bytes: None, files: None };
+    let call = pair.begin(limits);
+    pair.apply(&call).unwrap_err();
+    let not_done = ClientError::NotDone(NotDone::Timeout(Default::default()));
+    pair.model.end(SESSION, &call, &Err(not_done));
+    assert_eq!(pair.model.violation(), None);
 }
 
 #[test]
