@@ -358,7 +358,7 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     let mut watched = false;
     let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
         false => {
-            write!(client, "HTTP/1.1 {WATCH}\r\n{founding}\r\nContent-Length: 0\r\n\r\n").unwrap()
+            write!(client, "HTTP/1.1 {WATCH}\r\n{founding}\r\nContent-Length: 0\r\n\r\n").unwrap();
         }
         true => refuse(client, 500, "internal"),
     });

@@ -81,7 +81,7 @@ fn what_is_not_supported_gets_501_and_changes_nothing() {
             "GET /box?ofNextYear",
             "GET /box?events=s3%3AObjectCreated%3A%2A&prefix=",
             "GET /box/a?torrent",
-            "GET /box/a?policy",
+            "PUT /box/a?policy",
             "PUT /box/a?retention",
             "PUT /box/a?append&position=4",
             "PUT /box/a?partNumber=1",
