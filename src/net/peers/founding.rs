@@ -18,7 +18,7 @@ mod agreement;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -55,6 +55,8 @@ struct State {
     /// How many connections there are with each server.
     links: BTreeMap<ServerId, usize>,
     strangers: BTreeMap<ServerId, (Instant, OtherFounding)>,
+    /// The founders of which the log says already that this one waits for them.
+    awaited: BTreeSet<ServerId>,
 }
 
 /// Why a server does not know its founding.
@@ -147,7 +149,8 @@ impl Founding {
     }
 
     fn new(agreement: Agreement, is_client: bool) -> Arc<Self> {
-        let state = State { agreement, links: BTreeMap::new(), strangers: BTreeMap::new() };
+        let (links, strangers, awaited) = Default::default();
+        let state = State { agreement, links, strangers, awaited };
         Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
     }
 
@@ -227,6 +230,16 @@ impl State {
     fn see(&mut self, id: ServerId, standing: Option<Arc<Standing>>) {
         if let Err(why) = self.agreement.see(id, standing) {
             log::error!("this server cannot take part in founding the cluster: {why}");
+        }
+        let awaited = self.agreement.awaited();
+        if awaited.iter().any(|id| !self.awaited.contains(id)) {
+            let names = awaited.iter().map(ServerId::to_string).collect::<Vec<_>>().join(", ");
+            log::warn!(
+                "this server has voted in the first election of the cluster, and waits for {names} \
+                 to learn how that has ended. There may be no leader until then. Start {names} \
+                 again, with a new data directory if the old one is lost, or mend the network"
+            );
+            self.awaited.extend(awaited);
         }
     }
 }

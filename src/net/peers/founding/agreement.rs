@@ -109,6 +109,21 @@ impl Agreement {
         })
     }
 
+    /// The absent founders that this one waits for. It has voted under a charter for which the
+    /// others that it sees are too few, and cannot leave that while an absent one may have won.
+    pub(super) fn awaited(&self) -> Vec<ServerId> {
+        let (Some((server, _)), Some(charter)) = (&self.founders, &self.own.charter) else {
+            return Vec::new();
+        };
+        let is_present = |id: &ServerId| id == server || self.others.contains_key(id);
+        let (present, absent): (Vec<_>, Vec<_>) = self.staying(charter).partition(is_present);
+        // A founder with a final charter can tell this one how the election has ended.
+        let is_decided = self.others.values().any(|other| !other.is_open());
+        let waits = self.own.is_open() && self.has_voted && !is_decided;
+        let is_needed = present.len() < self.majority() && self.is_viable(charter);
+        if waits && is_needed { absent } else { Vec::new() }
+    }
+
     /// Takes over the final charter of another end, unless this one has its own. Returns whether
     /// the other has one.
     pub(super) fn follow(&mut self, other: &Standing) -> Result<bool, String> {
@@ -171,17 +186,22 @@ impl Agreement {
         (next.disks.len() >= self.majority() && Some(&next) != own).then_some(next)
     }
 
-    /// Whether a majority may have voted under a charter, or may still. Those cannot that have lost
-    /// the disk that it names, or have gone on to another charter.
+    /// Whether a majority may have voted under a charter, or may still.
     fn is_viable(&self, charter: &Charter) -> bool {
-        let stays = |(id, disk): &(&ServerId, &uuid::Uuid)| {
+        self.staying(charter).count() >= self.majority()
+    }
+
+    /// The founders that may have voted under a charter, or may still. Those cannot that have lost
+    /// the disk that it names, or have gone on to another charter.
+    fn staying(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
+        let stays = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
             self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {
                 _ if other.disk != Some(**disk) => false,
                 (Stage::Final, signed) => signed.as_ref() == Some(charter),
                 (_, signed) => signed.as_ref() <= Some(charter),
             })
         };
-        charter.disks.iter().filter(stays).count() >= self.majority()
+        charter.disks.iter().filter(stays).map(|(id, _)| *id)
     }
 
     fn majority(&self) -> usize {

@@ -1,6 +1,7 @@
 //! Founders hold elections over connections that break, while they crash and lose their disks.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use jangada_raft::{
     AppendEntries, Configuration, Index, Position, RequestVote, RequestVoteReply, Round, Term,
@@ -235,6 +236,58 @@ fn founders_that_keep_their_disks_come_to_one_id() {
         let known: BTreeSet<_> = world.founders.values().map(|it| it.founding.id()).collect();
         assert_eq!(world.elected.len(), 1, "seed {seed}");
         assert_eq!(known, [world.elected.first().copied()].into(), "seed {seed}");
+    }
+}
+
+thread_local! {
+    static WARNINGS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Keeps the warnings of each thread, and so of each test, apart.
+struct Warnings;
+
+impl log::Log for Warnings {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        WARNINGS.with_borrow_mut(|all| all.push(record.args().to_string()));
+    }
+
+    fn flush(&self) {}
+}
+
+#[test]
+fn a_founder_says_once_for_whom_it_waits() {
+    log::set_logger(&Warnings).unwrap();
+    log::set_max_level(log::LevelFilter::Warn);
+    for loses_disk in [false, true] {
+        let (mut world, [a, b, c]) = (World::new(1), [1, 2, 3].map(ServerId));
+        // Before its vote, it is free to found the cluster with somebody else.
+        world.connect(a, b);
+        world.disconnect(a, b);
+        world.connect(a, b);
+        world.campaign(a);
+        (0..2).for_each(|_| world.receive(b, a));
+        assert!(world.founders[&b].has_voted && WARNINGS.take().is_empty());
+
+        world.disconnect(a, b);
+        for _ in 0..3 {
+            world.connect(b, c);
+            world.disconnect(b, c);
+        }
+        let [said] = &WARNINGS.take()[..] else { panic!("there must be one warning") };
+        assert!(said.contains("waits for S1 to") && said.contains("Start S1 again"), "{said}");
+
+        if loses_disk {
+            world.replace_disk(a);
+        }
+        world.heal();
+        assert_eq!(world.elected.len(), 1);
+        WARNINGS.take();
+        world.restart(a);
+        assert_eq!(WARNINGS.take(), [""; 0]);
     }
 }
 
