@@ -174,21 +174,25 @@ impl Client {
     /// # Errors
     /// See [`Error`]. It needs feature level 3. A missing file is no error.
     pub async fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
-        self.send_deletions(Names { names: names.to_vec(), s3_etags: None }).await
+        self.send_deletions(Names { names: names.to_vec(), s3_etags: None, versions: None }).await
     }
 
-    /// Deletes up to 1,000 listed files in one step, except those that have changed since. A file
-    /// that an S3 client has written again with the same content counts as unchanged.
+    /// Deletes up to 1,000 listed files in one step, except those that have changed since.
+    ///
+    /// An S3 ETag of its own stays the same when a file is stored again. If one of the files has
+    /// such an ETag, their versions are compared instead. Then there may be at most
+    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
     ///
     /// # Errors
     /// As for [`delete_each`](Self::delete_each). Servers of version 0.1.0 refuse it.
+    /// `precondition_failed` if all files stay because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
-        let etag = |FileDetails { file, attributes, .. }: &FileDetails| {
-            let default = || format!("{}-{}", file.uuid.simple(), file.revision);
-            attributes.etag.clone().unwrap_or_else(default)
+        let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
+        let (s3_etags, versions) = match files.iter().any(|it| it.attributes.etag.is_some()) {
+            true => (None, Some(each(FileInfo::version))),
+            false => (Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision))), None),
         };
-        let (names, etags) = files.iter().map(|it| (it.file.name.clone(), etag(it))).unzip();
-        self.send_deletions(Names { names, s3_etags: Some(etags) }).await
+        self.send_deletions(Names { names: each(|it| it.name.clone()), s3_etags, versions }).await
     }
 
     async fn send_deletions(&self, files: Names) -> Result<Deleted, Error> {

@@ -1,15 +1,18 @@
 //! Stores files: in one request, or in parts that outlast an interruption.
 //!
 //! An interrupted upload needs no record on this machine. It is known by its name, its attributes
-//! and the hash of its first part, and each of its parts is kept only if it has the hash that the
-//! content has there now.
+//! and the hash of its first part. Until it has that part, it is known by a mark in its id, which
+//! follows from the content. Each of its parts is kept only if it has the hash that the content has
+//! there now.
+//!
+//! Any other upload is left alone, because nothing tells whether its client is still at work.
 
 use http::Method;
 use http::header::CONTENT_TYPE;
 use jangada_files::{Attributes, MAX_PARTS};
 
 use super::FileInfo;
-use super::api::{FilePart, Part, Upload};
+use super::api::{FilePart, Mark, Part, Upload};
 use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
@@ -32,6 +35,8 @@ pub struct PutOptions {
     pub part_bytes: u64,
     /// The parts that the file is to have, whatever its size. Their sizes must add up to that.
     pub(crate) layout: Vec<FilePart>,
+    /// The mark of its upload, in place of one from its name, its size and its first part.
+    pub(crate) mark: Option<Mark>,
 }
 
 /// The refusals after which nobody will go on with an upload.
@@ -46,6 +51,7 @@ impl Default for PutOptions {
             guessed_type: None,
             part_bytes: 64 << 20,
             layout: Vec::new(),
+            mark: None,
         }
     }
 }
@@ -147,6 +153,13 @@ impl Client {
         let mut attributes = options.attributes.clone();
         attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
         let pieces = content.split(&options.part_sizes(content.size()));
+        let mark = match options.mark {
+            Some(mark) => mark,
+            None => {
+                let (size, first) = (content.size().to_string(), pieces[0].hash().await?);
+                Mark::of(&["put", name, &size, &first.to_hex()])
+            }
+        };
         let complete = async |upload: &Upload, sent: &[Part]| {
             // The first pass covers all pieces before the second begins.
             let mut pinned = Vec::new();
@@ -170,37 +183,44 @@ impl Client {
             }
             completed
         };
-        let begin = async || self.begin_upload(name, Some(content.size()), &attributes).await;
-        let (upload, sent) = match self.interrupted_upload(name, &attributes, &pieces[0]).await? {
+        let size = content.size();
+        let interrupted = self.interrupted_upload(name, &attributes, &pieces[0], mark).await?;
+        let (upload, sent) = match interrupted {
             Some(found) => found,
-            None => (begin().await?, Vec::new()),
+            None => (self.begin_marked(name, size, &attributes, mark).await?, Vec::new()),
         };
         match finish(upload, sent).await {
             // Another put of the same name has taken the upload for its own.
             Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
-                finish(begin().await?, Vec::new()).await
+                finish(self.begin_marked(name, size, &attributes, mark).await?, Vec::new()).await
             }
             stored => stored,
         }
     }
 
-    /// Finds an upload of this name, with these attributes, that begins with `first`.
+    /// Finds an upload of this name, with these attributes, that begins with `first`, or has the
+    /// `mark` and no part yet.
     async fn interrupted_upload(
         &self,
         name: &str,
         attributes: &Attributes,
         first: &Content,
+        mark: Mark,
     ) -> Result<Option<(Upload, Vec<Part>)>, Error> {
         let mut uploads = self.uploads(name).await?;
         uploads.retain(|upload| upload.name == name && upload.attributes == *attributes);
+        // The one with the most bytes is tried first.
+        uploads.sort_by_key(|upload| upload.bytes);
         while let Some(upload) = uploads.pop() {
             let parts = match self.parts(&upload).await {
                 Err(error) if error.code() == "no_such_upload" => continue,
                 parts => parts?,
             };
-            if let Some(part) = parts.first()
-                && is_same(part, first).await?
-            {
+            let is_own = match parts.first() {
+                Some(part) => is_same(part, first).await?,
+                None => mark.is_on(upload.id),
+            };
+            if is_own {
                 return Ok(Some((upload, parts)));
             }
         }

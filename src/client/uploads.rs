@@ -4,7 +4,7 @@ use http::Method;
 use jangada_files::Attributes;
 
 use super::FileInfo;
-use super::api::{BEGIN, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage, encode_path};
+use super::api::{BEGIN, Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage, encode_path};
 use super::body::Meter;
 use super::call::{Client, Request};
 use super::content::Content;
@@ -23,8 +23,35 @@ impl Client {
         size: Option<u64>,
         attributes: &Attributes,
     ) -> Result<Upload, Error> {
+        self.send_begin(name, size, attributes, None).await
+    }
+
+    /// Begins an upload whose id carries a mark, unless the server is too old for that.
+    pub(super) async fn begin_marked(
+        &self,
+        name: &str,
+        size: u64,
+        attributes: &Attributes,
+        mark: Mark,
+    ) -> Result<Upload, Error> {
+        match self.send_begin(name, Some(size), attributes, Some(mark)).await {
+            Err(error) if error.code() == "needs_upgrade" => {
+                self.begin_upload(name, Some(size), attributes).await
+            }
+            begun => begun,
+        }
+    }
+
+    async fn send_begin(
+        &self,
+        name: &str,
+        size: Option<u64>,
+        attributes: &Attributes,
+        mark: Option<Mark>,
+    ) -> Result<Upload, Error> {
         let target = format!("{BEGIN}{}", encode_path(valid_name(name)?));
-        let target = with_query(&target, &[("size", size.map(|size| size.to_string()))]);
+        let (size, mark) = (size.map(|it| it.to_string()), mark.map(|it| it.0.to_string()));
+        let target = with_query(&target, &[("size", size), ("mark", mark)]);
         let request = self.changing(Method::POST, with_attributes(&target, attributes)?);
         let answer = self.call_new(request).await?;
         let upload: Upload = answer.json()?;

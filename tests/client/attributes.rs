@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 
-use crate::fake_servers::{answer_of, refuse, server};
+use crate::fake_servers::{answer_of, refuse, refusing_some, server};
 use crate::process::{Cluster, ClusterOptions};
 use crate::support::{http, run, run_anywhere};
 use crate::sync::Place;
@@ -69,6 +69,38 @@ fn an_interrupted_put_sends_only_what_is_missing_or_changed() {
     assert_eq!(put("racing"), (5, "1234".to_owned()));
     place.sh("fails 3 jangada stat racing; jangada uploads | grep racing; jangada uploads --abort");
     assert_eq!(place.sh("jangada uploads -o json"), "[]\n");
+}
+
+#[test]
+fn a_put_goes_on_with_its_own_upload_that_has_no_part_and_with_no_other() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("seq 300000 > own; seq 300000 | tr 1 2 > other
+        curl -fsS -X POST $JANGADA_ENDPOINTS/v1/uploads/a");
+    let (proxy, _) = refusing_some(&http(&place.cluster, 1), "?part=");
+    let interrupt = |file| {
+        let ran = run(&proxy, place.folder.path(), &["put", file, "a", "--part-size=1MiB"], b"");
+        assert_ne!(ran.code, 0);
+        place.sh("jangada uploads -o json")
+    };
+    let of_others = interrupt("other");
+    for _ in 0..2 {
+        assert_eq!(interrupt("own").matches("\"id\"").count(), 3);
+    }
+    place.sh("jangada put own a --part-size 1MiB; jangada cat a | cmp - own");
+    assert_eq!(place.sh("jangada uploads -o json"), of_others);
+}
+
+#[test]
+fn a_put_goes_in_parts_to_a_server_that_knows_no_marks() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("seq 300000 > a");
+    let real = http(&place.cluster, 1);
+    let older = server(move |client, request| {
+        let request = String::from_utf8_lossy(request).replacen("&mark=", "&what=", 1);
+        let _ = client.write_all(&answer_of(&real, request.as_bytes()));
+    });
+    run(&older, place.folder.path(), &["put", "a", "--part-size=1MiB"], b"").good();
+    place.sh("jangada stat a -o json | grep '\"parts\":2'");
 }
 
 /// More than 64 MiB of it were hashed for another place.

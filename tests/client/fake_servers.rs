@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -36,6 +37,24 @@ pub(crate) fn lossy(behind: &str, lost: usize) -> String {
         }
         let _ = client.write_all(&answer);
     })
+}
+
+/// A proxy that refuses the requests whose first line has the text `refused`. The receiver gets the
+/// first lines of all others.
+pub(crate) fn refusing_some(behind: &str, refused: &'static str) -> (String, Receiver<String>) {
+    let (behind, (sender, lines)) = (behind.to_owned(), mpsc::channel());
+    let proxy = server(move |client, request| {
+        let line = String::from_utf8_lossy(request.split(|byte| *byte == b'\r').next().unwrap());
+        if line.contains(refused) {
+            return refuse(client, 403, "forbidden");
+        }
+        let _ = sender.send(line.into_owned());
+        // It closes each connection, and says so.
+        let answer = String::from_utf8(answer_of(&behind, request)).unwrap();
+        let _ =
+            client.write_all(answer.replacen("\r\n", "\r\nConnection: close\r\n", 1).as_bytes());
+    });
+    (proxy, lines)
 }
 
 /// Forwards a request and returns the server's answer.

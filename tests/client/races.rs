@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::FileExt;
 use std::{fs, thread};
 
-use crate::fake_servers::{answer_of, server};
+use crate::fake_servers::{answer_of, refusing_some, server};
 use crate::process::{Cluster, output_of, shell};
 use crate::support::{CommandOutput, http, listen, run};
 use crate::sync::Place;
@@ -60,6 +60,27 @@ fn listed_files_are_deleted_in_one_step() {
         curl -fsS -T d/a "$JANGADA_ENDPOINTS/v1/files/d/c?s3_etag=7"
         index=$(jangada stat d/c | sed -n 's/^index *//p'); jangada rm -r d
         test $(jangada watch --from $index --limit 1 | grep -c deleted) = 3"#);
+}
+
+#[test]
+fn an_object_that_is_stored_again_with_the_same_s3_etag_is_not_deleted() {
+    let place = Place::new(Cluster::alone(&[]));
+    let store = |names| {
+        let target = format!("/v1/files/d/{names}?s3_etag=7&modified=2020-05-01T12:00:00Z");
+        format!(r#"curl -fsS -X PUT -d same "$JANGADA_ENDPOINTS{target}""#)
+    };
+    for command in ["rm -r d", "sync . d --delete"] {
+        place.sh(&store("{a,b,c}"));
+        let raced = race(&place, command, "GET /v1/files?after=d.", &store("b"));
+        assert_eq!((raced.code, raced.error.matches("somebody has").count()), (5, 1), "{raced:?}");
+        assert_eq!(place.sh("jangada ls --names | grep -vx d/"), "d/b\n");
+    }
+
+    // They still go many at a time: 64 that have such an ETag, and all 100 that have none.
+    place.sh(&format!("{}; mkdir a; touch a/{{1..100}}; jangada put -r a d/a", store("b[1-63]")));
+    let (proxy, lines) = refusing_some(&http(&place.cluster, 1), "DELETE ");
+    run(&proxy, place.folder.path(), &["rm", "-r", "d"], b"").good();
+    assert_eq!(lines.try_iter().filter(|line| line.starts_with("POST")).count(), 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 
-use crate::fake_servers::{answer_of, nobody, refuse, server};
+use crate::fake_servers::{answer_of, nobody, refuse, refusing_some, server};
 use crate::process::{Cluster, ClusterOptions};
 use crate::support::{CommandOutput, http, run};
 use crate::sync::Place;
@@ -79,6 +79,50 @@ fn a_restore_sends_the_content_of_copies_once() {
     assert_eq!(jangada(&place, &proxy, "restore saved -o json").good().json()["stored"], 14);
     assert_eq!(puts.try_iter().filter(|is_put| *is_put).count(), 1);
     place.sh("jangada cat d/b | cmp - <(seq 1000); jangada stat d/b | grep bob");
+}
+
+#[test]
+fn a_restore_of_a_large_file_goes_on_wherever_it_was_interrupted() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh(r#"truncate -s 65M a; url=$JANGADA_ENDPOINTS
+        curl -fsS -T a "$url/v1/files/a?s3_etag=7&s3_checksum=8&modified=2020-05-01T12:00:00Z"
+        jangada cp -p a b; jangada backup saved"#);
+    let facts = || {
+        ["a", "b"].map(|name| {
+            let stat = place.sh(&format!("jangada stat {name} -o json"));
+            let mut stat: serde_json::Map<_, _> = serde_json::from_str(&stat).unwrap();
+            stat.retain(|field, _| !["uuid", "revision", "index"].contains(&field.as_str()));
+            stat
+        })
+    };
+    let (saved, real) = (facts(), http(&place.cluster, 1));
+    // When the original fails, a run begins to send the copy. The next one has no use for that.
+    place.sh("jangada rm a b; curl -fsS -X POST $JANGADA_ENDPOINTS/v1/uploads/b");
+    let foreign = place.sh("jangada uploads -o json");
+    assert_ne!(jangada(&place, &refusing_some(&real, "?part=").0, "restore saved").code, 0);
+    assert_eq!(place.sh("jangada uploads -o json").matches("\"id\"").count(), 3);
+    place.sh("jangada restore saved; jangada rm a");
+
+    // Each run gets one write further.
+    let mut sent = Vec::new();
+    for refused in ["/append", "PUT /v1/attributes/", "PUT /v1/attributes/"] {
+        let (proxy, lines) = refusing_some(&real, refused);
+        assert_ne!(jangada(&place, &proxy, "restore saved").code, 0, "{refused}");
+        sent.push(lines.try_iter().filter(|line| line.contains("?part=")).count());
+    }
+    assert_eq!(sent, [2, 0, 0]);
+    place.sh("jangada rm b");
+    let (proxy, _) = refusing_some(&real, "/v1/upload");
+    let report = jangada(&place, &proxy, "restore saved -o json").good().json();
+    assert_eq!((&report["stored"], &report["losses"]), (&json!(2), &json!([])));
+    assert_eq!(facts(), saved);
+    assert_eq!(place.sh("jangada uploads -o json"), foreign);
+
+    // The same content from somebody else looks like the first step, and is left as it is.
+    place.sh("jangada put a");
+    let theirs = facts();
+    assert_eq!(jangada(&place, &real, "restore saved -o json").good().json()["present"], 2);
+    assert_eq!(facts(), theirs);
 }
 
 #[test]

@@ -151,5 +151,20 @@ fn files_are_copied_listed_by_level_and_deleted_together() {
     };
     assert_eq!(delete_if(&[]).problem(), "bad_body");
     assert_eq!(delete_if(&["other"]).good().json()["deleted"], json!([false]));
-    wire.ask("GET", "/v1/files/d/a", &[], b"").good();
+
+    let stat = wire.ask("GET", "/v1/files/d/a/stat", &[], b"").good().json();
+    let version = format!("{}.{}", stat["uuid"].as_str().unwrap(), stat["revision"]);
+    let mut delete = |body: Value| wire.ask("POST", "/v1/delete", &[], body.to_string().as_bytes());
+    for (names, versions, problem) in [
+        (vec!["d/a"], vec![], "bad_body"),
+        (vec!["d/a"], vec!["1"], "bad_body"),
+        (vec!["d/a"; 65], vec![&*version; 65], "too_large"),
+        (vec!["d/a", "none"], vec![&*version; 2], "precondition_failed"),
+    ] {
+        assert_eq!(delete(json!({ "names": names, "versions": versions })).problem(), problem);
+    }
+    let both = json!({ "names": ["d/a"], "versions": [version], "s3_etags": ["other"] });
+    assert_eq!(delete(both).problem(), "bad_body");
+    let deleted = delete(json!({ "names": ["d/a"], "versions": [version] })).good().json();
+    assert_eq!(deleted["deleted"], json!([true]));
 }

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, FileDetails, FileInfo, Precondition, for_each};
-use jangada::files::{FileName, MAX_DELETIONS};
+use jangada::files::{FileName, MAX_BATCH, MAX_DELETIONS};
 use serde_json::json;
 
 use super::failure::{Failure, NOT_FOUND, code_of};
@@ -146,11 +146,12 @@ pub(super) async fn listed(
     };
     // Older servers and some proxies refuse the request for many files.
     let mut takes_many = true;
-    for files in files.chunks(MAX_DELETIONS) {
+    for files in steps(files) {
         let mut deleted = vec![false; files.len()];
         if takes_many && !report.is_stopped() {
             match client.delete_unchanged(files).await {
                 Ok(done) => deleted = done.deleted,
+                Err(error) if error.code() == "precondition_failed" => {}
                 Err(error) if is_only_refused_for_many(&error) => takes_many = false,
                 Err(error) => {
                     report.fail_all(files.iter().map(|it| &it.file.name[prefix.len()..]), &error);
@@ -169,6 +170,15 @@ pub(super) async fn listed(
         }
         let Ok(()) = for_each(&rest, &delete).await;
     }
+}
+
+/// Cuts a listing into the longest pieces that [`Client::delete_unchanged`] takes.
+fn steps<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
+    std::iter::from_fn(move || {
+        let plain = files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
+        let count = plain.count().max(MAX_BATCH).min(files.len());
+        files.split_off(..count).filter(|step| !step.is_empty())
+    })
 }
 
 /// The outcome for each name, or one error for all. `None` if they must be deleted one by one,

@@ -75,6 +75,10 @@ pub struct Names {
     /// For each name, the ETag that its file must have at the S3 port. A file with another stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3_etags: Option<Vec<String>>,
+    /// For each of at most 64 names, the version that its file must have, as `UUID.REVISION`. If
+    /// one has another or is missing, no file is deleted. Not with `s3_etags`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versions: Option<Vec<String>>,
 }
 
 /// The result of deleting many files in one step.

@@ -20,4 +20,4 @@ pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use limits::{LIMITS, NewLimits, StoreLimits};
 pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW};
-pub use uploads::{BEGIN, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};
+pub use uploads::{BEGIN, Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

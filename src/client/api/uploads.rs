@@ -2,7 +2,7 @@
 
 use jangada_files::{Attributes, MultipartInfo, PartInfo};
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
+use uuid::{Builder, Uuid};
 
 use super::attributes::{self, format_time};
 
@@ -65,6 +65,32 @@ pub struct UploadPage {
     pub uploads: Vec<Upload>,
     /// Whether there are more: ask with `after` and `after_id` of the last one.
     pub more: bool,
+}
+
+/// A number that the id of an upload carries, and so the uuid of its file. A client that was
+/// interrupted knows its work by it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(transparent)]
+pub struct Mark(pub(crate) u32);
+
+impl Mark {
+    /// The mark of the work that these words describe.
+    pub(crate) fn of(words: &[&str]) -> Self {
+        let [a, b, c, d, ..] = *blake3::hash(words.join("\0").as_bytes()).as_bytes();
+        Self(u32::from_be_bytes([a, b, c, d]))
+    }
+
+    /// Puts it at the end of a random uuid, which keeps 90 random bits. The result is of version 8,
+    /// so that no id without a mark, such as that of an S3 upload, equals it by chance.
+    pub fn put_on(self, random: Uuid) -> Uuid {
+        let mut bytes = random.into_bytes();
+        bytes[12..].copy_from_slice(&self.0.to_be_bytes());
+        Builder::from_custom_bytes(bytes).into_uuid()
+    }
+
+    pub(crate) fn is_on(self, id: Uuid) -> bool {
+        self.put_on(id) == id
+    }
 }
 
 impl Upload {

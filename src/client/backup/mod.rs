@@ -14,6 +14,7 @@ mod gather;
 mod left_out;
 mod manifest;
 mod mirror;
+mod one_piece;
 mod restore;
 mod source;
 

@@ -11,7 +11,7 @@ use jangada_files::{Attributes, FeatureLevel, FileName};
 use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest};
+use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
 use crate::api::attributes::for_older_server;
 use crate::call::Client;
@@ -72,6 +72,14 @@ pub struct Loss {
 struct Shape {
     attributes: Attributes,
     layout: Vec<FilePart>,
+}
+
+/// What a restore has to do for a file.
+enum Step {
+    /// To store it, in place of what the precondition describes.
+    Store(Precondition),
+    /// To finish the file that an interrupted restore has left with all of its content.
+    Finish(Box<FileInfo>),
 }
 
 /// A restore that is storing files.
@@ -150,9 +158,9 @@ impl Client {
         // With the mutex, a closure that is `Send` need not be `Sync`.
         let (progress, shared) = (Mutex::new(progress), Mutex::new(report));
         let all = for_each_index(missing.len(), async |number| {
-            let ((entry, precondition), left) = (missing[number], locked(&shared).not_tried);
+            let ((entry, step), left) = (&missing[number], locked(&shared).not_tried);
             locked(&progress)(count - left, count);
-            let outcome = restoring.restore_file(entry, precondition).await;
+            let outcome = restoring.restore_file(entry, step).await;
             match &outcome {
                 Err(error) if !is_about_the_file(error) => in_a_row.fetch_add(1, Relaxed),
                 _ => in_a_row.swap(0, Relaxed),
@@ -174,20 +182,20 @@ impl Client {
         Ok(report)
     }
 
-    /// Returns the sound files of a backup that are to be stored, each with what it replaces: the
-    /// largest first, and equal contents together. Adds those that the cluster has to the report.
+    /// Returns the sound files of a backup that are to be stored, each with its step: the largest
+    /// first, and equal contents together. Adds those that the cluster has to the report.
     async fn missing_files<'a>(
         &self,
         manifest: &'a Manifest,
         replace: bool,
         report: &mut RestoreReport,
-    ) -> Result<Vec<(&'a BackupEntry, Precondition)>, Error> {
+    ) -> Result<Vec<(&'a BackupEntry, Step)>, Error> {
         // The cluster's list is read page by page: it may be far longer than that of the backup.
         let mut missing = BTreeMap::new();
         for entry in manifest.sound_files() {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
         }
-        let mut list = self.list("", Consistency::Linearizable);
+        let (mut list, mut steps) = (self.list("", Consistency::Linearizable), Vec::new());
         while let Some(page) = list.next_page().await? {
             for FileDetails { file, attributes, parts, ttl_ms, .. } in page.files {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
@@ -195,6 +203,10 @@ impl Client {
                     let reason = "a lock has this name; restore again when it is released";
                     let error = Error::Conflict(reason.to_owned());
                     report.failed.push(FailedFile { name: file.name, error });
+                    continue;
+                }
+                if one_piece::is_unfinished((&file, parts), entry, manifest.layout(&entry.name)) {
+                    steps.push((entry, Step::Finish(Box::new(file))));
                     continue;
                 }
                 // An older backup knows no layouts, and may know no attributes.
@@ -222,9 +234,10 @@ impl Client {
                  restored. Use --replace to overwrite them"
             )));
         }
-        let mut missing: Vec<_> = missing.into_values().collect();
-        missing.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
-        Ok(missing)
+        steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
+        // The sort is stable, so an unfinished file comes before its copies, and is their original.
+        steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
+        Ok(steps)
     }
 
     /// Whether a file has the content of an entry. One without a hash has to be read.
@@ -239,33 +252,67 @@ impl Client {
 }
 
 impl<'a> Restoring<'a> {
-    /// Does what [`send`](Self::send) does, but sends each content only once if the cluster can copy
+    /// Does what [`take`](Self::take) does, but sends each content only once if the cluster can copy
     /// it. Copies then share their bytes, as they did in the saved cluster.
     async fn restore_file(
         &self,
         entry: &'a BackupEntry,
-        mut precondition: Precondition,
+        step: &Step,
     ) -> Result<Option<Vec<&'static str>>, Error> {
         let Some(original) = self.originals.get(&*entry.hash).filter(|_| entry.size > 0) else {
-            return self.send(entry, precondition).await;
+            return self.take(entry, step).await;
         };
         let original = {
             let mut original = original.lock().await;
             let Some(original) = *original else {
-                let lacks = self.send(entry, precondition).await?;
+                let lacks = self.take(entry, step).await?;
                 *original = lacks.as_ref().is_some_and(Vec::is_empty).then_some(entry);
                 return Ok(lacks);
             };
             original
         };
+        let Step::Store(mut precondition) = *step else { return self.take(entry, step).await };
         if let Some(copy) = self.copy(original, entry, precondition).await? {
             // Somebody may have changed the original since it was restored.
             if copy.hash.as_ref() == Some(&entry.hash) {
+                // If this fails, the uploads expire.
+                let _ = self.abort_own_uploads(entry).await;
                 return Ok(Some(Vec::new()));
             }
             precondition = Precondition::Version(copy.uuid, copy.revision);
         }
         self.send(entry, precondition).await
+    }
+
+    /// Takes the step of an entry. Returns what [`send`](Self::send) returns.
+    async fn take(
+        &self,
+        entry: &BackupEntry,
+        step: &Step,
+    ) -> Result<Option<Vec<&'static str>>, Error> {
+        match step {
+            Step::Store(precondition) => self.send(entry, *precondition).await,
+            Step::Finish(file) => {
+                let saved = Shape::of(&self.source.manifest, entry);
+                one_piece::finish(self.client, file, &saved.attributes).await?;
+                Ok(Some(Vec::new()))
+            }
+        }
+    }
+
+    /// Aborts the uploads that earlier restores have begun for an entry that has been copied
+    /// instead. None of them can be completed, because each was to replace what the copy has.
+    async fn abort_own_uploads(&self, entry: &BackupEntry) -> Result<(), Error> {
+        let layout = self.source.manifest.layout(&entry.name);
+        if layout.is_empty() && !one_piece::is_needed(entry, layout) {
+            return Ok(());
+        }
+        for upload in self.client.uploads(&entry.name).await? {
+            if upload.name == entry.name && one_piece::mark(entry, layout).is_on(upload.id) {
+                self.client.abort_upload(&upload).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores an entry as a copy of a restored file. Returns `None` if that cannot give the entry
@@ -335,7 +382,9 @@ impl<'a> Restoring<'a> {
         precondition: Precondition,
     ) -> Result<(), Error> {
         let Shape { attributes, layout } = shape.clone();
-        let options = PutOptions { precondition, attributes, layout, ..PutOptions::default() };
+        let mark = Some(one_piece::mark(entry, &layout));
+        let options =
+            PutOptions { precondition, attributes, layout, mark, ..PutOptions::default() };
         let stored = self.client.put_with(&entry.name, content, &options, |_| {}).await?;
         let hash = match stored.hash.clone() {
             Some(hash) => hash,
@@ -345,25 +394,10 @@ impl<'a> Restoring<'a> {
         if hash != entry.hash {
             return Err(Error::Damaged("it changed on this disk while it was restored".to_owned()));
         }
-        if shape.layout.is_empty() && entry.size > options.part_bytes {
-            self.forget_parts(&stored, &shape.attributes).await?;
+        if one_piece::is_needed(entry, &shape.layout) {
+            one_piece::finish(self.client, &stored, &shape.attributes).await?;
         }
         Ok(())
-    }
-
-    /// Makes one piece of a file that was sent in parts only because it is large.
-    async fn forget_parts(&self, file: &FileInfo, attributes: &Attributes) -> Result<(), Error> {
-        let (client, name) = (self.client, &file.name);
-        // Every file from parts gets an ETag. Below feature level 3, it was sent in one request.
-        if client.details(name, None, Consistency::Linearizable).await?.attributes.etag.is_none() {
-            return Ok(());
-        }
-        // An append drops the layout, but also the ETag, the checksum and the time.
-        let (nothing, stored) =
-            (Content::from_bytes(""), Precondition::Version(file.uuid, file.revision));
-        let appended = client.append(name, &nothing, stored, |_| {}).await?;
-        let appended = Precondition::Version(appended.uuid, appended.revision);
-        client.set_attributes(name, attributes, appended).await.map(drop)
     }
 }
 

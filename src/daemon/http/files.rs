@@ -12,7 +12,7 @@ use jangada_client::api::attributes::to_parameters;
 use jangada_client::api::{Appended, Deleted, File, Names, Renamed, Version, etag, file_location};
 use jangada_files::{
     Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, IdempotencyKey, LockToken,
-    MAX_DELETIONS, Removal, Test,
+    MAX_BATCH, MAX_DELETIONS, Removal, Test,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -375,23 +375,13 @@ impl Worker {
         let Fenced { fenced } = parameters::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) = self.list_body(request, payload, auth).await?;
-        let Names { names, s3_etags } = parameters::json(&body)?;
-        if names.len() > MAX_DELETIONS {
-            let detail = format!("there are {} names, the limit is {MAX_DELETIONS}", names.len());
-            return Err(Problem::new(Code::TooLarge, detail));
-        }
-        names.iter().try_for_each(|name| checked_name(name).map(drop))?;
-        if s3_etags.as_ref().is_some_and(|etags| etags.len() != names.len()) {
-            return Err(Problem::new(Code::BadBody, "`s3_etags` must have one ETag for each name"));
-        }
-        let mut files: Vec<_> = names.into_iter().map(Deletion::new).collect();
-        for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
-            file.tests.push(Test::EtagIn(vec![etag]));
-        }
-        let command = Command::DeleteEach { files };
+        let command = deletion_of(parameters::json(&body)?)?;
         let done = self.change_as_requested(request, sender, command, &body).await?;
-        let Answer::Removals(removals) = done.answer else { return Err(unexpected()) };
-        let deleted = removals.iter().map(|removal| *removal == Removal::Deleted).collect();
+        let deleted = match done.answer {
+            Answer::Removals(all) => all.iter().map(|it| *it == Removal::Deleted).collect(),
+            Answer::Batch(all) => vec![true; all.len()],
+            _ => return Err(unexpected()),
+        };
         Ok(json(HttpResponse::Ok(), &Deleted::new(deleted, done.index.0)))
     }
 
@@ -502,6 +492,37 @@ impl Worker {
         let key = sender.request_id.map(|request_id| request_id.key_for_request(request, body));
         settle(&with_wait(self.writer()?, request), key, problem).await
     }
+}
+
+/// The command that deletes many files. Only a batch can compare their versions, and it has fewer
+/// of them, and deletes all or none.
+fn deletion_of(Names { names, s3_etags, versions }: Names) -> Result<Command, Problem> {
+    let (count, limit) = (names.len(), if versions.is_some() { MAX_BATCH } else { MAX_DELETIONS });
+    if count > limit {
+        let detail = format!("there are {count} names, the limit is {limit}");
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    names.iter().try_for_each(|name| checked_name(name).map(drop))?;
+    if let Some(versions) = versions {
+        let versions: Option<Vec<_>> = versions.iter().map(|text| parse_version(text)).collect();
+        let versions = versions.filter(|all| all.len() == count && s3_etags.is_none());
+        let detail = "`versions` must have one UUID.REVISION for each name, and no `s3_etags`";
+        let versions = versions.ok_or_else(|| Problem::new(Code::BadBody, detail))?;
+        let delete = |(name, version)| {
+            let file = format!("/{name}");
+            let delete = Command::Delete { file: file.clone() };
+            (delete.if_version(file, vec![version], true), &[][..])
+        };
+        return Ok(Command::batch(names.iter().zip(versions).map(delete)).0);
+    }
+    if s3_etags.as_ref().is_some_and(|etags| etags.len() != count) {
+        return Err(Problem::new(Code::BadBody, "`s3_etags` must have one ETag for each name"));
+    }
+    let mut files: Vec<_> = names.into_iter().map(Deletion::new).collect();
+    for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
+        file.tests.push(Test::EtagIn(vec![etag]));
+    }
+    Ok(Command::DeleteEach { files })
 }
 
 /// The response to a change that has written a file. Without a `status`, it says whether the file

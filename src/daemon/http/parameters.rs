@@ -7,6 +7,7 @@ use actix_web::HttpRequest;
 use actix_web::error::QueryPayloadError;
 use actix_web::web::Query;
 use jangada_actors::Consistency;
+use jangada_client::api::Mark;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -122,6 +123,7 @@ pub(super) struct Fenced {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Begin {
     pub(super) size: Option<u64>,
+    pub(super) mark: Option<Mark>,
     pub(super) fenced: bool,
 }
 

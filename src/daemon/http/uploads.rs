@@ -32,7 +32,7 @@ impl Worker {
         auth: &AuthContext,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let (attributes, Begin { size, fenced }) = attributes::from_request(request)?;
+        let (attributes, Begin { size, mark, fenced }) = attributes::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let file = file_reference(name, By::Name);
         let checked = async {
@@ -41,7 +41,8 @@ impl Worker {
         };
         let done = match checked.await {
             Ok(()) => {
-                let upload = Multipart::new(name.as_str(), self.writer()?.new_uuid());
+                let id = self.writer()?.new_uuid();
+                let upload = Multipart::new(name.as_str(), mark.map_or(id, |it| it.put_on(id)));
                 let begin =
                     Command::BeginMultipart { upload, attributes: Box::new(attributes.clone()) };
                 self.change_as_requested(request, sender, begin, &[]).await?

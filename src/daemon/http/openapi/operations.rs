@@ -212,13 +212,13 @@ pub(super) const OPERATIONS: &[Operation] = &[
         parameters: &[&KEY],
         body: Some(Media::Json("Names")),
         answers: &[("200", "No file has these names any more", Some(Media::Json("Deleted")))],
-        codes: &[Code::BadName],
+        codes: &[Code::BadName, Code::PreconditionFailed],
     },
     Operation {
         method: HttpMethod::Post,
         path: "/v1/uploads/{name}",
         summary: "Begins an upload in parts",
-        parameters: &[&NAME, &SIZE, &MODIFIED, &MODE, &TYPE, &KEY],
+        parameters: &[&NAME, &SIZE, &MARK, &MODIFIED, &MODE, &TYPE, &KEY],
         answers: &[("201", "The upload has begun", Some(Media::Json("Upload")))],
         codes: &[Code::TooLarge],
         ..DEFAULT

@@ -68,6 +68,11 @@ pub(super) const SIZE: Parameter = query(
     "The size of the file, to be refused at once if it is beyond a limit.",
     Kind::Number,
 );
+pub(super) const MARK: Parameter = query(
+    "mark",
+    "A number below 2^32 that becomes the last eight digits of the id, to know the upload by.",
+    Kind::Number,
+);
 pub(super) const PART: Parameter = query("part", "The number of the part.", Kind::Count(MAX_PARTS));
 pub(super) const OFFSET: Parameter = query(
     "at",
