@@ -70,7 +70,8 @@ pub enum Input<'a> {
     /// The state machine has applied all entries up to this index.
     Applied(Index),
     /// This snapshot of this server's own state is on its disk, which no longer needs the log up to
-    /// the snapshot's end. Reported again if no earlier one is to be sent any more.
+    /// the snapshot's end. Reported again if no earlier one is to be sent any more; the log then
+    /// keeps only those of the covered entries that a live follower lacks.
     Snapshotted(&'a SnapshotMeta),
     /// Reports how much of the leader's snapshot the server has, and which parts to request next.
     /// Sent after each [`Effect::SnapshotOffered`], and whenever there is something to request.

@@ -167,13 +167,19 @@ impl Node {
     /// Compacts the log after a snapshot of this server's own state has reached its disk. A tail of
     /// it remains, as well as the entries that a transfer in progress continues with, and those
     /// needed by peers that had the last snapshot (TRAPS 59). So the log reaches back to the last
-    /// snapshot at most.
+    /// snapshot at most. If the same snapshot is reported again, a disk needs space, and no tail
+    /// remains.
     pub(super) fn on_snapshotted(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
         let end = snapshot.last_included;
         let before = self.snapshot.last_included.index;
         self.replace_stale_offers([self.snapshot.last_included, end]);
         if end == self.snapshot.last_included {
-            return self.replace_withheld_entries(context);
+            let base = self.log.base().index;
+            self.replace_withheld_entries(context);
+            if self.log.base().index == base {
+                self.compact_unless_needed(end.index, base, context);
+            }
+            return;
         }
         if end.index <= before || !self.log.contains(end) {
             return; // Another snapshot was installed in the meantime.
@@ -182,6 +188,11 @@ impl Node {
         self.snapshot = snapshot.clone();
         let limits = &self.options.limits;
         let tail = self.log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
+        self.compact_unless_needed(tail, before, context);
+    }
+
+    /// Removes the entries up to `to`, except those needed by live peers that have all up to `from`.
+    fn compact_unless_needed(&mut self, to: Index, from: Index, context: &mut Context<'_>) {
         let patience = self.options.timing.election_timeout_max;
         let needed = match &self.role {
             Role::Leader(leader) => leader
@@ -194,11 +205,11 @@ impl Node {
                         peer.match_index
                     }
                 })
-                .filter(|needed| *needed >= before)
+                .filter(|needed| *needed >= from)
                 .min(),
             _ => None,
         };
-        self.compact_log(needed.map_or(tail, |needed| needed.min(tail)), context);
+        self.compact_log(needed.map_or(to, |needed| needed.min(to)), context);
     }
 
     /// Offers the snapshot, with the next heartbeat, to peers that it would bring further than the

@@ -160,6 +160,23 @@ fn compacted_entries_still_fill_the_window() {
     assert_eq!(leader.status().peers[1].next_index, Index(5));
 }
 
+/// The tail behind a snapshot may contain what was deleted, and keep its space from being freed.
+#[test]
+fn repeated_snapshot_keeps_only_what_a_follower_lacks() {
+    let mut leader = Server::with(3, Options::default(), PersistentState::default());
+    leader.establish();
+    leader.propose(4);
+    leader.persist();
+    leader.receive(S2, matched(1, 5, leader.round()));
+    leader.receive(S3, matched(1, 3, leader.round()));
+    leader.step(Input::Applied(Index(5)));
+    let snapshot = leader.node.snapshot_at(Index(5)).expect("5 is in the log");
+    assert_eq!(leader.step(Input::Snapshotted(&snapshot)), []);
+    assert_eq!(leader.step(Input::Snapshotted(&snapshot)), [Effect::Compact(Index(3))]);
+    leader.receive(S3, matched(1, 5, leader.round()));
+    assert_eq!(leader.step(Input::Snapshotted(&snapshot)), [Effect::Compact(Index(5))]);
+}
+
 /// A full disk acknowledges nothing, so its server is sent only a part of the log. What follows may
 /// free space, and comes as a snapshot.
 #[test]
