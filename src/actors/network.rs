@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::{Attachment, Audit, CallError, LinkOutcome, LinkRule};
+use jangada_net::{Attachment, Audit, CallError, LinkOutcome, LinkRule, Room};
 use jangada_raft::{
     Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
 };
@@ -92,6 +92,8 @@ struct Endpoint {
     held: VecDeque<Envelope>,
     /// The cluster that it belongs to.
     cluster: Uuid,
+    /// What it has last told of its disk since it started.
+    room: Option<Room>,
 }
 
 /// Something on its way to a server.
@@ -216,6 +218,7 @@ impl Network {
         running.shared.end();
         endpoint.incarnation += 1;
         endpoint.held.clear();
+        endpoint.room = None;
         inner.close_pipes(id);
         inner.drop_in_flight(id);
         inner.update_fast_path();
@@ -431,14 +434,25 @@ impl Links for Network {
         }
     }
 
-    fn tell_room(&self, room: jangada_net::Room) {
-        if let Some((_, transport)) = &self.0.borrow().transport {
-            transport.tell_room(room);
+    /// In a sandbox, all servers know it at once.
+    fn tell_room(&self, from: ServerId, room: Room) {
+        let inner = &mut *self.0.borrow_mut();
+        match &inner.transport {
+            Some((_, transport)) => transport.tell_room(room),
+            None => inner.endpoints.entry(from).or_default().room = Some(room),
         }
     }
 
-    fn room_of(&self, server: ServerId) -> Option<jangada_net::Room> {
-        self.0.borrow().transport.as_ref()?.1.room_of(server)
+    fn room_of(&self, server: ServerId) -> Option<Room> {
+        let inner = self.0.borrow();
+        match &inner.transport {
+            Some((_, transport)) => transport.room_of(server),
+            None => inner.endpoints.get(&server)?.room,
+        }
+    }
+
+    fn count_lack_of_room(&self) {
+        self.0.borrow_mut().traffic.without_room += 1;
     }
 
     #[cfg(feature = "tcp")]

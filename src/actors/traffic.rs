@@ -15,6 +15,9 @@ pub struct Traffic {
     pub doubled: u64,
     /// Held back so that later ones could overtake them.
     pub overtaken: u64,
+    /// Large commands that a leader refused because they would have filled the disks.
+    #[doc(hidden)]
+    pub without_room: u64,
     received: [[u64; Traffic::KINDS.len()]; Traffic::ROLES.len()],
     digest: DefaultHasher,
 }

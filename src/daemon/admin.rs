@@ -131,7 +131,8 @@ impl Admin for AdminService {
                 // A founding member that has voted has recovered, but its disk may not record that
                 // before the first entry. While a snapshot is written, there is no entry either.
                 recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
-                disk_full: self.health.latest().is_some_and(|sample| sample.full),
+                disk_full: self.health.latest().is_some_and(|sample| sample.full)
+                    || self.handle.has_no_room(),
                 configuration_index: raft.configured_at.0,
                 changing: raft.configuration.is_changing(),
                 members: members.into_iter().map(|id| self.member(id, &seen)).collect(),

@@ -247,6 +247,13 @@ pub trait Storage: ChunkReader {
         None
     }
 
+    /// Returns whether the disk has little room, and gains much if a snapshot is saved now and the
+    /// whole log is compacted. `unsaved` is the size of the entries after the latest snapshot.
+    #[doc(hidden)]
+    fn prepare_to_shrink_log(&mut self, _unsaved: u64) -> bool {
+        false
+    }
+
     /// Allows all writes that are waiting for space to use up to three quarters of the reserve, or
     /// more if they are small. Returns whether there is something to retry now.
     fn use_reserve(&mut self) -> bool {
@@ -444,6 +451,10 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn measure_room(&mut self) -> Option<u64> {
         self.borrow_mut().measure_room()
+    }
+
+    fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {
+        self.borrow_mut().prepare_to_shrink_log(unsaved)
     }
 
     fn use_reserve(&mut self) -> bool {

@@ -228,6 +228,11 @@ impl Disk for SimulatedDisk {
         let medium = self.0.borrow();
         medium.room.map(|room| room.saturating_sub(medium.used()).min(reserve_bytes()))
     }
+
+    fn space(&self) -> Option<(u64, u64)> {
+        let medium = self.0.borrow();
+        medium.room.map(|room| (room.saturating_sub(medium.used() + reserve_bytes()), room))
+    }
 }
 
 /// The size of a whole reserve: that of a segment.

@@ -177,7 +177,7 @@ fn deletions_make_room_where_only_one_disk_is_full() {
 /// The same if that server has missed so much that it is sent no more of the log.
 #[test]
 fn deletions_make_room_where_one_disk_has_been_full_for_long() {
-    fill_one_and_delete(12, 1 << 20);
+    fill_one_and_delete(10, 1 << 20);
 }
 
 /// Writes until one disk is full, then `count` times this many bytes, and deletes what filled it.
@@ -187,26 +187,30 @@ fn fill_one_and_delete(count: u64, bytes: u64) {
     let metric = |name: &str| cluster.metric(2, name);
     with_runtime(async {
         let client = connect(&cluster).await.client();
-        let mut files = 0;
-        while metric("jangada_disk_full") != Some(1) {
-            let content = content((files, 1 << 20));
-            client.load_bytes(&files.to_string(), content).await.expect("the others have space");
-            files += 1;
+        // That is just more than the disk has room for. To write until the server says
+        // that it is full would leave it behind by however long that takes.
+        let files = 104;
+        for number in 0..files {
+            let content = content((number, 1 << 20));
+            client.load_bytes(&number.to_string(), content).await.expect("the others have space");
         }
+        until("it is full", || (metric("jangada_disk_full") == Some(1)).then_some(()));
         for number in files..files + count {
             let content = content((number, bytes));
             let name = format!("meanwhile {number}");
             client.load_bytes(&name, content).await.expect("the others have space");
         }
-        for half in [0..files / 2, files / 2..files] {
+        // The later half goes first, so that the server lacks only what was written meanwhile. That
+        // fits into its reserve, wherever its disk filled up.
+        for half in [files / 2..files, 0..files / 2] {
             let (command, data) = Command::batch(half.map(|number| (delete(number), &b""[..])));
             client.change(command, &data).await.expect("they are there");
             until("it has space", || (metric("jangada_disk_full") == Some(0)).then_some(()));
         }
     });
-    // The metric counts whole files of 16 MiB, and one that is half in use is not rewritten. Either
-    // half of what was deleted has more than 40 MiB.
-    let most = (32 << 20) + 2 * count * bytes;
+    // With little room, at most a quarter of each file is dead, but for 1 MiB of the open pack. The
+    // records of the snapshots take less than another one.
+    let most = count * bytes * 4 / 3 + (2 << 20);
     until("the contents are gone", || (metric("jangada_snapshot_bytes")? <= most).then_some(()));
 }
 

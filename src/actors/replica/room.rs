@@ -1,10 +1,18 @@
 //! Tells in advance that a content cannot fit on the disks.
 
-use jangada_files::ByteSize;
+use jangada_files::{ByteSize, CHUNK_BYTES};
+use jangada_net::Room;
 use jangada_raft::ServerId;
 
 use super::ReplicaHandle;
 use crate::server::too_full;
+
+/// A content leaves this part of the room, and two chunks. Each segment of the log may end with an
+/// unused chunk's worth, which is 1/64 of it, and chunks have headers and are named in snapshots.
+const OVERHEAD_PART: u64 = 32;
+
+/// A disk with less room for contents counts as full.
+const MIN_ROOM: u64 = 1 << 20;
 
 impl ReplicaHandle {
     /// Names the disks that are too full, if no majority has room for a content of this size. What
@@ -12,10 +20,7 @@ impl ReplicaHandle {
     #[doc(hidden)]
     pub async fn lack_of_room(&self, bytes: u64, hopeful: bool) -> Option<String> {
         let transport = self.0.transport.get()?;
-        let room_of = |server| {
-            let room = transport.room_of(server)?;
-            Some(room.bytes.saturating_add(if hopeful { room.freeing } else { 0 }))
-        };
+        let room_of = |server| Some(largest_content(transport.room_of(server)?, hopeful));
         let is_short = |server: &ServerId| room_of(*server).is_some_and(|room| room < bytes);
         if !is_short(&self.id()) && !self.cluster_view().members.iter().any(is_short) {
             return None;
@@ -30,4 +35,20 @@ impl ReplicaHandle {
             too_full(&members, is_up, room_of, bytes).into_iter().map(describe).collect();
         (!disks.is_empty()).then(|| disks.join(", "))
     }
+
+    /// Returns whether this server's disk counts as full, even with what it is about to free.
+    #[doc(hidden)]
+    pub fn has_no_room(&self) -> bool {
+        let room = self.0.transport.get().and_then(|transport| transport.room_of(self.id()));
+        room.is_some_and(|room| largest_content(room, true) < MIN_ROOM)
+    }
+}
+
+/// Returns the size of the largest content of which every chunk finds room. It is rounded down to the
+/// tenth of a unit that a message shows.
+fn largest_content(room: Room, hopeful: bool) -> u64 {
+    let bytes = room.bytes.saturating_add(if hopeful { room.freeing } else { 0 });
+    let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
+    let unit = 1024_u64.pow(bytes.max(1).ilog(1024));
+    bytes / unit * unit + (bytes % unit * 10 / unit * unit).div_ceil(10)
 }

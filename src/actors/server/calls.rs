@@ -72,6 +72,7 @@ impl Server {
                 Request::Write(command)
                     if self.lacks_room_for(command.len(), sizes) && !self.makes_room(&command) =>
                 {
+                    self.network.count_lack_of_room();
                     self.refuse(reply, Refusal::DiskFull);
                 }
                 Request::Write(command)

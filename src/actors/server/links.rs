@@ -20,8 +20,11 @@ pub(crate) trait Links {
     /// messages wait behind it.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
-    /// Tells all servers how much room this one's disk has. It may be lost.
-    fn tell_room(&self, _room: Room) {}
+    /// Tells all servers how much room the disk of one has. It may be lost.
+    fn tell_room(&self, _from: ServerId, _room: Room) {}
+
+    /// Counts a large command that was refused before the disks are full.
+    fn count_lack_of_room(&self) {}
 
     /// Returns what a server has last told of that, this one included.
     fn room_of(&self, _server: ServerId) -> Option<Room> {

@@ -20,8 +20,14 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const GROWTH: (u64, u64) = (64, 256 << 10);
 /// With less room than this, the space of what is deleted is freed at once.
 const LITTLE_ROOM: u64 = 256 << 20;
-/// With less than this, that is worth it for this many bytes already.
-const HARDLY_ANY_ROOM: (u64, u64) = (16 << 20, 1 << 20);
+/// That is worth it for this part of the room, but for this many bytes at least.
+const WORTH_FREEING: (u64, u64) = (16, 1 << 20);
+/// A server that has neither appended much nor deleted much for this long may shrink its log.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+/// It tries that again after this long: a follower may have needed the log.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(10);
+/// However little room there is, the log may grow by this much between two snapshots.
+const MIN_UNSAVED_BYTES: u64 = 1 << 20;
 /// How long the disk may take to remove the files that no snapshot needs any more.
 const REMOVAL_TIME: Duration = Duration::from_secs(3);
 
@@ -31,6 +37,12 @@ pub(super) struct OwnRoom {
     /// When to measure it again, and after how many more bytes of the log.
     due: Time,
     bytes_until_due: u64,
+    /// The room when it was last measured.
+    measured: Option<u64>,
+    /// Whether the log has grown by the size of a large command at once since it was measured.
+    has_grown: bool,
+    /// When the log may be shrunk.
+    shrink_at: Time,
     /// How many of the bytes that were ever removed from the state take no space any more.
     freed: u64,
     /// The next removal to wait for.
@@ -46,8 +58,15 @@ struct AwaitedRemoval {
 }
 
 impl OwnRoom {
+    /// Returns how far the log may grow beyond the latest snapshot. The next one may need as much
+    /// space again, and a server whose disk is full has to fetch what none of its snapshots has.
+    pub(super) fn most_unsaved_bytes(&self) -> u64 {
+        self.measured.map_or(u64::MAX, |room| room.max(MIN_UNSAVED_BYTES))
+    }
+
     pub(super) fn note_appended(&mut self, bytes: u64) {
         self.bytes_until_due = self.bytes_until_due.saturating_sub(bytes);
+        self.has_grown |= bytes >= LARGE_COMMAND as u64;
     }
 }
 
@@ -58,17 +77,27 @@ impl Server {
             return;
         }
         let measured = self.storage.measure_room();
-        self.room.due = now + INTERVAL;
+        (self.room.measured, self.room.due) = (measured, now + INTERVAL);
         self.room.bytes_until_due = measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
         let Some(bytes) = measured else { return };
-        if bytes < HARDLY_ANY_ROOM.0 {
-            self.shared.conclude_removal(HARDLY_ANY_ROOM.1);
-        }
         if bytes < LITTLE_ROOM {
-            self.disk_space.clear_up_to(self.shared.last_removal());
+            self.free_space(bytes, now);
         }
         let freeing = self.freeing(now);
-        self.network.tell_room(Room { bytes, freeing });
+        self.network.tell_room(self.id, Room { bytes, freeing });
+    }
+
+    /// Frees what was deleted from a disk with little `room`: first the snapshots let go of it, and
+    /// then the log.
+    fn free_space(&mut self, room: u64, now: Time) {
+        self.shared.conclude_removal(WORTH_FREEING.1.max(room / WORTH_FREEING.0));
+        self.disk_space.clear_up_to(self.shared.last_removal());
+        let is_clearing = !self.snapshots.all_cover(self.disk_space.cleared());
+        if std::mem::take(&mut self.room.has_grown) || is_clearing {
+            self.room.shrink_at = now + QUIET_TIME;
+        } else if now >= self.room.shrink_at && self.shrink_log() {
+            self.room.shrink_at = now + SHRINK_INTERVAL;
+        }
     }
 
     /// Returns how many bytes were removed from the state, and may still take space.
@@ -89,7 +118,10 @@ impl Server {
     /// Whether this server leads, and a command of this size is large and does not fit. It would
     /// follow the commands of the sizes in `proposed`.
     pub(super) fn lacks_room_for(&self, bytes: usize, proposed: &[u32]) -> bool {
-        if bytes < LARGE_COMMAND || self.node.role() != RoleKind::Leader {
+        // The segments of a simulated disk are smaller than a large command.
+        let segment = self.storage.reserve_bytes().map_or(u64::MAX, |(_, whole)| whole);
+        let is_large = bytes >= LARGE_COMMAND || bytes as u64 >= segment / 8;
+        if !is_large || self.node.role() != RoleKind::Leader {
             return false;
         }
         let needed = bytes as u64 + proposed.iter().copied().map(u64::from).sum::<u64>();

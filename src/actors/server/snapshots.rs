@@ -66,6 +66,8 @@ pub(super) struct Snapshots {
     previous: Option<Snapshot>,
     /// Followers that are fetching the previous snapshot are to be offered the latest one instead.
     previous_retired: bool,
+    /// The next snapshot is to replace the whole log, even if nothing was applied since the latest.
+    replaces_log: bool,
     taking: Option<BuildState>,
     saving: Option<SaveState>,
     fetching: Option<FetchState>,
@@ -330,7 +332,8 @@ impl Server {
                 self.pin_chunks(in_use);
                 let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
                 // The previous snapshot may still contain what was deleted.
-                let again = index == latest && !self.snapshots.all_cover(self.disk_space.cleared());
+                let frees = !self.snapshots.all_cover(self.disk_space.cleared());
+                let again = index == latest && (frees || self.snapshots.replaces_log);
                 // Nothing was applied since the latest snapshot.
                 if index.unwrap_or_default() <= latest.unwrap_or_default() && !again {
                     self.snapshots.taking = None;

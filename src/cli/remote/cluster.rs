@@ -202,9 +202,7 @@ fn troubles(
     }
     for status in answers.iter().filter(|status| status.disk_full) {
         let id = status.id;
-        troubles.push(format!(
-            "the disk of S{id} is full: it acknowledges no writes until there is space"
-        ));
+        troubles.push(format!("the disk of S{id} is full: delete files, or enlarge it"));
     }
     let reaches = |status: &jangada::client::Status, id: u64| {
         let mut members = status.members.iter();

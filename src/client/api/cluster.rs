@@ -33,7 +33,7 @@ pub struct Status {
     /// The server joins with a new disk, and a quorum has not recovered it yet. Until then it does
     /// not count towards a majority, and votes only to found a cluster.
     pub recovering: bool,
-    /// The disk is full. The server acknowledges no writes until there is space.
+    /// The disk is full: it has no room for large contents, or for any write.
     pub disk_full: bool,
     /// The log index of the latest configuration: the condition of a membership change names it.
     pub configuration_index: u64,

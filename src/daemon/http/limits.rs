@@ -18,6 +18,9 @@ use super::worker::Worker;
 
 /// How long the servers may take to tell each other of a deletion that was just answered.
 const ROOM_DELAY: Duration = Duration::from_millis(600);
+/// How many such delays a content waits at most for the space of what was deleted. If that takes
+/// longer, as on a large disk, the content is sent meanwhile.
+const ROOM_CHECKS: u32 = 8;
 /// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk, and
 /// those that one server has in flight.
 const UPLOAD_ROOM: u64 = 5 << 20;
@@ -80,13 +83,20 @@ impl Worker {
     /// Says why a content of this length does not fit on the disks of a majority, if it does not.
     pub(super) async fn check_room(&self, length: u64) -> Option<String> {
         let admin = &self.shared.admin;
-        admin.lack_of_room(length, true).await.ok()??;
-        tokio::time::sleep(ROOM_DELAY).await;
-        let disks = admin.lack_of_room(length, true).await.ok()??;
-        Some(format!(
-            "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge the disks",
-            ByteSize(length)
-        ))
+        admin.lack_of_room(length, false).await.ok()??;
+        for _ in 0..ROOM_CHECKS {
+            tokio::time::sleep(ROOM_DELAY).await;
+            let disks = admin.lack_of_room(length, false).await.ok()??;
+            // Otherwise it depends on how much the latest deletions free.
+            if admin.lack_of_room(length, true).await.ok()?.is_some() {
+                return Some(format!(
+                    "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge \
+                     the disks",
+                    ByteSize(length)
+                ));
+            }
+        }
+        None
     }
 
     /// Names the disks that have no room for the chunks of an upload, if those of a majority have

@@ -90,9 +90,18 @@ pub(super) fn start_server(
 /// Begins to record the inputs of the Raft core. If that fails, the server runs all the same.
 fn start_recording(settings: &Settings, cluster: Uuid, seed: u64) -> Option<BlackBox> {
     let folder = settings.data.join(blackbox::FOLDER);
-    let opened = BlackBox::open(&folder, cluster, seed, settings.black_box?);
+    let limit = settings.black_box?.min(largest_recording(&settings.data).unwrap_or(u64::MAX));
+    let opened = BlackBox::open(&folder, cluster, seed, limit);
     let failed = |error| log::warn!("cannot record in {}: {error}", folder.display());
     opened.map_err(failed).ok()
+}
+
+/// Returns how many bytes the recording may take, if the disk has less than 1 GiB: a sixteenth of
+/// it. It would otherwise take most of the room for files, even on an idle server.
+fn largest_recording(data: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(data).ok()?;
+    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+    (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
 }
 
 /// Watches the events of a server for those after which it must stop.

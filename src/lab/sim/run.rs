@@ -67,7 +67,13 @@ fn run_counting(
     let setup = Setup { faults_by_step, machine: None, before_check: None };
     run_and_inspect(scenario, setup, |runner, _| {
         let (commands, commands_done) = runner.tally_commands();
-        CallCounts { locks: runner.tally_calls().locks, commands, commands_done }
+        CallCounts {
+            locks: runner.tally_calls().locks,
+            commands,
+            commands_done,
+            #[cfg(test)]
+            without_room: runner.cluster().traffic().without_room,
+        }
     })
 }
 

@@ -45,6 +45,9 @@ pub(super) struct CallCounts {
     pub(super) locks: BTreeMap<&'static str, u64>,
     pub(super) commands: BTreeMap<&'static str, u64>,
     pub(super) commands_done: BTreeMap<&'static str, u64>,
+    /// How often a leader refused a large command before the disks were full.
+    #[cfg(test)]
+    pub(super) without_room: u64,
 }
 
 impl Tally {

@@ -155,6 +155,20 @@ fn every_kind_of_command_and_query_succeeds() {
     assert_eq!(calls.commands.len(), expected.split(", ").count());
 }
 
+/// The model fails a world in which a command is applied although its client was told "not done".
+#[test]
+fn large_commands_are_refused_before_the_disks_are_full() {
+    let options = WorldOptions { profile: Profile::Disk, ..WorldOptions::default() };
+    let worlds = (9..2400).step_by(12).map(|seed| World::expand(seed, options));
+    let mut worlds = worlds.filter(|world| world.scenario.to_string().contains("disk-low"));
+    let has_refusals = |world: World| {
+        let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
+        assert_eq!(outcome.violation, None, "{world}");
+        calls.without_room > 0
+    };
+    assert!(worlds.any(has_refusals));
+}
+
 #[test]
 fn every_twelfth_world_uses_all_commands_and_some_begin_without() {
     let text = |seed| world(seed, Profile::Calm).scenario.to_string();

@@ -226,6 +226,10 @@ impl<F: Vfs> Writer<F> {
                     Err(error) if urgent && is_full(&error) && self.reserve > 0 => {
                         self.shrink_reserve(bytes)?;
                     }
+                    Err(error) if !urgent && is_full(&error) && self.spare_bytes() > 0 => {
+                        self.drop_recycled();
+                        self.drop_spare();
+                    }
                     made => return made.map(|(file, _)| file),
                 }
             }

@@ -217,7 +217,7 @@ impl<D: Disk> SegmentLog<D> {
     pub(super) fn reclaim_packs(&mut self) {
         let needs_space = match self.reserve() {
             Reserve::None => false,
-            Reserve::Whole => self.full || self.nearly_full,
+            Reserve::Whole => self.full || self.is_nearly_full(),
             Reserve::Spent => true,
         };
         let room = needs_space.then(|| self.room_for_rewriting());
@@ -249,7 +249,12 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Starts a new segment, with space for a record of this size.
     fn begin_segment(&mut self, size: u64) {
-        let bytes = self.options.segment_bytes.max((HEADER_BYTES + LINK_BYTES) as u64 + size);
+        self.begin_segment_of(self.next_segment_bytes((HEADER_BYTES + LINK_BYTES) as u64 + size));
+    }
+
+    /// Starts a new segment of this size.
+    pub(super) fn begin_segment_of(&mut self, bytes: u64) {
+        let bytes = bytes.max((HEADER_BYTES + LINK_BYTES) as u64);
         let number = self.segment.number + 1;
         let beginning = self.segments.create(number, bytes, self.sequence + 1, self.synced);
         let (segment, create) = Segment::create(&self.identity, self.options.salt, number, bytes);

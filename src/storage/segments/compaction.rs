@@ -7,8 +7,8 @@
 //! removed. So whatever a crash leaves of them, the last readable header tells removed segments
 //! from lost ones.
 //!
-//! A new segment is created for this alone only if that frees two or more. A nearly full disk has
-//! a rule of its own (`room.rs`).
+//! A new segment is created for this alone only if that frees two or more. A disk that can tell how
+//! much room it has follows further rules (`room.rs`).
 
 use std::collections::VecDeque;
 
@@ -63,6 +63,16 @@ impl Segments {
 
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &SegmentFile> {
+        self.files.iter()
+    }
+
+    /// Returns the size of the segments whose files may not exist yet.
+    pub(super) fn bytes_to_create(&self, synced: u64) -> u64 {
+        let is_new = |file: &&SegmentFile| file.header.is_some_and(|header| header > synced);
+        self.files.iter().rev().take_while(is_new).map(|file| file.bytes).sum()
     }
 
     /// Adds a new segment, whose header is record `header`. Returns the beginning that the header

@@ -17,7 +17,7 @@ const REMOVALS_WHEN_FULL: usize = 64;
 
 /// The size of a short file is a multiple of this fraction of a segment, so that writes waiting for
 /// space do not end up in a file each.
-const PART: u64 = 64;
+pub(super) const PART: u64 = 64;
 
 /// What chunks leave of the reserve in any case, for the record that saves their snapshot and the
 /// headers of short files. It matters only where segments are as small as in a simulation.

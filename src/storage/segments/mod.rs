@@ -96,6 +96,9 @@ const MARK_DELAY: Duration = Duration::from_millis(50);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait before a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(100);
+/// Entries of more bytes than this are divided among two segments if they do not fit into one, so
+/// that no more than this, or one entry, stays unused at its end.
+const MAX_UNUSED_BYTES: usize = 256 << 10;
 
 /// The owner of a log. A log is only ever opened with the identity that it was formatted with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -177,8 +180,8 @@ pub(crate) struct SegmentLog<D> {
     retry_at: Option<Time>,
     /// Whether there was no space for the last batch.
     full: bool,
-    /// Whether the disk had no room for a whole segment of large entries when it was last measured.
-    nearly_full: bool,
+    /// How many bytes of large entries fitted when the disk was last measured.
+    room: Option<u64>,
     /// What the queued changes are for.
     purpose: Purpose,
     /// When the sync mark is due, if it is.
@@ -348,7 +351,7 @@ impl<D: Disk> SegmentLog<D> {
             release_at: Time::default(),
             retry_at: None,
             full: false,
-            nearly_full: false,
+            room: None,
             purpose: Purpose::default(),
             mark_at: None,
             probe: Some(Time::default()),
@@ -476,7 +479,12 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn append(&mut self, first: Index, entries: Entries) -> WriteId {
-        let at = self.write(RecordKind::Entries, payload::entries_length(&entries), |out| {
+        let (length, count) = (payload::entries_length(&entries), entries.len());
+        if count > 1 && length > MAX_UNUSED_BYTES && record::size(length) as u64 >= self.rest() {
+            self.append(first, entries.slice(0, count / 2));
+            return self.append(Index(first.0 + count as u64 / 2), entries.slice(count / 2, count));
+        }
+        let at = self.write(RecordKind::Entries, length, |out| {
             payload::encode_entries(out, first, &entries);
         });
         self.purpose.has_entries = true;
@@ -646,6 +654,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn measure_room(&mut self) -> Option<u64> {
         self.update_room()
+    }
+
+    fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {
+        self.leave_wasteful_segments(unsaved)
     }
 
     fn use_reserve(&mut self) -> bool {

@@ -27,6 +27,7 @@ use bytes::Bytes;
 use jangada_raft::ChunkId;
 
 use super::Identity;
+use super::disk_full::PART;
 use super::payload::{CHUNK_NAME, ChunkInLog, encode_chunk, encode_list, list_length};
 use super::payload_index::LogLocation;
 use super::record::{self, CrcSeed, HEAD, Record, RecordKind};
@@ -73,6 +74,8 @@ pub(super) struct Packs {
     /// Whether chunks were dropped or moved since the last
     /// [`collect_garbage`](Self::collect_garbage).
     has_garbage: bool,
+    /// How many bytes of new files fit on the disk, while that is little.
+    little_space: Option<u64>,
     /// The first place found that contains no valid chunk, and may have contained one.
     unreadable: Option<(FileId, u64)>,
     /// The last chunk that the operating system failed to read, and its error.
@@ -136,6 +139,7 @@ impl Packs {
             put: ChunkWrite(0),
             durable: ChunkWrite(0),
             has_garbage: true,
+            little_space: None,
             unreadable: None,
             refused: RefCell::default(),
             lost_chunk: None,
@@ -149,11 +153,6 @@ impl Packs {
             FileId::Log(number) => Some(number),
             FileId::Pack(_) => None,
         })
-    }
-
-    /// Returns how many bytes of a segment are chunks that are needed.
-    pub(super) fn live_bytes_in(&self, segment: u64) -> u64 {
-        self.files.get(FileId::Log(segment)).map_or(0, |pack| pack.live)
     }
 
     pub(super) fn has(&self, id: &ChunkId) -> bool {
@@ -421,12 +420,25 @@ impl Packs {
             self.files.update(file, |pack| pack.used += size);
             return (file, used);
         }
-        let (file, bytes) = (FileId::Pack(self.next_pack), self.pack_bytes.max(size));
+        let mut bytes = self.pack_bytes;
+        if self.little_space.is_some() {
+            self.close_open_pack();
+            let waiting = self.queue.iter().map(|(id, _)| record_bytes(self.waiting[id].len()));
+            bytes = (size + waiting.sum::<u64>()).clamp(bytes / PART, bytes);
+        }
+        let (file, bytes) = (FileId::Pack(self.next_pack), bytes.max(size));
         batch.push(Change::Create { file, bytes, urgent: false });
         self.files.insert(file, Pack { bytes, used: size, ..Pack::default() });
         self.open = Some(file);
         self.next_pack += 1;
         (file, 0)
+    }
+
+    /// Adds nothing more to the pack that is being written, so that its unused space is dead.
+    fn close_open_pack(&mut self) {
+        if let Some(open) = self.open.take() {
+            self.files.update(open, |pack| pack.used = pack.bytes);
+        }
     }
 
     /// Changes the size of a pack whose file is yet to be created.
@@ -461,7 +473,7 @@ impl Packs {
             }
         }
         // Nothing follows their empty places.
-        self.open = None;
+        self.close_open_pack();
         self.has_garbage = true;
         self.update_durable();
         true

@@ -1,46 +1,123 @@
-//! How much a disk can still take, and how the log frees space shortly before the disk is full.
+//! How much a disk can still take, and how the log saves space while that is little.
+//!
+//! Whole segments and packs are a large part of a small disk, and so is what they keep of deleted
+//! contents. So while the room is less than [`LITTLE_ROOM`] segments:
+//!
+//! - The last segment that fits is as large as the space that is left, and a pack is as large as
+//!   the chunks that wait for it.
+//! - A file is rewritten when a quarter of it is dead (`packs/garbage.rs`).
+//! - An idle server leaves the segments of its log behind if they hold much that is dead. It
+//!   continues in a short segment, and saves a snapshot there. Then the log needs nothing before.
 //!
 //! Large writes are refused while small ones still fit. So the disk may stay nearly full for good,
 //! and what a full one does to free space (`disk_full.rs`) would never happen.
 
 use super::SegmentLog;
+use super::compaction::SegmentFile;
+use super::disk_full::PART;
 use crate::disk::Disk;
 use crate::{Reserve, Storage};
 
 /// Large entries leave this part of a disk to small ones, but at least a sixteenth of a segment, and
 /// at most two.
 const HEADROOM_PART: u64 = 64;
+/// Besides, this part of a segment stays outside the log. It is for packs, for other files on the
+/// disk, and for the entries in flight to a server that then catches up by a snapshot.
+const SLACK_PART: u64 = 2;
+/// With room for fewer segments than this, the log takes more trouble to save space.
+const LITTLE_ROOM: u64 = 16;
+/// Leaving the segments of the log behind has to gain this part of the room, and of a segment.
+const GAIN_PART: u64 = 16;
 
 impl<D: Disk> SegmentLog<D> {
     /// Returns how many bytes of large entries fit, if the disk can tell.
     pub(super) fn update_room(&mut self) -> Option<u64> {
         let ((free, size), whole) = (self.disk.space()?, self.options.segment_bytes);
         let headroom = (size / HEADROOM_PART).clamp(whole / 16, 2 * whole);
-        // Entries go only to segments of full size.
-        let room = (free - free % whole).saturating_add(self.rest_of_segment());
-        let room = if self.is_out_of_space() { 0 } else { room.saturating_sub(headroom) };
-        let was_nearly_full = std::mem::replace(&mut self.nearly_full, room < whole);
-        if self.nearly_full && !was_nearly_full {
-            self.reclaim_space();
+        let free = free.saturating_sub(self.segments.bytes_to_create(self.synced));
+        let (free, rest) = if self.is_out_of_space() { (0, 0) } else { (free, self.rest()) };
+        let room =
+            free.saturating_sub(whole / SLACK_PART).saturating_add(rest).saturating_sub(headroom);
+        self.room = Some(room);
+        if self.little_room().is_none() {
+            self.packs.set_little_space(None);
+            // The next snapshot may begin a whole pack.
+            return Some(room.saturating_sub(self.options.pack_bytes));
         }
+        self.packs.set_little_space(Some(free.saturating_sub(headroom)));
+        self.reclaim_space();
         Some(room)
     }
 
-    /// Returns whether to begin a segment only to state a later beginning of the log. That gives up
-    /// the rest of the current one, which on a nearly full disk is all that small entries have.
-    pub(super) fn is_new_segment_worthwhile(&self) -> bool {
-        if !self.nearly_full || self.is_out_of_space() {
-            return self.segments.frees_several();
-        }
-        let freed = self.segments.unneeded().map(|segment| {
-            let live = self.packs.live_bytes_in(segment.number);
-            // One that is more than half in use stays as it is.
-            if 2 * live < segment.bytes { segment.bytes - live } else { 0 }
-        });
-        freed.sum::<u64>() > self.rest_of_segment()
+    /// Returns whether the disk had no room for a whole segment of large entries when it was last
+    /// measured.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.room.is_some_and(|room| room < self.options.segment_bytes)
     }
 
-    fn rest_of_segment(&self) -> u64 {
+    /// Returns the size of the next segment, of which `needed` bytes are about to be used.
+    pub(super) fn next_segment_bytes(&self, needed: u64) -> u64 {
+        let whole = self.options.segment_bytes;
+        let part = (whole / PART).max(1);
+        let slack = whole / SLACK_PART;
+        // Small entries may take some of the slack.
+        let least = if needed <= part { part } else { needed + slack };
+        let bytes = match self.disk.space() {
+            Some((free, _)) if free >= least => {
+                let taken = self.segments.bytes_to_create(self.synced) + slack;
+                let left = free.saturating_sub(taken);
+                if left < whole { (left - left % part).max(part) } else { whole }
+            }
+            // If not even a short one fits, it waits until a whole one does.
+            _ => whole,
+        };
+        bytes.max(needed)
+    }
+
+    /// Returns whether to begin a segment only to state a later beginning of the log. That gives up
+    /// the rest of the current one, so it has to free more than that.
+    pub(super) fn is_new_segment_worthwhile(&self) -> bool {
+        if self.room.is_none() || self.is_out_of_space() {
+            return self.segments.frees_several();
+        }
+        let is_short = self.segment.bytes < self.options.segment_bytes;
+        (self.segments.frees_several() || self.is_nearly_full() || is_short)
+            && self.gain_from(self.segments.unneeded()) > self.rest()
+    }
+
+    /// Continues the log in a short segment, if there is little room, and its segments hold much
+    /// that is dead. The `unsaved` bytes of entries that no snapshot covers may all be needed.
+    /// Returns whether a snapshot is worthwhile, after which the log keeps no entries.
+    pub(super) fn leave_wasteful_segments(&mut self, unsaved: u64) -> bool {
+        let Some(room) = self.little_room().filter(|_| !self.is_out_of_space()) else {
+            return false;
+        };
+        let whole = self.options.segment_bytes;
+        let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
+        // The snapshot's record may have grown since the last one.
+        let short = (whole / PART + 2 * self.snapshot_bytes).next_multiple_of(8);
+        if gain < room.max(whole) / GAIN_PART + 2 * short {
+            return false;
+        }
+        // After an attempt that freed nothing, the log is in a short segment already.
+        if self.segment.bytes > short || self.rest() < short / 2 {
+            self.begin_segment_of(short);
+            self.batch_requested = true;
+        }
+        true
+    }
+
+    /// Returns how many bytes become free when the log no longer needs these segments.
+    fn gain_from<'a>(&self, segments: impl Iterator<Item = &'a SegmentFile>) -> u64 {
+        segments.map(|segment| self.packs.gain_from(segment.number, segment.bytes)).sum()
+    }
+
+    fn little_room(&self) -> Option<u64> {
+        self.room.filter(|room| *room < LITTLE_ROOM * self.options.segment_bytes)
+    }
+
+    /// Returns how many bytes of the current segment are unused.
+    pub(super) fn rest(&self) -> u64 {
         self.segment.bytes.saturating_sub(self.segment.at)
     }
 

@@ -59,6 +59,63 @@ fn content_that_cannot_fit_is_refused_before_it_is_sent() {
     assert!(entries < 100, "chunks were sent: the log has {entries} entries");
 }
 
+/// Returns how many bytes the refusal of S1 says are left, on the disk that has the fewest.
+fn announced_room(cluster: &Cluster) -> Option<u64> {
+    let (_, refusal) = Some(begin_upload(cluster, 1)).filter(|(code, _)| *code == 507)?;
+    let rooms = refusal.split("too full (").skip(1).map(|text| {
+        let (number, unit) = text.split_once(' ').unwrap();
+        let unit = if unit.starts_with("MiB") { 1 << 20 } else { 1 << 10 };
+        (number.parse::<f64>().unwrap() * f64::from(unit)) as u64
+    });
+    rooms.min()
+}
+
+#[test]
+fn announced_room_can_be_filled_and_comes_back() {
+    let Some(cluster) = with_small_disks(&[2, 3]) else { return };
+    let endpoints = [1, 2, 3].map(|id| format!("http://{}", cluster.http(id))).join(",");
+    let command = |words: &[&str]| run(&[words, &["--endpoints", &endpoints]].concat());
+    let put = |name: &str, number: u64, bytes: u64| {
+        let file = cluster.path(name);
+        std::fs::write(&file, content((number, bytes))).unwrap();
+        command(&["put", file.to_str().unwrap(), name])
+    };
+    let room_of_at_least = |bytes: u64| {
+        until("there is room", || announced_room(&cluster).filter(|room| *room >= bytes))
+    };
+    // The disks have 70 MiB beside their reserves and what they keep for small writes.
+    let empty = room_of_at_least(66 << 20);
+    let (code, _, error) = put("larger", 1, empty + (1 << 20));
+    assert!(code == 4 && error.contains("do not fit"), "{error}");
+
+    // These two share a segment, of which the deletion leaves a few MiB in use.
+    let kept = 20 << 20;
+    assert_eq!(put("kept", 2, kept).0, 0);
+    let (code, _, error) = put("rest", 3, empty - kept);
+    assert_eq!(code, 0, "{error}");
+    for number in 4.. {
+        let (code, _, error) = put(&number.to_string(), number, 300 << 10);
+        if code != 0 {
+            assert!(number < 20 && error.contains("too full"), "{number}: {error}");
+            break;
+        }
+    }
+    let (code, _, error) = command(&["status"]);
+    assert!(code == 4 && error.contains("is full"), "{error}");
+    assert_eq!(put("small", 0, 1000).0, 0);
+    let filled = announced_room(&cluster);
+    assert!(filled < Some(300 << 10), "{filled:?}");
+
+    assert_eq!(command(&["rm", "rest"]).0, 0);
+    room_of_at_least(empty - kept - (4 << 20));
+    assert_eq!(command(&["status"]).0, 0);
+    assert_eq!(command(&["rm", "kept"]).0, 0);
+    room_of_at_least(empty - (4 << 20));
+    for id in [2, 3] {
+        assert!(!cluster.log(id).contains("is full: writes wait"), "{}", cluster.log(id));
+    }
+}
+
 #[test]
 fn one_small_disk_refuses_only_while_the_majority_needs_it() {
     let Some(mut cluster) = with_small_disks(&[2]) else { return };

@@ -37,10 +37,13 @@ impl Server {
                 || bytes >= growth.bytes.saturating_mul(times)
         };
         // What is left of a full disk is reserved for deletions.
-        let due = match quiet && !self.is_out_of_space() {
+        let mut due = match quiet && !self.is_out_of_space() {
             true => self.snapshots.due_when_idle(),
             false => self.snapshots.due(),
         };
+        if self.snapshots.are_automatic() && !self.is_out_of_space() {
+            due.bytes = due.bytes.min(self.room.most_unsaved_bytes());
+        }
         if !reaches(&due, 1) && !frees {
             self.snapshots.last_check = (applied, now);
             return;
@@ -72,6 +75,23 @@ impl Server {
     pub(in crate::server) fn take_snapshot_now(&mut self) {
         self.apply_committed();
         self.take_snapshot();
+    }
+
+    /// Replaces the whole log by a snapshot, if that gives much space back to a disk with little.
+    /// Returns whether it has begun to.
+    pub(in crate::server) fn shrink_log(&mut self) -> bool {
+        let applied = self.shared.applied();
+        let is_possible = self.snapshots.are_automatic()
+            && !self.snapshots.unsupported
+            && !self.snapshots.is_busy()
+            && self.node.snapshot_at(applied).is_some();
+        let (_, unsaved) = self.node.log_since_snapshot(self.node.last_log().index);
+        let begins = is_possible && self.storage.prepare_to_shrink_log(unsaved);
+        if begins {
+            (self.snapshots.replaces_log, self.needs_sync) = (true, true);
+            self.take_snapshot();
+        }
+        begins
     }
 
     fn take_snapshot(&mut self) {
@@ -161,8 +181,8 @@ impl Server {
         let outdated = previous.map(|previous| previous.meta.last_included.index);
         self.machine.do_send(SnapshotRequest::Saved { outdated });
         self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
-        if self.full_peer_needs_snapshot(now) {
-            // It had no space for the previous one, or for the log.
+        // A full peer had no space for the previous snapshot, or for the log.
+        if std::mem::take(&mut self.snapshots.replaces_log) || self.full_peer_needs_snapshot(now) {
             self.snapshots.retire_previous();
         }
     }

@@ -7,6 +7,9 @@
 //! A pack is removed when none of its chunks is needed. When the packs that are no longer written to
 //! contain more dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a
 //! batch at a time. When they are durable, the old pack is removed, and the next one follows.
+//!
+//! On a disk with little space, every file is rewritten of which more than a quarter is dead, if
+//! its chunks fit. The files then take at most 4/3 of what is live, and the open pack a little more.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +23,28 @@ use crate::lists::listed;
 /// How many references are removed in one step, which takes a millisecond or two.
 pub(in crate::segments) const RELEASE_STEP: usize = 4096;
 
+/// On a disk with little space, the open pack may waste this part of a whole one.
+const OPEN_WASTE_PART: u64 = 16;
+
 impl Packs {
+    /// Records how many bytes of new files fit on the disk, if that is little.
+    pub(in crate::segments) fn set_little_space(&mut self, bytes: Option<u64>) {
+        self.little_space = bytes;
+        self.has_garbage |= bytes.is_some();
+    }
+
+    /// Returns how many bytes become free when the log no longer needs a segment of this size.
+    pub(in crate::segments) fn gain_from(&self, segment: u64, bytes: u64) -> u64 {
+        let live = self.files.get(FileId::Log(segment)).map_or(0, |pack| pack.live);
+        let dead = bytes.saturating_sub(live);
+        if dead > live || self.is_rewritten_early(dead, live) { dead } else { 0 }
+    }
+
+    /// Returns whether a file is rewritten because the disk has little space.
+    fn is_rewritten_early(&self, dead: u64, live: u64) -> bool {
+        self.little_space.is_some_and(|space| 3 * dead > live && live <= space)
+    }
+
     /// Adds a reference to each of these chunks, stored or not.
     pub(in crate::segments) fn retain(&mut self, ids: impl IntoIterator<Item = ChunkId>) {
         ids.into_iter().for_each(|id| self.chunks.entry(id).references += 1);
@@ -113,6 +137,13 @@ impl Packs {
     /// all packs together or, if space is needed, in that one alone. Leaves out packs whose next
     /// chunks are all lost: others would never be rewritten if nobody repairs these.
     fn rewrite_worst(&mut self, disk: &impl DiskFiles, room: Option<u64>) {
+        if let Some(open) = self.open.and_then(|open| self.files.get(open))
+            && let waste = open.bytes.saturating_sub(open.live)
+            && waste > self.pack_bytes / OPEN_WASTE_PART
+            && self.is_rewritten_early(waste, open.live)
+        {
+            self.close_open_pack();
+        }
         let mut except: BTreeSet<_> = self.open.into_iter().collect();
         while let Some(worst) = self.worst_pack(&except, room)
             && !self.rewrite(disk, worst)
@@ -123,7 +154,12 @@ impl Packs {
 
     /// Returns the pack with the most dead bytes, except for these, if it is worth rewriting.
     fn worst_pack(&self, except: &BTreeSet<FileId>, room: Option<u64>) -> Option<FileId> {
-        let mut packs = self.files.worst_first().filter(|(file, _)| !except.contains(file));
+        let candidates = || self.files.worst_first().filter(|(file, _)| !except.contains(file));
+        let early = || {
+            let mut packs = candidates().take_while(|(_, pack)| pack.dead() > 0);
+            packs.find(|(_, pack)| self.is_rewritten_early(pack.dead(), pack.live))
+        };
+        let mut packs = candidates();
         let worst = if let Some(room) = room {
             let open = self.open.and_then(|open| self.files.get(open));
             let room = room + open.map_or(0, |pack| pack.bytes - pack.used);
@@ -136,7 +172,7 @@ impl Packs {
             }
             packs.next().filter(|_| dead > live)
         };
-        worst.map(|(file, _)| file)
+        worst.or_else(|| self.little_space.and_then(|_| early())).map(|(file, _)| file)
     }
 
     /// Rewrites chunks of a pack: no more than fit into a batch, because reading them blocks

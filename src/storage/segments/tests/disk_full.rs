@@ -218,6 +218,22 @@ fn waiting_entry_does_not_stop_compaction() {
     assert_eq!(state(&reopened(&log).unwrap()), state(&log));
 }
 
+/// The room that a server tells of is there only if a large batch does not skip the rest of a segment.
+#[test]
+fn large_batches_fill_their_segments() {
+    let options = Options { segment_bytes: 2 << 20, backlog_bytes: 8 << 20, ..SMALL };
+    let mut log = new_log_with(&PersistentState::founding(members(3)), options);
+    let texts: Vec<_> = ('a'..='f').map(|it| it.to_string().repeat(200 << 10)).collect();
+    let texts: Vec<_> = texts.iter().map(String::as_str).collect();
+    for first in [1, 7, 13] {
+        log.append(Index(first), entries(1, &texts));
+        log.flush(ms(0));
+    }
+    assert_eq!(segments(&log).len(), 2);
+    let (.., found) = state(&reopened(&log).unwrap());
+    assert!(found.iter().map(|entry| &entry[2..]).eq(texts.repeat(3)));
+}
+
 /// A crash after a segment is created and before its header is written leaves an empty file. A
 /// server that is killed there again and again does not fill its disk with them.
 #[test]
