@@ -84,6 +84,19 @@ fn an_object_that_is_stored_again_with_the_same_s3_etag_is_not_deleted() {
 }
 
 #[test]
+fn a_restore_neither_replaces_nor_copies_a_file_that_changes_meanwhile() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("echo saved | jangada put - a; jangada cp a b; jangada backup saved; jangada rm a b");
+    let meddle = "echo theirs | jangada put - a";
+    race(&place, "restore saved", "PUT /v1/files/a", meddle).good();
+    assert_eq!(place.sh("jangada cat a b"), "theirs\nsaved\n");
+
+    place.sh("echo old | jangada put - a");
+    assert_eq!(race(&place, "restore saved --replace", "GET /v1/files?", meddle).code, 5);
+    assert_eq!(place.sh("jangada cat a"), "theirs\n");
+}
+
+#[test]
 fn a_lock_that_is_taken_after_the_listing_is_not_copied() {
     let place = Place::new(Cluster::alone(&[]));
     for command in ["get -r d got -o json", "cp -r d copy -o json"] {

@@ -82,6 +82,16 @@ fn a_restore_sends_the_content_of_copies_once() {
 }
 
 #[test]
+fn files_with_one_content_get_their_own_s3_etags_back() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh(r#"for name in a b; do
+            curl -fsS -X PUT -d same "$JANGADA_ENDPOINTS/v1/files/$name?s3_etag=of-$name"
+        done
+        jangada backup saved; jangada rm a b; jangada restore saved
+        for name in a b; do jangada stat $name -o json | grep of-$name; done"#);
+}
+
+#[test]
 fn a_restore_of_a_large_file_goes_on_wherever_it_was_interrupted() {
     let place = Place::new(Cluster::alone(&[]));
     place.sh(r#"truncate -s 65M a; url=$JANGADA_ENDPOINTS

@@ -217,3 +217,19 @@ fn a_follower_that_always_lags_is_compared() {
         });
     }
 }
+
+/// A majority has agreed on many later entries before its answer arrives.
+#[test]
+fn a_distant_follower_of_a_busy_cluster_is_compared() {
+    let distant = ServerId(1);
+    with_faulty_server(distant.0, async |sandbox| {
+        let proposer = sandbox.proposer(lead_beside(sandbox, distant).await).unwrap();
+        let (from, to) = (only(distant), Servers::All);
+        order(sandbox, Order::Delay { from, to, latency: ms(200), jitter: ms(0) }).await;
+        for _ in 0..200 {
+            proposer.propose(Bytes::from_static(b"x")).await.unwrap();
+            sleep(ms(20)).await;
+        }
+        assert_eq!(diverged(sandbox), [(distant, Index(20))]);
+    });
+}

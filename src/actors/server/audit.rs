@@ -67,6 +67,13 @@ impl Comparison {
         self.answers.values().find(|hash| have(hash) >= majority(voters.len())).copied()
     }
 
+    /// Notes that a server has got to an entry, if that is before the one to be compared.
+    fn note_position(&mut self, server: ServerId, index: Index, now: Time) {
+        if index < self.index && self.behind.insert(server, index) != Some(index) {
+            self.advanced = now;
+        }
+    }
+
     /// If it is time for the next comparison, which would be at `next`, returns the patience for
     /// that. It doubles until it is enough for the server that lags most.
     fn successor(&self, is_complete: bool, next: Index, now: Time) -> Option<Duration> {
@@ -175,10 +182,8 @@ impl Server {
         {
             *later = Comparison::new(self.id, index, own, self.clock.now(), later.patience);
         }
-        for it in [of_majority, of_all].into_iter().flatten().filter(|it| index < it.index) {
-            if it.behind.insert(from, index) != Some(index) {
-                it.advanced = self.clock.now();
-            }
+        for it in [of_majority, of_all].into_iter().flatten() {
+            it.note_position(from, index, self.clock.now());
         }
     }
 
@@ -234,5 +239,22 @@ impl Handler<PeerAudit> for Server {
             self.on_audit(from, audit);
             self.finish_turn(ctx);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_lags_is_waited_for_only_while_it_advances() {
+        let at = |intervals: u32| Time::default() + intervals * INTERVAL;
+        let mut comparison = Comparison::new(ServerId(1), Index(100), 7, at(0), 2 * INTERVAL);
+        let mut successor_at = |time, position| {
+            comparison.note_position(ServerId(2), Index(position), at(time));
+            comparison.successor(false, Index(200), at(time))
+        };
+        assert_eq!([1, 2, 3, 4].map(|time| successor_at(time, u64::from(time))), [None; 4]);
+        assert_eq!([5, 6].map(|time| successor_at(time, 4)), [None, Some(12 * INTERVAL)]);
     }
 }

@@ -246,3 +246,31 @@ impl Manifest {
         self.faults.iter().map(failed).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_contradicts_itself_or_another_is_not_restored() {
+        let file = |name: &str, size, parts: &[u64]| {
+            let layout = parts.iter().map(|&size| FilePart { size, s3_checksum: None }).collect();
+            let hash = blake3::hash(b"content").to_string();
+            let saved = Saved { size, hash, attributes: Attributes::default(), layout };
+            (name.to_owned(), (Uuid::nil(), 1), saved)
+        };
+        let files = vec![
+            file("parts", 7, &[3, 3]),
+            file("size", 8, &[]),
+            file("sound", 7, &[3, 4]),
+            file("twice", 7, &[]),
+            file("twice", 7, &[]),
+        ];
+        let text = serde_json::to_string(&Manifest::new(1, files, LeftOut::default(), None));
+        let mut manifest = Manifest::parse(&text.unwrap()).unwrap();
+        manifest.check_contents(|_| Some(7), str::to_owned);
+        let damaged: Vec<_> = manifest.damaged().into_iter().map(|file| file.name).collect();
+        assert_eq!(damaged, ["parts", "size", "twice"]);
+        assert!(manifest.sound_files().map(|entry| &entry.name).eq(["sound", "twice"]));
+    }
+}

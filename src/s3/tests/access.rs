@@ -191,6 +191,13 @@ fn signatures_expire_and_urls_last_at_most_a_week() {
             (get().ago(3600).presigned_v2(60), "403 AccessDenied"),
             (get().presigned(WEEK as i64 + 1), "400 AuthorizationQueryParametersError"),
             (get().presigned_v2(WEEK + 3600), "403 AccessDenied"),
+            (get().ahead(3600).presigned(60), "403 AccessDenied"),
+            (get().ahead(600).presigned(60), "200"),
+            // A key that was derived for another day signs nothing today.
+            (
+                get().ago(WEEK).header("x-amz-date", crate::text::http_date(now())).signed(),
+                "400 AuthorizationHeaderMalformed",
+            ),
             (get().presigned(0), "403 AccessDenied"),
             (get().presigned(-1), "400 AuthorizationQueryParametersError"),
             (get().ago(3600).presigned(WEEK as i64), "200"),

@@ -34,6 +34,11 @@ fn headers_in_a_presigned_url_count() {
         assert_eq!(rig.ok("HEAD /box/a").await.header("x-amz-meta-by"), "me");
         let public = Request::new("PUT /box/a?x-amz-acl=public-read").presigned(60);
         assert_eq!(rig.error(public).await, "501 NotImplemented");
+
+        // The holder of a URL may repeat its header, but cannot give it another value.
+        let url = Request::new("PUT /box/a?x-amz-meta-by=me").presigned(60);
+        rig.ok(url.clone().header("x-amz-meta-by", "me")).await;
+        assert_eq!(rig.error(url.header("x-amz-meta-by", "you")).await, "400 InvalidArgument");
     });
 }
 

@@ -81,6 +81,11 @@ impl Request {
         Self { time: self.time - seconds, ..self }
     }
 
+    /// Signs as if its clock were so many seconds ahead.
+    pub(super) fn ahead(self, seconds: u64) -> Self {
+        Self { time: self.time + seconds, ..self }
+    }
+
     pub(super) fn region(self, region: &'static str) -> Self {
         Self { region, ..self }
     }

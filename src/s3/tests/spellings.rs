@@ -50,6 +50,17 @@ fn a_signature_may_be_for_any_region() {
     });
 }
 
+#[test]
+fn a_plus_in_a_signature_of_version_2_need_not_be_escaped() {
+    with_rig(async |rig| {
+        rig.put("a", "").await;
+        let mut urls = (60..600).map(|seconds| Request::new("GET /box/a").presigned_v2(seconds));
+        let mut url = urls.find(|url| url.target.contains("%2B")).unwrap();
+        url.target = url.target.replace("%2B", "+");
+        rig.ok(url).await;
+    });
+}
+
 /// The examples in Amazon's reference, so that the signer of these tests is not the only witness.
 #[test]
 fn the_signatures_in_amazons_examples_are_valid() {

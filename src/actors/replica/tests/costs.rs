@@ -173,3 +173,37 @@ fn copies_do_not_delay_the_scrubber() {
         assert!(ids.iter().all(|id| storage.chunk(id).is_some()));
     });
 }
+
+/// The period leaves a millisecond for each chunk, which is less than the pause between two steps.
+#[test]
+fn scrubber_keeps_its_period_with_many_small_chunks() {
+    const PERIOD: Duration = Duration::from_millis(200);
+    with_hub(async |hub| {
+        let others = [0, 1].map(|place| Host::new(&hub, VOTERS[place], &VOTERS, None));
+        let load = async |bytes: std::ops::Range<u8>| {
+            for byte in bytes {
+                others[0]
+                    .client()
+                    .load_bytes(&format!("{byte}"), vec![byte; 20_000])
+                    .await
+                    .unwrap();
+            }
+            others[0].server.clock().sleep(A_WHILE / 10).await;
+        };
+        // Only these rot, because the server gets them with a snapshot.
+        load(0..4).await;
+        for other in &others {
+            compact(&other.server).await;
+        }
+        let mut host = Host::new(&hub, VOTERS[2], &VOTERS, Some(PERIOD));
+        host.server.clock().sleep(A_WHILE / 10).await;
+        load(4..200).await;
+        compact(&host.server).await;
+        host.disk.inject_fault(DiskFault::Rot, true).unwrap();
+        let storage = host.disk.storage().unwrap();
+        let ids = [0, 1, 2, 3].map(|byte| ChunkId(blake3::hash(&[byte; 20_000]).into()));
+        assert!(storage.chunk_count() >= 200 && ids.iter().all(|id| storage.chunk(id).is_none()));
+        host.server.clock().sleep(2 * PERIOD).await;
+        assert!(ids.iter().all(|id| storage.chunk(id).is_some()));
+    });
+}
