@@ -10,7 +10,7 @@ use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
 use jangada_daemon::{damage_remedy, damage_report, inspect_damage};
 
-use super::bootstrap::{directory, own_machine};
+use super::bootstrap::directory;
 use super::{Outcome, invalid, print_error};
 
 const CODES: &str = "\
@@ -69,7 +69,10 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             (error.to_string(), Some(next.to_owned()))
         }
         Some(error) => {
-            let next = error.must_join_again().then(|| rejoin_instructions(directory, *identity));
+            let next = error.must_join_again().then(|| {
+                let rejoin = rejoin_instructions(directory, *identity);
+                format!("{rejoin}, unless the next line names less to do")
+            });
             (format!("a server must not start from it: {error}"), next)
         }
     };
@@ -77,7 +80,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if let Some(next) = next {
         let _ = writeln!(out, "next        {next}");
     }
-    if matches!(damage, Some(StorageError::ChunkLost { .. })) && own_machine(directory).is_none() {
+    if damage.as_ref().is_some_and(StorageError::must_join_again) {
         for line in without_other_servers(directory, &inspection) {
             let _ = writeln!(out, "{line}");
         }
@@ -95,7 +98,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     })
 }
 
-/// Says what is damaged in a file store that has lost chunks, and what to do if nobody has a copy.
+/// Says what is damaged in a directory that has lost data, and what to do if nobody has a copy.
 fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<String> {
     let damage = match inspect_damage(directory, inspection) {
         Ok(damage) => damage,
@@ -108,7 +111,9 @@ fn without_other_servers(directory: &Path, inspection: &Inspection) -> Vec<Strin
         "stop the server, and go on with the directory that `jangada salvage` makes of it";
     let lacks_more =
         damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0;
-    let remedy = match damage_remedy(&damage).filter(|_| !lacks_more) {
+    let can_start =
+        matches!(inspection.damage, Some(StorageError::ChunkLost { .. })) && !lacks_more;
+    let remedy = match damage_remedy(&damage).filter(|_| can_start) {
         Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
         None => salvage.to_owned(),
     };

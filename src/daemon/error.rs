@@ -124,8 +124,8 @@ pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) 
 /// The end of the message of a storage error: what to do if the server must rejoin.
 fn next_step(data: &Path, identity: Identity, error: &StorageError) -> String {
     let less = match error {
-        StorageError::ChunkLost { .. } => ", unless `jangada log verify` names less to do",
-        _ => "",
+        StorageError::NotFormatted => "",
+        _ => ", unless `jangada log verify` names less to do",
     };
     match error.must_join_again() {
         true => format!(". {}{less}", rejoin_instructions(data, identity)),

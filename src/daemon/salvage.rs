@@ -6,7 +6,7 @@ use jangada_actors::{find_damage, recover_files};
 use jangada_client::api::{UPLOAD, encode_path};
 use jangada_files::{Damage, FileName};
 use jangada_raft::MachineName;
-use jangada_storage::{DataDir, Inspection, Salvage, StorageError};
+use jangada_storage::{DataDir, Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;
 
 use crate::BootstrapError;
@@ -50,14 +50,19 @@ pub fn salvage_damaged(
     Ok((salvage, damage))
 }
 
-/// Returns what a salvage of the file store in this directory would find, and changes nothing.
+/// Returns what a salvage of this directory would find, and changes nothing.
 ///
 /// # Errors
 /// If the disk has lost something without which it cannot be salvaged.
 #[doc(hidden)]
 pub fn inspect_damage(data: &Path, inspection: &Inspection) -> Result<Damage, StorageError> {
     let (storage, lost) = inspection.lost_chunks(data)?;
-    find_damage(&storage, &lost)
+    let is_file_store = DataDir::machine_of(data).is_ok_and(|name| MachineName::FILES.admits(name));
+    match lost.first() {
+        None => Ok(Damage::default()),
+        Some(_) if is_file_store => find_damage(&storage, &lost),
+        Some(chunk) => Err(storage.chunk_error(*chunk)),
+    }
 }
 
 /// Returns a line for everything that is missing or damaged, with the files last.

@@ -26,8 +26,8 @@ pub enum StorageError {
     #[error(
         "{file} is damaged at byte {at}: record {sequence} is missing, although another one shows \
          that it was synced. It may have held acknowledged data: the server must join again with \
-         an empty disk, and get everything from the others. If there are none, restore a backup into \
-         a new cluster"
+         an empty disk, and get everything from the others. If there are none, salvage it, or \
+         restore a backup into a new cluster"
     )]
     Damaged {
         /// The file.
@@ -41,8 +41,8 @@ pub enum StorageError {
     #[error(
         "{file} is truncated: it has {bytes} bytes, but had more when it was created, and a crash \
          cannot shorten it. The missing part may have held acknowledged data: the server must join \
-         again with an empty disk, and get everything from the others. If there are none, restore \
-         a backup into a new cluster"
+         again with an empty disk, and get everything from the others. If there are none, salvage \
+         it, or restore a backup into a new cluster"
     )]
     Truncated {
         /// The file.
@@ -64,10 +64,21 @@ pub enum StorageError {
     /// The disk does not return part of the log when the server starts.
     #[error(
         "{0}. Check the disk, then start the server again. If that does not help, it must join \
-         again with an empty disk, and get everything from the others. If there are none, restore \
-         a backup into a new cluster"
+         again with an empty disk, and get everything from the others. If there are none, salvage \
+         it, or restore a backup into a new cluster"
     )]
     ReadFailed(DiskError),
+    /// The log is damaged where a salvage needs it.
+    #[error("{file} is damaged at byte {at}, where the log may have lost {what}")]
+    #[non_exhaustive]
+    RecordLost {
+        /// The file.
+        file: FileId,
+        /// Where in the file, in bytes.
+        at: u64,
+        /// What may have been there, in words.
+        what: &'static str,
+    },
     /// A chunk of the snapshot cannot be read.
     #[error(
         "chunk {chunk} of its snapshot is damaged or missing: {}",
@@ -163,13 +174,18 @@ impl StorageError {
     /// Returns whether the server can serve again only after its log is recreated
     /// ([`reformat_joining`](super::DataDir::reformat_joining)).
     pub fn must_join_again(&self) -> bool {
+        self.is_damaged_log() || matches!(self, Self::ChunkLost { .. })
+    }
+
+    /// Returns whether the log itself has lost something, and not only a chunk of its snapshot.
+    pub(crate) fn is_damaged_log(&self) -> bool {
         matches!(
             self,
             Self::NotFormatted
                 | Self::Damaged { .. }
                 | Self::Truncated { .. }
                 | Self::ReadFailed(_)
-                | Self::ChunkLost { .. }
+                | Self::RecordLost { .. }
         )
     }
 }

@@ -55,6 +55,12 @@ pub enum SalvageError {
          server is left, salvage that one; otherwise create a new cluster and restore a backup"
     )]
     NeedsChunk(StorageError),
+    /// The log is damaged in more than what its snapshot covers.
+    #[error(
+        "{0}. If another server is left, salvage that one; otherwise create a new cluster and \
+         restore a backup"
+    )]
+    NeedsRecord(StorageError),
     /// There is no space for the data on the new disk.
     #[error("there is not enough disk space for its data: free some space, then try again")]
     NoRoom,

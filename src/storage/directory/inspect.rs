@@ -58,11 +58,11 @@ impl Inspection {
     /// of its snapshot that are missing or damaged.
     ///
     /// # Errors
-    /// If the log itself is damaged.
+    /// If the log itself is so damaged that it cannot be salvaged.
     #[doc(hidden)]
     pub fn lost_chunks(&self, path: &Path) -> Result<(impl Storage, Vec<ChunkId>), StorageError> {
         let disk = ReadOnlyDisk(Reader::read_only(&path.join(LOG)));
-        let log = SegmentLog::open(disk, self.identity, FILE_OPTIONS)?;
+        let log = SegmentLog::open_to_salvage(disk, self.identity, FILE_OPTIONS)?;
         let lost = log.unreadable_chunks();
         Ok((Rc::new(RefCell::new(log)), lost))
     }

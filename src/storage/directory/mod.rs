@@ -41,7 +41,7 @@ use uuid::Uuid;
 use super::salvage::{Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state};
 use super::segments::{Identity, Options, SegmentLog};
 use super::{DiskUsage, Reserve, Storage, StorageError, TornTail};
-use disk::{FileDisk, InlineDisk};
+use disk::{FileDisk, InlineDisk, ReadOnlyDisk};
 use identity_file::{Founders, Levels};
 use lock::{LOCK, Lock};
 use machine::DirectoryLabel;
@@ -157,20 +157,24 @@ impl DataDir {
     /// but as the only member of `cluster`. This is for a server whose cluster has permanently lost
     /// its majority. It can still start from the old directory.
     ///
+    /// The old log may be damaged, as long as its latest vote, its latest snapshot and the entries
+    /// after that are intact.
+    ///
     /// If some chunks cannot be read, `mend` is called with the new storage and these chunks. It
     /// replaces the snapshot if the server needs one of them, or returns an error if the server
     /// could not start.
     ///
     /// # Errors
-    /// As for [`open`](Self::open) and [`create`](Self::create), if something other than a chunk
-    /// cannot be read, or if `mend` fails. No data directory is created then.
+    /// As for [`open`](Self::open) and [`create`](Self::create), if the log may have lost any of
+    /// these three, or if `mend` fails. No data directory is created then.
     pub fn salvage(
         old: &Path,
         path: &Path,
         cluster: Uuid,
         mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
-        let directory = Self::open(old, ExpectedIdentity::default())?;
+        let (_lock, old_identity) = lock_existing(old, ExpectedIdentity::default())?;
+        let storage = open_to_salvage(old, old_identity)?;
         let lacks = |what: &str| {
             let error = format!("the new cluster needs a {what} of its own");
             Err(DataDirError::SalvageFailed { path: old.to_owned(), error })
@@ -183,20 +187,19 @@ impl DataDir {
         }
         // Otherwise a majority of the old members could come back, lead this server, and delete
         // what the new cluster has written.
-        if cluster == directory.identity.cluster {
+        if cluster == old_identity.cluster {
             return lacks("uuid");
         }
-        let (old_identity, mut storage) = (directory.identity, directory.storage());
         let identity = Identity { cluster, ..old_identity };
         // The new cluster begins in the next term. A later one shows that a server has run.
         let charter = format!("salvaged {}", storage.load().persistent.current_term.0 + 1);
         let (servers, charter) = (vec![old_identity.server], Some(charter));
         let founders = Founders { servers, unanimous: false, charter };
-        let levels = Levels { founding: None, ..directory.levels };
+        let levels = Levels { founding: None, ..identity_file::levels(old)? };
         create_directory(path, &identity, &founders, levels, Self::machine_of(old)?, || {
-            create_log(path, &identity, &salvaged_state(&*storage), FILE_OPTIONS)?;
+            create_log(path, &identity, &salvaged_state(&storage), FILE_OPTIONS)?;
             let folder = path.join(NEW_LOG);
-            let copied = copy_log(&folder, &mut *storage, &old_identity, cluster, mend);
+            let copied = copy_log(&folder, &storage, &old_identity, cluster, mend);
             copied.map_err(|error| {
                 // An incomplete copy takes up space.
                 let _ = fs::remove_dir_all(&folder);
@@ -412,6 +415,25 @@ fn lock_existing(
     Ok((lock, identity_file::read(path, expected)?))
 }
 
+/// Opens the log of a directory that is to be salvaged. Nothing is written to it.
+fn open_to_salvage(
+    path: &Path,
+    identity: Identity,
+) -> Result<SegmentLog<ReadOnlyDisk>, DataDirError> {
+    let folder = path.join(LOG);
+    if !folder.is_dir() {
+        return Err(DataDirError::storage(&folder, identity, StorageError::NotFormatted));
+    }
+    let disk = ReadOnlyDisk(Reader::new(&folder));
+    SegmentLog::open_to_salvage(disk, identity, FILE_OPTIONS).map_err(|error| match error {
+        StorageError::RecordLost { .. } => {
+            let error = SalvageError::NeedsRecord(error).to_string();
+            DataDirError::SalvageFailed { path: path.to_owned(), error }
+        }
+        error => DataDirError::storage(&folder, identity, error),
+    })
+}
+
 /// Creates a data directory. `log` creates its log under a temporary name.
 fn create_directory<T>(
     path: &Path,
@@ -443,16 +465,16 @@ fn create_directory<T>(
 /// are lost, `mend` makes the server able to start without them.
 fn copy_log(
     folder: &Path,
-    old: &mut dyn Storage,
+    old: &SegmentLog<ReadOnlyDisk>,
     old_identity: &Identity,
     cluster: Uuid,
     mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
 ) -> Result<Salvage, SalvageError> {
     let disk = InlineDisk::open(folder, FILE_OPTIONS.segment_bytes).map_err(StorageError::from)?;
     let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, FILE_OPTIONS)?;
-    let salvage = copy_to_new_cluster(&*old, &mut log, old_identity, cluster)?;
+    let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster)?;
     // An entry that could not be read looked like the end of the log.
-    old.durable(Time::default())?;
+    old.check_reads()?;
     if !salvage.lost_chunks.is_empty() {
         let mut log = Rc::new(RefCell::new(log));
         let mended = mend(&mut log, &salvage.lost_chunks);

@@ -71,6 +71,7 @@ use payload_index::{LogLocation, PayloadIndex};
 use record::{Beginning, CrcSeed, HEADER_BYTES, Header, LINK_BYTES};
 pub(super) use record::{Record, RecordKind};
 pub(super) use recovery::LogFiles;
+use recovery::RecoveredLog;
 #[cfg(any(test, feature = "disk", feature = "fuzzing"))]
 pub(super) use summary::summarize;
 pub use summary::{LogDumpLine, LogSummary};
@@ -287,7 +288,17 @@ impl<D: Disk> SegmentLog<D> {
         identity: Identity,
         options: Options,
     ) -> Result<Self, StorageError> {
-        let mut found = recovery::recover(&disk, &identity)?;
+        let found = recovery::recover(&disk, &identity)?;
+        Self::with_recovered(disk, identity, options, found)
+    }
+
+    /// Opens a log whose records have been read.
+    fn with_recovered(
+        disk: D,
+        identity: Identity,
+        options: Options,
+        mut found: RecoveredLog,
+    ) -> Result<Self, StorageError> {
         // Entries covered by the snapshot are not applied again. `load` reads them from the disk
         // once more, which costs less than the heap fragmentation that copies of them would leave
         // behind.

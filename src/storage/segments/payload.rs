@@ -115,9 +115,13 @@ impl SnapshotRecord {
     }
 
     pub(super) fn of(record: &Record, file: &[u8]) -> Option<Self> {
-        let mut payload = PayloadReader(record.payload(file));
+        Self::decode(record.kind, record.payload(file))
+    }
+
+    pub(super) fn decode(kind: RecordKind, payload: &[u8]) -> Option<Self> {
+        let mut payload = PayloadReader(payload);
         let mut in_log = Vec::new();
-        if record.kind == RecordKind::SnapshotOnLog {
+        if kind == RecordKind::SnapshotOnLog {
             for _ in 0..payload.read_u64()? {
                 let [chunk, segment] = [payload.read_u64()?, payload.read_u64()?];
                 let [at, length] = [payload.read_u64()?, payload.read_u64()?];
@@ -160,6 +164,21 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
         entries.push(Entry { term, payload });
     }
     payload.0.is_empty().then(|| (first, entries.into()))
+}
+
+/// Follows the lengths of the entries in a payload that begins with these bytes, and may be damaged.
+/// Returns the index of the first entry, their number, and the length of the payload.
+pub(super) fn unverified_entries(bytes: &[u8]) -> Option<(Index, u64, usize)> {
+    let mut payload = PayloadReader(bytes);
+    let first = Index(payload.read_u64()?);
+    let count = u32::from_le_bytes(payload.take()?);
+    payload.take::<4>()?;
+    for _ in 0..count {
+        let _term = payload.read_u64()?;
+        let [length, _kind] = [payload.take()?, payload.take()?].map(u32::from_le_bytes);
+        payload.0 = payload.0.get(length as usize..)?;
+    }
+    (count > 0).then_some((first, count.into(), bytes.len() - payload.0.len()))
 }
 
 /// Returns the length of what [`encode_entries`] writes.

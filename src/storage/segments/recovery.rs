@@ -23,6 +23,13 @@
 //!
 //! The first file that is needed may begin with entries that follow others which are gone. All of
 //! them were replaced later, and are skipped until then.
+//!
+//! A server does not start from a damaged log. For a salvage, `worn.rs` reads what the disk still
+//! returns, `holes.rs` walks past the damage, and `rescue.rs` decides whether enough is left.
+
+mod holes;
+mod rescue;
+mod worn;
 
 use std::collections::BTreeMap;
 
@@ -42,6 +49,8 @@ use super::record::{
 use crate::disk::is_zeroed;
 use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
+
+pub(super) use holes::{DamagedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.
 const HEADERLESS_BYTES: u64 = 16 << 20;
@@ -204,6 +213,15 @@ impl LogFiles {
     /// If there are none, if they cannot be read, or if they belong to another server or have
     /// another format.
     pub(crate) fn read(disk: &impl DiskFiles, identity: &Identity) -> Result<Self, StorageError> {
+        Self::read_from(disk, identity, true)
+    }
+
+    /// Does the same, but does without the first files of the log unless it `needs_first`.
+    fn read_from(
+        disk: &impl DiskFiles,
+        identity: &Identity,
+        needs_first: bool,
+    ) -> Result<Self, StorageError> {
         let Headers { mut numbers, sizes, beginning, salt } = Headers::read(disk, identity)?;
         let Some(first) = numbers.first() else { return Err(StorageError::NotFormatted) };
         let founding = Beginning { file: *first, sequence: 1, base: Position::default() };
@@ -216,7 +234,7 @@ impl LogFiles {
             let crc_seed = CrcSeed::for_segment(identity, salt, number);
             Ok(LogFile { number, bytes, crc_seed })
         };
-        if needed.first() == Some(&beginning.file) {
+        if needed.first().is_some_and(|first| *first == beginning.file || !needs_first) {
             let files = needed.into_iter().map(load).collect::<Result<_, _>>()?;
             return Ok(Self { files, beginning, obsolete: numbers, salt });
         }
@@ -340,7 +358,9 @@ impl LogFiles {
     /// Returns the error for a header that is missing although there is a link to it, either from
     /// the newest file or from the one in which the log ends.
     fn missing_linked_file(&self, end: LogEnd) -> Option<StorageError> {
-        let newest = self.files.iter().rfind(|file| file.header().is_some());
+        let newest = self.files[end.place..].iter().rfind(|file| file.header().is_some());
+        // Only a salvage reads the records of a file without a header.
+        let newest = newest.or(end.opened.then(|| &self.files[end.place]));
         let here = || self.files[end.place].link().filter(|(_, header)| *header == end.next);
         let (file, sequence) = newest.and_then(LogFile::link).or_else(here)?;
         Some(StorageError::Damaged { file: FileId::Log(file), at: 0, sequence })

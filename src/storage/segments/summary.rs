@@ -8,7 +8,7 @@ use jangada_raft::{Entries, Index, Payload, Position, Term};
 use super::packs::Packs;
 use super::payload::{SnapshotRecord, Vote, decode_entries};
 use super::record::{FORMAT, Record, RecordKind};
-use super::recovery::{LogFiles, recover};
+use super::recovery::{DamagedLog, Hole, LogFiles, Step, recover};
 use super::{Identity, Options};
 use crate::disk::DiskFiles;
 use crate::lists::is_list;
@@ -38,9 +38,11 @@ pub struct LogDumpLine {
 pub struct LogSummary {
     vote: Option<Vote>,
     snapshot: Option<Snapshot>,
-    /// The entries that can be read.
-    entries: Option<RangeInclusive<u64>>,
+    /// The entries that can be read, ascending.
+    entries: Vec<RangeInclusive<u64>>,
     records: u64,
+    /// The records that are lost, and that others follow.
+    holes: Vec<Hole>,
     /// Each file of the log, its size, and the next one if there is a link to it.
     segments: Vec<(FileId, u64, Option<FileId>)>,
     /// The segments that only the snapshot still needs.
@@ -59,11 +61,47 @@ pub(crate) fn summarize(
     mut on_line: impl FnMut(&LogDumpLine),
 ) -> (LogSummary, Option<StorageError>) {
     let mut summary = LogSummary::default();
-    let damage = summary.read(disk, identity, options, &mut on_line).err();
+    let mut reported = 0;
+    let read = summary.read(disk, identity, options, &mut |line| {
+        reported = line.sequence;
+        on_line(line);
+    });
+    let damage = read.err();
+    if damage.as_ref().is_some_and(StorageError::is_damaged_log)
+        && let Ok(log) = DamagedLog::read(disk, identity)
+    {
+        summary = LogSummary { packs: summary.packs, ..LogSummary::default() };
+        summary.read_damaged(&log, options, &mut |line| {
+            if line.sequence > reported {
+                on_line(line);
+            }
+        });
+    }
     (summary, damage)
 }
 
 impl LogSummary {
+    /// Visits every record that is left of a damaged log.
+    fn read_damaged(
+        &mut self,
+        log: &DamagedLog,
+        options: &Options,
+        on_line: &mut impl FnMut(&LogDumpLine),
+    ) {
+        self.segments = log.files.segments().collect();
+        let walked = log.walk(options.segment_bytes, |step| match step {
+            Step::Record(file, bytes, record) => {
+                self.records += 1;
+                self.visit(file, bytes, record, on_line).is_some()
+            }
+            Step::Hole(hole) => {
+                self.holes.push(hole);
+                true
+            }
+        });
+        self.torn = walked.ok().and_then(|(_, torn)| torn);
+    }
+
     fn read(
         &mut self,
         disk: &impl DiskFiles,
@@ -85,7 +123,7 @@ impl LogSummary {
         self.torn = found.torn;
         let Position { index: base, .. } = found.log.base;
         let last = found.log.last.index;
-        self.entries = (last > base).then(|| base.0 + 1..=last.0);
+        self.entries = (last > base).then(|| base.0 + 1..=last.0).into_iter().collect();
         let packs = Packs::find(disk, identity, options, &found)?;
         self.kept = packs.kept_segments().collect();
         packs.verify(disk, &found.snapshot)
@@ -127,6 +165,9 @@ impl LogSummary {
                     chunks => format!(", {chunks} of them in the log"),
                 };
                 line.text = format!("{}{in_log}{log}; {vote}", describe(&snapshot));
+                if !keep_log {
+                    self.entries.clear();
+                }
                 (self.vote, self.snapshot) = (Some(vote), Some(snapshot));
             }
             RecordKind::Entries => {
@@ -162,8 +203,12 @@ impl LogSummary {
             };
             on_line(&line);
         }
-        let before = self.entries.take().map_or(first.0, |entries| *entries.start());
-        self.entries = Some(before.min(first.0)..=last);
+        // They replace all entries from the first on.
+        let mut start = first.0;
+        while let Some(before) = self.entries.pop_if(|it| it.end().saturating_add(1) >= first.0) {
+            start = start.min(*before.start());
+        }
+        self.entries.push(start..=last);
     }
 }
 
@@ -218,11 +263,20 @@ impl fmt::Display for LogSummary {
         if let Some(snapshot) = &self.snapshot {
             writeln!(f, "snapshot    {}", describe(snapshot))?;
         }
-        match &self.entries {
-            Some(entries) => writeln!(f, "entries     {} to {}", entries.start(), entries.end())?,
-            None => writeln!(f, "entries     none behind the snapshot")?,
+        for entries in &self.entries {
+            writeln!(f, "entries     {} to {}", entries.start(), entries.end())?;
+        }
+        if self.entries.is_empty() {
+            writeln!(f, "entries     none behind the snapshot")?;
         }
         writeln!(f, "records     {}", self.records)?;
+        for Hole { file, at, first, last, .. } in &self.holes {
+            match first == last {
+                true => write!(f, "unreadable  record {first}")?,
+                false => write!(f, "unreadable  records {first} to {last}")?,
+            }
+            writeln!(f, ", from byte {at} of {file} on")?;
+        }
         for (file, bytes, next) in &self.segments {
             match next {
                 Some(next) => writeln!(f, "segment     {file}, {bytes} bytes; {next} follows")?,

@@ -5,6 +5,7 @@ mod disk_full;
 mod extents;
 mod in_log;
 mod lists;
+mod rescue;
 mod snapshots;
 
 use std::cell::Cell;

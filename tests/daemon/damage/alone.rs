@@ -67,3 +67,52 @@ fn all_damage_is_named_and_others_join_when_it_is_removed() {
     });
     assert!(cluster.get(2, "/v1/files/f1").unwrap() == (200, content(1)));
 }
+
+/// The log still needs the damaged segment, so the server does not start.
+#[test]
+fn damaged_log_is_salvaged_only_where_a_snapshot_covers_it() {
+    let mut cluster = Cluster::alone(&[]);
+    load(&cluster, 0..3);
+    let index = |name: &str| cluster.status(1).and_then(|status| status[name].as_u64());
+    let last = until("the server answers", || index("last_log_index"));
+    let (code, _, error) =
+        run(&["snapshot", "--endpoints", &format!("http://{}", cluster.http(1))]);
+    assert_eq!(code, 0, "{error}");
+    until("the snapshot is saved", || index("snapshot_index").filter(|it| *it >= last));
+    load(&cluster, 3..4);
+    cluster.signal(1, "TERM");
+    assert!(cluster.wait(1).0.success());
+    let [covered, uncovered] = [1, 3].map(|file| find(&cluster, 1, "log", file));
+    rot(&covered.0, covered.1 + 1000);
+    cluster.spawn(1, &[]);
+    assert_eq!(cluster.wait(1).0.code(), Some(3));
+    assert!(
+        cluster.log(1).contains("unless `jangada log verify` names less"),
+        "{}",
+        cluster.log(1)
+    );
+
+    let paths = [cluster.data(1), cluster.path("old"), cluster.path("refused")];
+    let [data, old, refused] = paths.each_ref().map(|path| path.to_str().unwrap());
+    rot(&uncovered.0, uncovered.1 + 1000);
+    for (command, expected) in [(["log", "verify", data], 1), (["salvage", data, refused], 3)] {
+        let (code, output, error) = run(&command);
+        let said = output + &error;
+        assert!(code == expected && said.contains("entries that no snapshot covers"), "{said}");
+    }
+    assert!(!paths[2].exists());
+    // The same flip again mends it.
+    rot(&uncovered.0, uncovered.1 + 1000);
+
+    fs::rename(data, old).unwrap();
+    let (code, output, _) = run(&["log", "verify", old]);
+    assert!(code == 1 && output.contains("\nsnapshot    up to "), "{output}");
+    assert!(output.ends_with("`jangada salvage` makes of it\ndamaged: f1\n"), "{output}");
+    let (code, output, error) = run(&["salvage", old, data]);
+    assert!(code == 0 && output.ends_with("before that\ndamaged: f1\n"), "{output}{error}");
+    cluster.serve(1, &[]);
+    assert_eq!(cluster.leader(), 1);
+    for file in [0, 2, 3] {
+        assert!(cluster.get(1, &format!("/v1/files/f{file}")).unwrap() == (200, content(file)));
+    }
+}

@@ -1,0 +1,212 @@
+//! Walks through a damaged log, and past the records that it has lost.
+//!
+//! A *hole* is a run of sequence numbers without a valid record, although a later record states that
+//! the first of them was synced. The log goes on with the next valid record, unless that may be left
+//! over from a torn tail, whose numbers were used again in a later file.
+
+use bytes::Bytes;
+use jangada_raft::Index;
+
+use super::worn::WornDisk;
+use super::{LogEnd, LogFile, LogFiles};
+use crate::segments::Identity;
+use crate::segments::payload::{SnapshotRecord, VOTE_LENGTH, unverified_entries};
+use crate::segments::record::{self, HEAD, HEADER_BYTES, Record, RecordKind};
+use crate::{DiskFiles, FileId, StorageError, TornTail};
+
+/// The files of a damaged log, in memory.
+pub(in crate::segments) struct DamagedLog {
+    pub(in crate::segments) files: LogFiles,
+    /// The last byte that the disk did not return.
+    unreadable: Option<(FileId, u64)>,
+}
+
+/// What a walk through a damaged log finds.
+pub(in crate::segments) enum Step<'a> {
+    /// A valid record, with its file and the bytes of that.
+    Record(FileId, &'a Bytes, &'a Record),
+    Hole(Hole),
+}
+
+/// Consecutive records that are lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::segments) struct Hole {
+    /// Where the first one began.
+    pub(in crate::segments) file: FileId,
+    pub(in crate::segments) at: u64,
+    /// The sequence numbers of the first and of the last one.
+    pub(in crate::segments) first: u64,
+    pub(in crate::segments) last: u64,
+    pub(super) content: Content,
+}
+
+/// What was in a hole, apart from headers and sync marks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Content {
+    Nothing,
+    Vote,
+    Snapshot,
+    /// One record with this many entries. The index of the first is not verified.
+    Entries(Index, u64),
+    Unknown,
+}
+
+impl DamagedLog {
+    /// Reads the files that are left of a log.
+    ///
+    /// # Errors
+    /// If there are none, or if they belong to another server or have another format.
+    pub(in crate::segments) fn read(
+        disk: &impl DiskFiles,
+        identity: &Identity,
+    ) -> Result<Self, StorageError> {
+        let disk = WornDisk::new(disk);
+        let files = LogFiles::read_from(&disk, identity, false)?;
+        Ok(Self { files, unreadable: disk.unreadable.get() })
+    }
+
+    /// Visits the records and the holes in order. `visit` returns whether it could decode a record.
+    /// A file without a header is taken to have had `segment_bytes`.
+    ///
+    /// # Errors
+    /// If a record cannot be decoded, or if the end of the log is lost.
+    pub(in crate::segments) fn walk(
+        &self,
+        segment_bytes: u64,
+        mut visit: impl FnMut(Step<'_>) -> bool,
+    ) -> Result<(LogEnd, Option<TornTail>), StorageError> {
+        let LogFiles { files, beginning, .. } = &self.files;
+        let records: Vec<_> = files.iter().map(LogFile::valid_records).collect();
+        let linked = files.iter().filter_map(LogFile::link).map(|(_, header)| header);
+        let synced = records.iter().flatten().map(|record| record.synced).chain(linked).max();
+        let next = beginning.sequence;
+        let mut end = LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 };
+        for (place, (file, records)) in files.iter().zip(&records).enumerate() {
+            let bytes = file.header().map_or(segment_bytes, |(header, _)| header.bytes);
+            let doubtful = self.first_doubtful(place, records);
+            for record in records {
+                if record.sequence != end.next {
+                    if record.sequence >= doubtful || synced < Some(end.next) {
+                        break;
+                    }
+                    if record.sequence < end.next {
+                        return Err(self.files.damaged(end));
+                    }
+                    visit(Step::Hole(self.hole(end, place, record)));
+                }
+                if !visit(Step::Record(FileId::Log(file.number), &file.bytes, record)) {
+                    return Err(self.files.damaged(end));
+                }
+                let (next, synced) = (record.sequence + 1, end.synced.max(record.synced));
+                end = LogEnd { place, opened: true, bytes, at: record.end, next, synced };
+            }
+        }
+        // The zeros that stand for a bad sector must not pass for the end of the log.
+        if self.unreadable >= Some((FileId::Log(files[end.place].number), end.at as u64)) {
+            return Err(self.files.damaged(end));
+        }
+        Ok((end, self.files.check_tail(end)?))
+    }
+
+    /// Returns the sequence number from which on the records of a file may be left over from a torn
+    /// tail. A record is not if all before it were synced, or if it precedes the next header.
+    fn first_doubtful(&self, place: usize, records: &[Record]) -> u64 {
+        let files = &self.files.files;
+        let header = |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);
+        let linked = files[place].link().map(|(_, header)| header);
+        let next_header = linked.or_else(|| files[place + 1..].iter().map(header).min());
+        let synced = records.iter().map(|record| record.synced).max().unwrap_or(0);
+        next_header.unwrap_or(u64::MAX).max(synced.saturating_add(2))
+    }
+
+    /// Returns the hole between `end` and the next valid record, which is in the file at `place`.
+    fn hole(&self, end: LogEnd, place: usize, next: &Record) -> Hole {
+        let LogFiles { files, beginning, .. } = &self.files;
+        let (before, count) = (&files[end.place], next.sequence - end.next);
+        let hole = |file, at: usize, content| {
+            let (first, last) = (end.next, next.sequence - 1);
+            Hole { file: FileId::Log(file), at: at as u64, first, last, content }
+        };
+        if end.opened && place == end.place {
+            let heads = HEAD.saturating_mul(count as usize);
+            let payloads = next.at.checked_sub(end.at.saturating_add(heads));
+            return hole(before.number, end.at, before.content(end, payloads));
+        }
+        if count == 1 && next.at == HEADER_BYTES {
+            return hole(files[place].number, 0, Content::Nothing);
+        }
+        if !end.opened {
+            return hole(beginning.file, 0, Content::Unknown);
+        }
+        if let Some((file, _)) = before.link().filter(|(_, header)| *header == end.next) {
+            return hole(file, 0, Content::Unknown);
+        }
+        let payloads = before.last_payload(end).filter(|_| count == 1);
+        hole(before.number, end.at, before.content(end, payloads))
+    }
+}
+
+impl LogFile {
+    /// Returns the numbered records that are valid, in order.
+    fn valid_records(&self) -> Vec<Record> {
+        let header = self.header().map(|(_, record)| record);
+        let others = Record::search(&self.bytes, HEADER_BYTES, self.crc_seed, 1);
+        header.into_iter().chain(others.filter(|it| it.kind != RecordKind::Link)).collect()
+    }
+
+    /// Returns the length and the kind that the record after `end` states, if it has the right
+    /// sequence number.
+    fn unverified_head(&self, end: LogEnd) -> Option<(usize, RecordKind)> {
+        record::unverified_sequence(&self.bytes, end.at).filter(|it| *it == end.next)?;
+        record::unverified_length(&self.bytes[end.at..])
+    }
+
+    /// Returns the size of the payload of the record after `end`, with padding. This is for the last
+    /// record of a file, whose size only its own head tells.
+    fn last_payload(&self, end: LogEnd) -> Option<usize> {
+        if self.has_checksum_of_mark(end) {
+            return Some(0);
+        }
+        match self.unverified_head(end)? {
+            (length @ 0, RecordKind::SyncMark) | (length @ VOTE_LENGTH, RecordKind::Vote) => {
+                Some(length)
+            }
+            (length, _) => (length > VOTE_LENGTH).then(|| record::size(length) - HEAD),
+        }
+    }
+
+    /// Returns whether the record after `end` has the checksum that a sync mark would have there, if
+    /// that follows the sync of all records before it.
+    fn has_checksum_of_mark(&self, end: LogEnd) -> bool {
+        let (mut mark, numbers) = (Vec::new(), (RecordKind::SyncMark, end.next, end.next - 1));
+        record::write(&mut mark, self.crc_seed, end.at as u64, numbers, |_| {});
+        self.bytes[end.at..].starts_with(&mark[..size_of::<u32>()])
+    }
+
+    /// Tells what was in the hole after `end`, whose payloads took this many bytes, with padding.
+    /// Marks have no payload, and nothing else is as short as a vote. The damaged bytes of a longer
+    /// record are believed only if their structure fits that size exactly.
+    fn content(&self, end: LogEnd, payloads: Option<usize>) -> Content {
+        let fits = |length| payloads == Some(record::size(length) - HEAD);
+        if fits(0) {
+            return Content::Nothing;
+        }
+        if fits(VOTE_LENGTH) {
+            return Content::Vote;
+        }
+        let payload = self.bytes.get(end.at + HEAD..).unwrap_or_default();
+        if let Some((first, count, length)) = unverified_entries(payload)
+            && fits(length)
+        {
+            return Content::Entries(first, count);
+        }
+        if let Some((length, kind @ (RecordKind::Snapshot | RecordKind::SnapshotOnLog))) =
+            self.unverified_head(end)
+            && fits(length)
+            && payload.get(..length).and_then(|it| SnapshotRecord::decode(kind, it)).is_some()
+        {
+            return Content::Snapshot;
+        }
+        Content::Unknown
+    }
+}

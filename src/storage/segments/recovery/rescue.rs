@@ -1,0 +1,222 @@
+//! Recovers, for a salvage, what a damaged log has not lost.
+//!
+//! A salvage needs the latest vote, the latest snapshot, and the entries after that. A hole casts
+//! doubt on each of the three that it may have changed, until a later record replaces that. If any
+//! doubt is left at the end, the log is refused. No server starts from what is recovered here.
+
+use bytes::Bytes;
+use jangada_raft::{Entries, Index, Position, Term};
+
+use super::holes::{Content, DamagedLog, Hole, Step};
+use super::{LogFiles, RecoveredLog, recover};
+use crate::disk::Disk;
+use crate::memory_log::MemoryLog;
+use crate::segments::compaction::SegmentFile;
+use crate::segments::extents::Extents;
+use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
+use crate::segments::payload_index::PayloadIndex;
+use crate::segments::record::{Record, RecordKind};
+use crate::segments::{Identity, Options, SegmentLog};
+use crate::{DiskFiles, FileId, StorageError};
+
+impl<D: Disk> SegmentLog<D> {
+    /// Opens a log only to read it, for a salvage. If it is damaged, it has no entries but those
+    /// after its snapshot.
+    ///
+    /// # Errors
+    /// If its latest vote, its latest snapshot or an entry after that may be lost.
+    pub(crate) fn open_to_salvage(
+        disk: D,
+        identity: Identity,
+        options: Options,
+    ) -> Result<Self, StorageError> {
+        let found = match recover(&disk, &identity) {
+            Err(error) if error.is_damaged_log() => {
+                rescue(&disk, &identity, options.segment_bytes)?
+            }
+            found => found?,
+        };
+        Self::with_recovered(disk, identity, options, found)
+    }
+
+    /// Returns an error if entries could not be read. Unlike `durable`, this never writes.
+    pub(crate) fn check_reads(&self) -> Result<(), StorageError> {
+        self.unreadable.borrow().clone().map_or(Ok(()), Err)
+    }
+}
+
+/// The result of the records and the holes so far.
+#[derive(Default)]
+struct Replay {
+    vote: Option<Vote>,
+    snapshot: Option<SnapshotRecord>,
+    /// The latest entries that are known to follow each other.
+    log: MemoryLog,
+    /// The last hole that may have had a later vote.
+    vote_lost: Option<Hole>,
+    /// The last hole that may have had a later snapshot.
+    snapshot_lost: Option<Hole>,
+    /// The last hole that may have changed the entries.
+    entries_lost: Option<Hole>,
+    tail: Tail,
+}
+
+/// What is known about the last entry.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Tail {
+    /// It is the last one of [`Replay::log`].
+    #[default]
+    Known,
+    /// It has at most this index, or is the last one that a lost snapshot covers.
+    AtMost(Index),
+    Unknown,
+}
+
+impl Replay {
+    fn visit(&mut self, bytes: &Bytes, record: &Record) -> Option<()> {
+        match record.kind {
+            RecordKind::Header | RecordKind::SyncMark => {}
+            RecordKind::Vote => {
+                (self.vote, self.vote_lost) = (Some(Vote::of(record, bytes)?), None);
+            }
+            RecordKind::Entries => {
+                let entries = decode_entries(record, bytes).filter(|(first, _)| *first > Index(0));
+                entries.map(|(first, entries)| self.append(first, entries))?;
+            }
+            RecordKind::Snapshot | RecordKind::SnapshotOnLog => {
+                let saved = SnapshotRecord::of(record, bytes)?;
+                if !saved.keep_log {
+                    self.log = MemoryLog::starting_after(saved.snapshot.meta.last_included);
+                    self.tail = Tail::Known;
+                }
+                (self.vote, self.vote_lost) = (Some(saved.vote), None);
+                (self.snapshot, self.snapshot_lost) = (Some(saved), None);
+            }
+            RecordKind::Chunk | RecordKind::List | RecordKind::Link => return None,
+        }
+        Some(())
+    }
+
+    fn append(&mut self, first: Index, entries: Entries) {
+        let MemoryLog { base, last, .. } = self.log;
+        // One leader created all entries of a term, so these two follow each other in every log, and
+        // so do all before them (Log Matching, section 5.3).
+        let continues = first == last.index.next()
+            && entries.iter().next().is_some_and(|entry| entry.term == last.term);
+        let is_within = base.index < first && first <= last.index.next();
+        if continues || (self.tail == Tail::Known && is_within) {
+            self.log.truncate(first);
+        } else {
+            self.log = MemoryLog::starting_after(Position::new(Term(0), first.previous()));
+        }
+        self.log.append(first, entries);
+        self.tail = Tail::Known;
+    }
+
+    fn skip(&mut self, hole: Hole) {
+        let last = match self.tail {
+            Tail::Known => Some(self.log.last.index),
+            Tail::AtMost(last) => Some(last),
+            Tail::Unknown => None,
+        };
+        if matches!(hole.content, Content::Vote | Content::Snapshot | Content::Unknown) {
+            self.vote_lost = Some(hole);
+        }
+        if matches!(hole.content, Content::Snapshot | Content::Unknown) {
+            self.snapshot_lost = Some(hole);
+        }
+        self.tail = match (hole.content, last) {
+            (Content::Nothing | Content::Vote, _) => return,
+            (Content::Snapshot, Some(last)) => Tail::AtMost(last),
+            (Content::Entries(first, count), Some(last)) if first == last.next() => {
+                Tail::AtMost(Index(last.0 + count))
+            }
+            _ => Tail::Unknown,
+        };
+        self.entries_lost = Some(hole);
+    }
+
+    /// Returns the entries after the snapshot, if all of them are known.
+    fn entries_after(&self, covered: Index) -> Option<Entries> {
+        match self.tail {
+            Tail::Known if self.log.base.index <= covered => {
+                Some(self.log.read(covered, Index(u64::MAX), u64::MAX))
+            }
+            Tail::AtMost(last) if last <= covered => Some(Entries::default()),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the error for a hole that a salvage cannot do without.
+fn refusal(Hole { file, at, content, .. }: Hole) -> StorageError {
+    let what = match content {
+        Content::Vote => "its latest vote",
+        Content::Snapshot => "its latest snapshot",
+        Content::Entries(..) => "entries that no snapshot covers",
+        Content::Nothing | Content::Unknown => "a snapshot, or entries that no snapshot covers",
+    };
+    StorageError::RecordLost { file, at, what }
+}
+
+/// Recovers the vote, the snapshot and the entries after it from a log that is damaged.
+///
+/// # Errors
+/// If any of these may be lost, or if the log belongs to another server.
+fn rescue(
+    disk: &impl DiskFiles,
+    identity: &Identity,
+    segment_bytes: u64,
+) -> Result<RecoveredLog, StorageError> {
+    let damaged = DamagedLog::read(disk, identity)?;
+    let log = MemoryLog::starting_after(damaged.files.beginning.base);
+    let mut state = Replay { log, ..Replay::default() };
+    let walked = damaged.walk(segment_bytes, |step| match step {
+        Step::Record(_, bytes, record) => state.visit(bytes, record).is_some(),
+        Step::Hole(hole) => {
+            state.skip(hole);
+            true
+        }
+    });
+    let end_lost =
+        |file: FileId, at| StorageError::RecordLost { file, at, what: "its last writes" };
+    let (end, torn) = walked.map_err(|error| match error {
+        StorageError::Damaged { file, at, .. } | StorageError::Truncated { file, bytes: at } => {
+            end_lost(file, at)
+        }
+        error => error,
+    })?;
+    if let Some(hole) = state.snapshot_lost.or(state.vote_lost) {
+        return Err(refusal(hole));
+    }
+    let (Some(vote), Some(SnapshotRecord { snapshot, in_log, .. })) =
+        (state.vote, state.snapshot.take())
+    else {
+        return Err(StorageError::NotFormatted);
+    };
+    let covered = snapshot.meta.last_included;
+    let Some(entries) = state.entries_after(covered.index) else {
+        return Err(state.entries_lost.map_or_else(|| damaged.files.damaged(end), refusal));
+    };
+    let mut log = MemoryLog::starting_after(covered);
+    log.append(covered.index.next(), entries);
+    let LogFiles { files, beginning, salt, .. } = damaged.files;
+    let last_segment = files[end.place].number;
+    Ok(RecoveredLog {
+        vote,
+        snapshot,
+        in_log,
+        log,
+        extents: Extents::default(),
+        payloads: PayloadIndex::default(),
+        written: end.next - 1,
+        end,
+        beginning,
+        segments: files.iter().map(SegmentFile::of).collect(),
+        last_segment,
+        obsolete: Vec::new(),
+        snapshot_file: beginning.file,
+        torn,
+        salt,
+    })
+}

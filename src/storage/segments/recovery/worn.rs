@@ -1,0 +1,84 @@
+//! Reads as much of the segments of a damaged log as the disk still returns.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+
+use crate::disk::is_zeroed;
+use crate::segments::record::{HEADER_BYTES, Header, ParsedHeader};
+use crate::{DiskError, DiskFiles, FileId};
+
+/// How many bytes a disk loses at least when it cannot read a sector.
+const SECTOR_BYTES: usize = 4096;
+
+/// A disk on which sectors that cannot be read count as zeros, and whose headers are corrected if a
+/// single byte is wrong.
+pub(super) struct WornDisk<'a, D> {
+    disk: &'a D,
+    /// The last byte of the log that could not be read.
+    pub(super) unreadable: Cell<Option<(FileId, u64)>>,
+}
+
+impl<'a, D: DiskFiles> WornDisk<'a, D> {
+    pub(super) fn new(disk: &'a D) -> Self {
+        Self { disk, unreadable: Cell::new(None) }
+    }
+
+    fn read_sectors(&self, file: FileId, length: usize) -> Result<Bytes, DiskError> {
+        let mut bytes = vec![0; self.disk.size(file)?.min(length as u64) as usize];
+        for (sector, at) in bytes.chunks_mut(SECTOR_BYTES).zip((0..).step_by(SECTOR_BYTES)) {
+            match self.disk.read_range(file, at, sector.len()) {
+                Ok(read) if read.len() == sector.len() => sector.copy_from_slice(&read),
+                Ok(_) | Err(DiskError::Unreadable { .. }) => {
+                    let last = Some((file, at + sector.len() as u64 - 1));
+                    self.unreadable.set(self.unreadable.get().max(last));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(bytes.into())
+    }
+}
+
+impl<D: DiskFiles> DiskFiles for WornDisk<'_, D> {
+    fn files(&self) -> Result<Vec<FileId>, DiskError> {
+        self.disk.files()
+    }
+
+    fn read(&self, file: FileId) -> Result<Bytes, DiskError> {
+        self.read_prefix(file, usize::MAX)
+    }
+
+    fn read_prefix(&self, file: FileId, length: usize) -> Result<Bytes, DiskError> {
+        let bytes = match self.disk.read_prefix(file, length) {
+            Err(DiskError::Unreadable { .. }) => self.read_sectors(file, length)?,
+            read => read?,
+        };
+        let FileId::Log(number) = file else { return Ok(bytes) };
+        Ok(match corrected_header(number, &bytes) {
+            Some(header) => [&header[..], &bytes[HEADER_BYTES..]].concat().into(),
+            None => bytes,
+        })
+    }
+
+    fn read_range(&self, file: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
+        self.disk.read_range(file, at, length)
+    }
+}
+
+/// Returns the header of a segment if it is not valid, but becomes so when one byte is changed. A
+/// header may have the only copy of the salt, without which no record can be verified.
+fn corrected_header(number: u64, file: &[u8]) -> Option<[u8; HEADER_BYTES]> {
+    let is_valid = |bytes: &[u8]| !matches!(Header::of(number, bytes), ParsedHeader::Nothing);
+    let found: [u8; HEADER_BYTES] = *file.first_chunk()?;
+    if is_zeroed(&found) || is_valid(&found) {
+        return None;
+    }
+    let changes = (0..HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte)));
+    let mut candidates = changes.map(|(at, byte)| {
+        let mut header = found;
+        header[at] = byte;
+        header
+    });
+    candidates.find(|header| is_valid(header))
+}
