@@ -421,8 +421,9 @@ impl Packs {
             return (file, used);
         }
         let mut bytes = self.pack_bytes;
+        // The unused end of the pack before does not count as dead. Two chunks that do not fit into
+        // one pack would otherwise be rewritten in turn, without end.
         if self.little_space.is_some() {
-            self.close_open_pack();
             let waiting = self.queue.iter().map(|(id, _)| record_bytes(self.waiting[id].len()));
             bytes = (size + waiting.sum::<u64>()).clamp(bytes / PART, bytes);
         }

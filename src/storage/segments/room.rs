@@ -96,7 +96,9 @@ impl<D: Disk> SegmentLog<D> {
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
         // The snapshot's record may have grown since the last one.
         let short = (whole / PART + 2 * self.snapshot_bytes).next_multiple_of(8);
-        if gain < room.max(whole) / GAIN_PART + 2 * short {
+        // Without space for that, a pack and the next segment, writes would have to wait.
+        let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
+        if !fits || gain < room.max(whole) / GAIN_PART + 2 * short {
             return false;
         }
         // After an attempt that freed nothing, the log is in a short segment already.

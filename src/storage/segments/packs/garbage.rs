@@ -9,7 +9,7 @@
 //! batch at a time. When they are durable, the old pack is removed, and the next one follows.
 //!
 //! On a disk with little space, every file is rewritten of which more than a quarter is dead, if
-//! its chunks fit. The files then take at most 4/3 of what is live, and the open pack a little more.
+//! its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of packs.
 
 use std::collections::BTreeSet;
 
