@@ -72,7 +72,12 @@ impl Client {
         let result = match outcome.into_response() {
             Err(ClientError::Unknown) if is_full && !is_chunk => {
                 let recall = Query::RecallSerial { session, serial: serial.number };
-                Box::pin(self.recall_by(recall)).await.unwrap_or(Err(ClientError::Unknown))
+                let mut answer = Box::pin(self.recall_by(recall)).await;
+                // This attempt waits for space, but an earlier one with the key may have an answer.
+                if let (None, Some(key)) = (&answer, key) {
+                    answer = Box::pin(self.recall_by(Query::RecallKey(key))).await;
+                }
+                answer.unwrap_or(Err(ClientError::Unknown))
             }
             // The store remembers neither, so another attempt could be applied once the level is
             // raised. The stand-in takes the place of all attempts.
