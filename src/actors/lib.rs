@@ -87,10 +87,11 @@ pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,
 };
-pub use panic::{Panic, catch_panics};
+pub use panic::{Panic, catch_panics, panic_text};
 pub use sandbox::VirtualTime;
 pub use state_machine::{
-    Checkpoint, ExportedChunks, MachineOpener, OpenMachine, find_damage, recover_files,
+    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine, find_damage,
+    recover_files,
 };
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is

@@ -216,6 +216,11 @@ pub struct Observation {
     pub catching_up: bool,
 }
 
+/// Has a machine on its own thread do work of its own, and looks at its gate again. It is repeated.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Tend;
+
 /// Whether a command would remove anything from a file store as it is now.
 #[derive(Message)]
 #[rtype(result = "bool")]

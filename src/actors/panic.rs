@@ -1,5 +1,6 @@
 //! Keeps the messages of panics. The runtime catches a panic of an actor, and goes on without it.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
@@ -54,6 +55,12 @@ pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, O
     let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
     let done = panic::catch_unwind(AssertUnwindSafe(run)).ok();
     (done, CATCHER.replace(outer).and_then(|catcher| catcher.first))
+}
+
+/// Returns the message of a panic that was caught.
+#[doc(hidden)]
+pub fn panic_text(payload: &(dyn Any + Send)) -> String {
+    panic_message(payload).unwrap_or("a panic without a message").to_owned()
 }
 
 /// Returns the message of the last panic on this thread, if messages are kept.

@@ -39,6 +39,7 @@ use super::identity::{borrow_disk, claim_disk, name_of};
 use super::level::RecordedLevel;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
+    Tend,
 };
 use super::network::Network;
 use super::order::OrderError;
@@ -51,7 +52,7 @@ use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch,
 };
-use super::state_machine::{MachineHome, StateMachineFactory};
+use super::state_machine::{Gate, MachineHome, StateMachineActor, StateMachineFactory};
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
@@ -127,6 +128,8 @@ struct Shared {
     seed: u64,
     machine: Option<MachineName>,
     server: Addr<Server>,
+    state_machine: Addr<StateMachineActor>,
+    gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
     transport: OnceLock<Arc<dyn PeerTransport>>,
     /// The two parts of its [`ClusterView`]. Clients wait for changes of the first.
@@ -175,6 +178,7 @@ impl Replica {
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new([id], clock, rng, recorder.clone());
         network.set_cluster(id, options.cluster);
+        let gate = machine.opener().and_then(|opener| opener.gate());
         let running = launch(Launch {
             id,
             cluster: options.cluster,
@@ -197,6 +201,8 @@ impl Replica {
             seed,
             machine: name,
             server: running.address.clone(),
+            state_machine: running.machine.clone(),
+            gate,
             call_queue: running.call_queue.clone(),
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),
@@ -400,6 +406,18 @@ impl ReplicaHandle {
     /// If the server refuses.
     pub async fn hand_over(&self, to: Option<ServerId>) -> Result<(), OrderError> {
         self.ask(AdminRequest::HandOver(to)).await
+    }
+
+    /// Has a machine on its own thread do work of its own, and go on if its gate has moved.
+    #[doc(hidden)]
+    pub fn tend_machine(&self) {
+        self.0.state_machine.do_send(Tend);
+    }
+
+    /// Returns why the gate of its machine is closed, if it is.
+    #[doc(hidden)]
+    pub fn closed_because(&self) -> Option<String> {
+        self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())
     }
 
     /// Makes the server take a snapshot.

@@ -9,7 +9,7 @@ use jangada_files::FeatureLevel;
 use jangada_raft::{Index, RoleKind, Term};
 
 use super::level::RecordedLevel;
-use super::state_machine::MachineHome;
+use super::state_machine::{Gate, MachineHome};
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
 /// takes effect at once, whatever is in the mailboxes.
@@ -29,6 +29,7 @@ struct StatusCells {
     recorded_level: OnceCell<RecordedLevel>,
     applied_level: Cell<FeatureLevel>,
     machine_home: OnceCell<MachineHome>,
+    gate: OnceCell<Arc<dyn Gate>>,
 }
 
 /// How much was removed from the state.
@@ -90,6 +91,16 @@ impl SharedStatus {
     /// Only the first home counts.
     pub(super) fn set_machine_home(&self, home: MachineHome) {
         self.0.machine_home.get_or_init(|| home);
+    }
+
+    /// The gate of the state machine, if it has one, and that is not open yet.
+    #[inline]
+    pub(crate) fn closed_gate(&self) -> Option<&dyn Gate> {
+        self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
+    }
+
+    pub(crate) fn set_gate(&self, gate: Arc<dyn Gate>) {
+        self.0.gate.get_or_init(|| gate);
     }
 
     /// The feature level on its disk, if it is a file server that keeps one there.

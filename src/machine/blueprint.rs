@@ -8,7 +8,8 @@ use bytes::Bytes;
 use jangada_actors::{SandboxOptions, StateMachine};
 
 use crate::hash::StateHash;
-use crate::machine::{AnyMachine, Observer};
+use crate::machine::AnyMachine;
+use crate::recipe::{Observer, Recipe};
 use crate::value::{decode, from_json, to_json};
 
 /// Builds copies of one machine, and translates its values from and to JSON. Errors in JSON are
@@ -53,7 +54,9 @@ impl Blueprint {
     fn new<M: AnyMachine>(observer: Option<Observer<M::State>>) -> Self {
         Self(Arc::new(Parts {
             name: M::NAME,
-            build: Box::new(move || M::build(observer.clone())),
+            build: Box::new(move || {
+                M::build(Recipe { observer: observer.clone(), ..Recipe::default() })
+            }),
             command: Codec::of::<M::Command>(),
             reply: Codec::of::<M::Reply>(),
             query: Codec::of::<M::Query>(),

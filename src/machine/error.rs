@@ -32,9 +32,15 @@ pub enum Error {
     /// postcard cannot write the command or query, or cannot read it back.
     #[error("not done: postcard cannot write it and read it back: {0}")]
     Unsupported(String),
-    /// The server cannot read the command or query.
-    #[error("not done: the server cannot read it: run the same version of the program there")]
+    /// The server cannot read the command or query, or the version in force does not have it.
+    #[error(
+        "not done: the cluster does not know it yet: run this version of the program on all servers, \
+         and then raise the version in force"
+    )]
     NotUnderstood,
+    /// The machine has panicked while it answered the query, with this message. Its node goes on.
+    #[error("not done: the query has panicked: {0}")]
+    Panicked(String),
     /// The answers are those of another machine. Servers that tell the name of theirs beforehand
     /// cause [`NotDone::OtherMachine`] instead.
     #[error("not done: the cluster does not run the machine `{expected}`: check its addresses")]

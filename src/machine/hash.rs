@@ -61,14 +61,16 @@ pub(crate) struct LastHash {
 }
 
 impl LastHash {
-    /// Counts commands that were applied, and computes the hash if it is due.
-    pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) {
-        if commands > self.owed {
+    /// Counts commands that were applied, and computes the hash if it is due. Returns whether it was.
+    pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) -> bool {
+        let is_due = commands > self.owed;
+        if is_due {
             let StateHash { value, cost } = hash();
             *self = Self { value, owed: cost / VALUES_PER_COMMAND };
         } else {
             self.owed -= commands;
         }
+        is_due
     }
 
     pub(crate) fn value(self) -> u64 {

@@ -49,22 +49,34 @@
 
 mod blueprint;
 mod client;
+mod context;
+mod controls;
+mod describe;
 mod disk;
 mod error;
+mod fields;
 mod hash;
+mod instance;
 mod machine;
+mod recipe;
 mod replicated;
+mod shape;
+mod skips;
 mod snapshot;
 mod table;
 #[cfg(test)]
 mod tests;
+mod threaded;
+mod unopened;
 mod value;
 #[doc(hidden)]
 pub mod wire;
 
 pub use client::{BlockingClient, Client};
+pub use context::Context;
 pub use disk::{DiskMachine, DiskResult, OnDisk};
 pub use error::Error;
+pub use fields::{Before, Since};
 pub use hash::StateHash;
 pub use machine::{AnyMachine, Machine};
 pub use replicated::state_machine;
@@ -75,3 +87,10 @@ pub use jangada_actors::{Consistency, block_on};
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use blueprint::Blueprint;
 pub use client::SessionClient;
+pub use controls::Controls;
+pub use describe::entry as describe_entry;
+pub use instance::check_version;
+pub use recipe::{Arguments, Recipe};
+pub use shape::Shapes;
+pub use skips::Skip;
+pub use unopened::Unopened;

@@ -2,26 +2,34 @@
 
 use std::sync::Arc;
 
-use jangada_actors::StateMachine;
+use jangada_actors::{MachineOpener, StateMachine};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::context::Context;
+use crate::disk::DiskResult;
 use crate::hash::StateHash;
-use crate::replicated::Replicated;
-use crate::value;
+use crate::recipe::Recipe;
+use crate::replicated::{self, Replicated};
+use crate::shape::Shape;
+use crate::{threaded, value};
 
 /// A state that is replicated: every server starts with the default, and applies the same commands.
 /// The [crate](crate) has an example.
 ///
 /// **It must be deterministic.** Neither state nor replies may depend on a clock, a random number
-/// or the order of a `HashMap`: put such things into the command. Merely keeping a `HashMap` or a
+/// or the order of a `HashMap`: put such things into the command, or use the time of the
+/// [`Context`]. Merely keeping a `HashMap` or a
 /// `HashSet` is fine; but sandboxes and simulations compare replies byte by byte, so return ordered
 /// collections. A server whose state differs from that of the majority stops.
 ///
-/// **It shares a thread with its server**, which sends no heartbeat meanwhile. So commands and
-/// queries should take microseconds. The whole state is written and read back for each snapshot,
-/// and now and then hashed, at once: that suits up to some 10 MiB, or 100,000 small items. A panic
-/// stops the server.
+/// **It applies one command at a time**, so commands and queries should take microseconds. The whole
+/// state is encoded for each snapshot, and now and then hashed, and commands wait meanwhile. In a
+/// `Node` the machine has a thread of its own, so that heartbeats do not. In a sandbox or a `Replica` it
+/// shares the thread of its server, which suits up to some 10 MiB.
+///
+/// **A panic** of a query is an error for its caller. A panic of a command stops the server, and names
+/// the command.
 ///
 /// **Values are encoded by [postcard](https://docs.rs/postcard)**, in at most
 /// [`MAX_VALUE_BYTES`](crate::MAX_VALUE_BYTES) each. It has no names of fields, and therefore does
@@ -30,16 +38,28 @@ use crate::value;
 ///
 /// # Changing the program
 ///
-/// Logs and snapshots outlive it. Add variants at the end of an enum, change no existing one, and
-/// upgrade all servers before a client uses the new one. Otherwise nothing diverges, either: a
-/// leader refuses a command that it cannot read, and a server that finds such a command in its log
-/// stops, and continues once it is upgraded. If the fields of the state change,
-/// [`restore`](Self::restore) must still read the old ones, and [`state_hash`](Self::state_hash)
-/// must stay what it was while both versions run.
+/// A new program replays the log of the old one, and runs beside it while the nodes are replaced. So it
+/// must do with every old command what the old program did. To change a rule, raise
+/// [`VERSION`](Self::VERSION), and follow the new rule only if [`Context::version`] says so. To change
+/// the state, use [`Since`](crate::Since), [`Before`](crate::Before) and [`migrate`](Self::migrate).
+/// Commands, replies, queries and answers can gain variants at the end of an enum, and
+/// `#[serde(alias = "old")]` declares a rename.
+///
+/// A `Node` checks all that: it refuses a program whose types would misread its data, and stops if
+/// the replay of its log has other results than were acknowledged.
 pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// Tells this machine from others, in snapshots, on disks and on connections: 1 to 32 ASCII
     /// letters, digits, `-`, `_` and `.`, but neither `files` nor `unnamed`. Never change it.
     const NAME: &'static str;
+
+    /// The newest version of the machine that this program knows. A new cluster begins with it. Any
+    /// other stays at the version in force until it is raised (`Node::raise_version`), and until then
+    /// its nodes can go back to the earlier program.
+    const VERSION: u32 = 1;
+
+    /// Whether leaders put their time into each entry, for [`Context::time`] and [`wake`](Self::wake).
+    /// That costs a copy of the entry.
+    const USES_TIME: bool = false;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -50,8 +70,24 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// What a query returns.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Applies a committed command.
-    fn apply(&mut self, command: Self::Command) -> Self::Reply;
+    /// Applies a committed command. Implement either this or [`apply_with`](Self::apply_with).
+    fn apply(&mut self, _command: Self::Command) -> Self::Reply {
+        const { panic!("a machine must implement `apply` or `apply_with`") }
+    }
+
+    /// Applies a committed command, with the version in force, the index and the time.
+    fn apply_with(&mut self, command: Self::Command, _context: &mut Context<Self>) -> Self::Reply {
+        self.apply(command)
+    }
+
+    /// Is called when the time has come that the machine has [asked for](Context::wake_at), at the same
+    /// place in the log on all servers.
+    fn wake(&mut self, _context: &mut Context<Self>) {}
+
+    /// Is called when the version in force rises, once for each new [version](Context::version), at the
+    /// same place in the log on all servers. Before and after it, the state is
+    /// [restored](Self::restore) from a snapshot of itself.
+    fn migrate(&mut self, _context: &mut Context<Self>) {}
 
     /// Answers a query. Only one server does, and nothing is logged.
     fn query(&self, query: Self::Query) -> Self::Answer;
@@ -82,9 +118,13 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
 
 /// What clients, nodes and simulations are generic over. Every [`Machine`] is one; it cannot be
 /// implemented otherwise.
-pub trait AnyMachine: Sealed + 'static {
+pub trait AnyMachine: Sealed + Sized + 'static {
     /// As [`Machine::NAME`].
     const NAME: &'static str;
+    /// As [`Machine::VERSION`].
+    const VERSION: u32;
+    /// As [`Machine::USES_TIME`].
+    const USES_TIME: bool;
 
     /// What commands are applied to.
     type State: 'static;
@@ -99,11 +139,36 @@ pub trait AnyMachine: Sealed + 'static {
 
     /// Builds an empty state machine that needs no directory.
     #[doc(hidden)]
-    fn build(observer: Option<Observer<Self::State>>) -> Box<dyn StateMachine>;
-}
+    fn build(recipe: Recipe<Self>) -> Box<dyn StateMachine>;
 
-/// Is shown the state after each command, and when it is restored.
-pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
+    /// Returns what opens the machine on a thread of its own.
+    #[doc(hidden)]
+    fn opener(recipe: Recipe<Self>) -> Arc<dyn MachineOpener>;
+
+    /// Returns the shape of what snapshots consist of.
+    #[doc(hidden)]
+    fn stored_shape() -> Shape;
+
+    #[doc(hidden)]
+    fn call_apply(
+        state: &mut Self::State,
+        command: Self::Command,
+        context: &mut Context<Self>,
+    ) -> DiskResult<Self::Reply>;
+
+    #[doc(hidden)]
+    fn call_query(state: &Self::State, query: Self::Query) -> DiskResult<Self::Answer>;
+
+    #[doc(hidden)]
+    fn call_wake(state: &mut Self::State, context: &mut Context<Self>) -> DiskResult;
+
+    #[doc(hidden)]
+    fn call_migrate(
+        state: &mut Self::State,
+        context: &mut Context<Self>,
+        recipe: &Recipe<Self>,
+    ) -> DiskResult;
+}
 
 pub trait Sealed {}
 
@@ -111,6 +176,8 @@ impl<M: Machine> Sealed for M {}
 
 impl<M: Machine> AnyMachine for M {
     const NAME: &'static str = <M as Machine>::NAME;
+    const VERSION: u32 = <M as Machine>::VERSION;
+    const USES_TIME: bool = <M as Machine>::USES_TIME;
 
     type State = M;
     type Command = <M as Machine>::Command;
@@ -118,7 +185,44 @@ impl<M: Machine> AnyMachine for M {
     type Query = <M as Machine>::Query;
     type Answer = <M as Machine>::Answer;
 
-    fn build(observer: Option<Observer<M>>) -> Box<dyn StateMachine> {
-        Box::new(Replicated::new(observer))
+    fn build(recipe: Recipe<M>) -> Box<dyn StateMachine> {
+        Box::new(Replicated::new(recipe))
+    }
+
+    fn opener(recipe: Recipe<M>) -> Arc<dyn MachineOpener> {
+        Arc::new(threaded::Opener(recipe))
+    }
+
+    /// A machine that encodes its snapshots in another way knows best what it can read.
+    fn stored_shape() -> Shape {
+        let empty = M::default();
+        let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
+        if is_by_postcard { Shape::of::<M>() } else { Shape::default() }
+    }
+
+    #[inline]
+    fn call_apply(
+        state: &mut M,
+        command: Self::Command,
+        context: &mut Context<M>,
+    ) -> DiskResult<Self::Reply> {
+        Ok(state.apply_with(command, context))
+    }
+
+    fn call_query(state: &M, query: Self::Query) -> DiskResult<Self::Answer> {
+        Ok(state.query(query))
+    }
+
+    fn call_wake(state: &mut M, context: &mut Context<M>) -> DiskResult {
+        state.wake(context);
+        Ok(())
+    }
+
+    /// A server that has restarted lacks what is not stored, so all others must lose it, too.
+    fn call_migrate(state: &mut M, context: &mut Context<M>, recipe: &Recipe<M>) -> DiskResult {
+        *state = recipe.set_up(replicated::as_stored(state, context.version() - 1)?);
+        state.migrate(context);
+        *state = recipe.set_up(replicated::as_stored(state, context.version())?);
+        Ok(())
     }
 }

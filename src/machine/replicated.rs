@@ -1,59 +1,128 @@
 //! A [`Machine`] with its sessions, as the state machine of a server.
 
-use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::{StateMachine, StateRestorer, StateSnapshot};
+use jangada_actors::{MachineControls, StateMachine, StateRestorer, StateSnapshot};
 use jangada_files::checksum;
 use jangada_raft::{ChunkId, Index};
 
+use crate::describe;
+use crate::fields::as_of;
 use crate::hash::{LastHash, StateHash};
-use crate::machine::{Machine, Observer};
+use crate::instance::{Instance, Stop, check_version};
+use crate::machine::Machine;
+use crate::recipe::Recipe;
 use crate::snapshot::{self, Head, Snapshot};
-use crate::table::{self, SessionTable};
 
 /// Returns an empty `M` with its sessions, for
 /// [`SandboxOptions::with_state_machine`](jangada_actors::SandboxOptions::with_state_machine) and
 /// for a `Replica`. Its commands come from a [`Client`](crate::Client).
 pub fn state_machine<M: Machine>() -> impl StateMachine {
-    Replicated::<M>::new(None)
+    Replicated::<M>::new(Recipe::default())
 }
 
-pub(crate) struct Replicated<M> {
-    state: M,
-    sessions: SessionTable,
+pub(crate) struct Replicated<M: Machine> {
+    pub(crate) instance: Instance<M>,
     hash: LastHash,
-    observer: Option<Observer<M>>,
+    /// Whether that is the hash of the state as it is now.
+    is_hash_current: bool,
 }
 
 /// Collects the chunks of a snapshot.
-struct Restorer<M> {
+pub(crate) struct Restorer<M: Machine> {
     bytes: Vec<u8>,
-    observer: Option<Observer<M>>,
+    recipe: Recipe<M>,
 }
 
 impl<M: Machine> Replicated<M> {
-    pub(crate) fn new(observer: Option<Observer<M>>) -> Self {
-        let (sessions, hash) = Default::default();
-        Self { state: M::default(), sessions, hash, observer }
+    pub(crate) fn new(recipe: Recipe<M>) -> Self {
+        let state = recipe.make(Path::new(""), || Ok(M::default()));
+        let state = state.expect("invariant: a state in memory is made without an error");
+        let instance = Instance::new(state, recipe);
+        Self { instance, hash: LastHash::default(), is_hash_current: false }
     }
 
-    fn execute(&mut self, index: Index, entry: &[u8]) -> &[u8] {
-        let Self { state, sessions, hash, observer } = self;
-        let mut commands = 0;
-        let applied = sessions.apply::<M>(index, entry, |command| {
-            let reply = state.apply(command);
-            commands += 1;
-            if let Some(observer) = observer {
-                observer(state);
-            }
-            Ok(reply)
-        });
-        // That is how a state machine stops its server.
-        let outcome = applied.unwrap_or_else(|reason| panic!("{reason}"));
-        hash.advance(commands, || state.state_hash());
-        outcome
+    /// Applies an entry, and returns its outcome.
+    ///
+    /// # Errors
+    /// Why the server must stop.
+    pub(crate) fn execute(&mut self, index: Index, entry: &[u8]) -> Result<&[u8], String> {
+        let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
+            Stop::Foreign(reason) => reason,
+            Stop::Failed(error) => format!("`{}` cannot apply entry {index}: {error}", M::NAME),
+        })?;
+        if calls > 0 {
+            self.is_hash_current = self.hash.advance(calls, || hash_of(&self.instance));
+        }
+        Ok(self.instance.outcome())
     }
+
+    /// Returns the hash of the whole state as it is now, which may take as long as a snapshot.
+    pub(crate) fn whole_hash(&self) -> u64 {
+        if self.is_hash_current { self.hash.value() } else { hash_of(&self.instance).value() }
+    }
+
+    pub(crate) fn running_hash(&self) -> u64 {
+        let hash = checksum::mix(self.hash.value(), self.instance.sessions.checksum());
+        self.instance.setting().mix_into(hash)
+    }
+
+    pub(crate) fn answer(&self, query: &[u8]) -> Bytes {
+        self.instance.query(query).expect("invariant: a machine in memory returns no error")
+    }
+
+    /// Returns a snapshot, and the encoded state in it. Before the log is dropped for it, that must be
+    /// [read back](read_back): if it could not be read, that would show too late.
+    pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
+        let Instance { state, sessions, recipe, .. } = &self.instance;
+        let setting = self.instance.setting();
+        let state = Bytes::from(recipe.controls.pause_for(|| write(state, setting.version))?);
+        let head = Head {
+            machine: M::NAME.to_owned(),
+            hash: self.hash,
+            sessions: sessions.save_all(),
+            state_bytes: state.len() as u64,
+        };
+        Ok((Snapshot::new(&head, setting, state.clone()), state))
+    }
+
+    pub(crate) fn restorer(&self) -> Restorer<M> {
+        Restorer { bytes: Vec::new(), recipe: self.instance.recipe.clone() }
+    }
+}
+
+fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
+    let hash = || as_of(instance.setting().version, || instance.state.state_hash());
+    instance.recipe.controls.pause_for(hash)
+}
+
+fn write<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
+    as_of(version, || state.snapshot()).map_err(|reason| cannot_be_stored::<M>(&*reason))
+}
+
+/// Decodes a state that this program has just encoded.
+pub(crate) fn read_back<M: Machine>(bytes: &[u8], version: u32) -> Result<M, String> {
+    as_of(version, || M::restore(bytes)).map_err(|reason| cannot_be_stored::<M>(&*reason))
+}
+
+/// Returns a state as it would be restored while this version is in force.
+pub(crate) fn as_stored<M: Machine>(state: &M, version: u32) -> Result<M, String> {
+    read_back(&write(state, version)?, version)
+}
+
+fn cannot_be_stored<M: Machine>(reason: &dyn std::error::Error) -> String {
+    format!(
+        "the state of `{}` cannot be written and read back: {reason}; change its type, or implement \
+         `Machine::snapshot` and `restore`, and nothing is lost",
+        M::NAME
+    )
+}
+
+/// That is how a state machine stops its server.
+fn or_panic<T>(result: Result<T, String>) -> T {
+    result.unwrap_or_else(|reason| panic!("{reason}"))
 }
 
 impl<M: Machine> StateMachine for Replicated<M> {
@@ -61,90 +130,88 @@ impl<M: Machine> StateMachine for Replicated<M> {
         Some(M::NAME)
     }
 
-    fn screen(&self) -> Option<fn(Bytes) -> Bytes> {
-        Some(table::screen::<M>)
+    fn controls(&self) -> Option<Arc<dyn MachineControls>> {
+        Some(self.instance.recipe.controls.clone())
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Bytes {
-        Bytes::copy_from_slice(self.execute(index, entry))
+        Bytes::copy_from_slice(or_panic(self.execute(index, entry)))
     }
 
     fn apply_without_reply(&mut self, index: Index, entry: &Bytes) {
-        self.execute(index, entry);
+        or_panic(self.execute(index, entry));
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let Ok(outcome) = table::answer::<M, Infallible>(query, |it| Ok(self.state.query(it)));
-        outcome
+        self.answer(query)
     }
 
     fn digest(&self) -> [u8; 32] {
+        let (Instance { state, sessions, .. }, setting) = (&self.instance, self.instance.setting());
+        let state = as_of(setting.version, || StateHash::of(state));
         let mut digest = [0; 32];
-        digest[..8].copy_from_slice(&StateHash::of(&self.state).value().to_le_bytes());
-        digest[8..16].copy_from_slice(&self.sessions.checksum().to_le_bytes());
+        digest[..8].copy_from_slice(&setting.mix_into(state.value()).to_le_bytes());
+        digest[8..16].copy_from_slice(&sessions.checksum().to_le_bytes());
         digest
     }
 
     fn last_executed(&self) -> Option<(u64, u64)> {
-        self.sessions.last_executed()
+        self.instance.last_executed()
     }
 
     fn state_hash(&self) -> Option<u64> {
-        Some(checksum::mix(self.hash.value(), self.sessions.checksum()))
+        Some(self.running_hash())
     }
 
     fn describe(&self, entry: &Bytes) -> String {
-        table::describe::<M>(entry)
+        describe::entry::<M>(entry)
     }
 
     fn is_refusal(&self, outcome: &Bytes) -> bool {
-        table::is_refusal(outcome)
+        describe::is_refusal(outcome)
     }
 
     fn snapshot(&self) -> Option<Box<dyn StateSnapshot>> {
-        // The log is dropped for it. If it could not be read, that would show too late.
-        let readable = self.state.snapshot().and_then(|state| M::restore(&state).map(|_| state));
-        let state = readable.unwrap_or_else(|reason| {
-            panic!(
-                "the state of `{}` cannot be written and read back: {reason}; change its type, or \
-                 implement `Machine::snapshot` and `restore`, and nothing is lost",
-                M::NAME
-            )
-        });
-        let head = Head {
-            machine: M::NAME.to_owned(),
-            hash: self.hash,
-            sessions: self.sessions.save_all(),
-            state_bytes: state.len() as u64,
-        };
-        Some(Box::new(Snapshot::new(&head, state)))
+        let (snapshot, state) = or_panic(self.encode());
+        or_panic(read_back::<M>(&state, self.instance.setting().version));
+        Some(Box::new(snapshot))
     }
 
     fn restore(&self) -> Option<Box<dyn StateRestorer>> {
-        Some(Box::new(Restorer { bytes: Vec::new(), observer: self.observer.clone() }))
+        Some(Box::new(self.restorer()))
     }
 }
 
-impl<M: Machine> StateRestorer for Restorer<M> {
-    fn feed(&mut self, _: ChunkId, chunk: &Bytes) -> Result<(), String> {
+impl<M: Machine> Restorer<M> {
+    pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), String> {
         self.bytes.extend_from_slice(chunk);
         // That of a file store may be larger than the memory.
         snapshot::check_beginning(M::NAME, &self.bytes).map(|_| ())
     }
 
-    fn finish(self: Box<Self>, _: Index) -> Result<Box<dyn StateMachine>, String> {
-        let (head, state) = snapshot::parse(M::NAME, &self.bytes)?;
-        let state = M::restore(state).map_err(|reason| {
+    pub(crate) fn build(self) -> Result<Replicated<M>, String> {
+        let (head, setting, state) = snapshot::parse(M::NAME, &self.bytes)?;
+        check_version::<M>(setting.version)?;
+        let state = as_of(setting.version, || M::restore(state)).map_err(|reason| {
             format!(
                 "this program cannot read the state of `{}` ({reason}): start the version that \
                  wrote it, or read that with `Machine::restore`",
                 M::NAME
             )
         })?;
-        if let Some(observer) = &self.observer {
-            observer(&state);
-        }
-        let sessions = SessionTable::restore(head.sessions);
-        Ok(Box::new(Replicated { state, sessions, hash: head.hash, observer: self.observer }))
+        let mut instance = Instance::new(self.recipe.set_up(state), self.recipe);
+        instance.resume(setting, head.sessions)?;
+        instance.recipe.observe(&instance.state);
+        Ok(Replicated { instance, hash: head.hash, is_hash_current: false })
+    }
+}
+
+impl<M: Machine> StateRestorer for Restorer<M> {
+    fn feed(&mut self, _: ChunkId, chunk: &Bytes) -> Result<(), String> {
+        self.add(chunk)
+    }
+
+    fn finish(self: Box<Self>, _: Index) -> Result<Box<dyn StateMachine>, String> {
+        Ok(Box::new(self.build()?))
     }
 }

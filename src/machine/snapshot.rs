@@ -1,23 +1,28 @@
-//! The snapshot of a machine in memory: format 1.
+//! The snapshot of a machine in memory.
 //!
 //! ```text
-//! snapshot = "jangada machine\n", format, head, state
+//! snapshot = "jangada machine\n", ( 1, head | 2, head, setting ), state
 //! ```
 //!
-//! The [`Head`] is encoded by postcard, and the state by the machine. Each begins a chunk, so the
+//! A machine at version 1 that has had no time keeps format 1, which release 0.1.0 reads. [`Head`] and
+//! [`Setting`] are encoded by postcard, and the state by the machine. Each begins a chunk, so the
 //! chunks of a state that has not changed are not stored again.
 
 use bytes::Bytes;
 use jangada_actors::StateSnapshot;
 use jangada_raft::ChunkId;
+use jangada_storage::MAX_CHUNK_BYTES;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::context::Setting;
 use crate::hash::LastHash;
 use crate::table::SavedSession;
 use crate::value;
 
 const MAGIC: &[u8] = b"jangada machine\n";
-const FORMAT: u8 = 1;
+/// The newest format, here and for machines on disk.
+pub(crate) const FORMAT: u8 = 2;
 
 /// What a snapshot has beside the state.
 #[derive(Serialize, Deserialize)]
@@ -35,10 +40,15 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) fn new(head: &Head, state: Vec<u8>) -> Self {
-        let mut bytes = [MAGIC, &[FORMAT]].concat();
-        value::append(head, &mut bytes).expect("invariant: postcard can write numbers and bytes");
-        Self { head: bytes.into(), state: state.into() }
+    pub(crate) fn new(head: &Head, setting: Setting, state: Bytes) -> Self {
+        let bytes = encode_head(MAGIC, head, setting);
+        Self { head: bytes.into(), state }
+    }
+
+    /// Returns the next chunk, without its hash.
+    pub(crate) fn next_bytes(&mut self) -> Option<Bytes> {
+        let rest = [&mut self.head, &mut self.state].into_iter().find(|it| !it.is_empty())?;
+        Some(rest.split_to(rest.len().min(MAX_CHUNK_BYTES)))
     }
 }
 
@@ -48,26 +58,54 @@ impl StateSnapshot for Snapshot {
     }
 }
 
-/// Returns what follows the format, if the bytes begin like a snapshot.
+/// Encodes a head after its magic and its format, and the setting if it needs one.
+pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting) -> Vec<u8> {
+    let setting = Some(setting).filter(|it| *it != Setting::default());
+    let mut bytes = [magic, &[if setting.is_some() { FORMAT } else { 1 }]].concat();
+    let appended = value::append(head, &mut bytes)
+        .and_then(|()| setting.iter().try_for_each(|it| value::append(it, &mut bytes)));
+    appended.expect("invariant: postcard can write numbers and bytes");
+    bytes
+}
+
+/// Decodes what follows the magic and the format. Also returns the rest.
+pub(crate) fn decode_head<T: DeserializeOwned>(
+    format: u8,
+    bytes: &[u8],
+) -> postcard::Result<(T, Setting, &[u8])> {
+    let (head, rest) = postcard::take_from_bytes(bytes)?;
+    let (setting, rest) =
+        if format == 1 { (Setting::default(), rest) } else { postcard::take_from_bytes(rest)? };
+    Ok((head, setting, rest))
+}
+
+/// Returns the format and what follows it, if the bytes begin like a snapshot.
 ///
 /// # Errors
 /// Why they are not one that this program can read.
-pub(crate) fn check_beginning<'a>(machine: &str, bytes: &'a [u8]) -> Result<&'a [u8], String> {
+pub(crate) fn check_beginning<'a>(
+    machine: &str,
+    bytes: &'a [u8],
+) -> Result<(u8, &'a [u8]), String> {
     match bytes.strip_prefix(MAGIC) {
-        Some([FORMAT, rest @ ..]) => Ok(rest),
+        Some([format @ 1..=FORMAT, rest @ ..]) => Ok((*format, rest)),
         Some([format, ..]) => Err(format!(
-            "the snapshot has format {format}, and this program reads {FORMAT}: upgrade jangada"
+            "the snapshot has format {format}, and this program reads up to {FORMAT}: upgrade jangada"
         )),
         _ => Err(format!("the snapshot is of another machine than `{machine}`")),
     }
 }
 
-/// Splits a snapshot of this machine into its head and its state.
+/// Splits a snapshot of this machine into its head, its setting and its state.
 ///
 /// # Errors
 /// Why it is not one.
-pub(crate) fn parse<'a>(machine: &str, bytes: &'a [u8]) -> Result<(Head, &'a [u8]), String> {
-    let (head, state) = postcard::take_from_bytes::<Head>(check_beginning(machine, bytes)?)
+pub(crate) fn parse<'a>(
+    machine: &str,
+    bytes: &'a [u8],
+) -> Result<(Head, Setting, &'a [u8]), String> {
+    let (format, rest) = check_beginning(machine, bytes)?;
+    let (head, setting, state) = decode_head::<Head>(format, rest)
         .map_err(|error| format!("the snapshot of `{machine}` is malformed: {error}"))?;
     if head.machine != machine {
         let found = head.machine.escape_debug();
@@ -77,5 +115,5 @@ pub(crate) fn parse<'a>(machine: &str, bytes: &'a [u8]) -> Result<(Head, &'a [u8
         let (found, expected) = (state.len(), head.state_bytes);
         return Err(format!("the snapshot of `{machine}` has {found} bytes of {expected}"));
     }
-    Ok((head, state))
+    Ok((head, setting, state))
 }

@@ -1,17 +1,26 @@
-//! What clients send and servers answer: format 1. Entries are kept in logs, and outcomes in
-//! snapshots.
+//! What clients send and servers answer. Entries are kept in logs, and outcomes in snapshots.
+//!
+//! Format 2 adds entries for times and versions, and all else keeps format 1. So programs of release
+//! 0.1.0 understand a machine that uses neither, and stop at the first entry of one that does.
 //!
 //! ```text
-//! message = 0x7f, format, ( 0, name                     an entry that opens a session
+//! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
 //!                         | 1, session, serial, item*   an entry with commands
-//!                         | 2, name, item?              a query )
-//! outcome = 0x7f, format, ( 0, index, item*             replies, or the answer; or a session's id
+//!                         | 2, name, item?              a query
+//!                         | 3, ...                      a question to a node, not to its machine )
+//!         | 0x7f, 2,      ( 0, milliseconds, message    an entry with the time of its leader
+//!                         | 1, 0                        an entry for the sake of that time
+//!                         | 2, version                  an entry that raises the version
+//!                         | 3, version, name            opens a session; if it is the first, the
+//!                                                       cluster begins at that version )
+//! outcome = 0x7f, 1,      ( 0, index, item*             replies, or the answer; or a session's id
 //!                         | 1                           the session has expired
 //!                         | 2                           another machine
 //!                         | 3                           not understood )
 //! item    = 0                     a command or query that the server could not read
 //!         | 1                     a reply or answer that is too large
-//!         | 2                     one that postcard could not write
+//!         | 2                     one that postcard could not write; or, if a value
+//!                                 follows, a query that has panicked with this text
 //!         | 3 + length, bytes     a value, by postcard
 //! name    = length, bytes
 //! ```
@@ -26,6 +35,11 @@ use crate::value::{self, MAX_VALUE_BYTES};
 
 const MAGIC: u8 = 0x7f;
 const FORMAT: u8 = 1;
+const SECOND_FORMAT: u8 = 2;
+/// The entry that a leader proposes when the alarm of its machine is due.
+pub(crate) const TICK: Bytes = Bytes::from_static(&[MAGIC, SECOND_FORMAT, 1, 0]);
+/// How the queries begin that nodes ask each other. A machine does not understand them.
+pub const FOR_THE_NODE: [u8; 3] = [MAGIC, FORMAT, 3];
 /// The most bytes before the first item of an entry or an outcome.
 pub(crate) const MAX_HEAD_BYTES: usize = 23;
 /// The most bytes that an item has beside its value.
@@ -34,9 +48,11 @@ pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
 /// An entry or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Message<'a> {
-    Open { machine: &'a [u8] },
+    Open { machine: &'a [u8], founds_at: Option<u32> },
     Request { session: u64, serial: u64, commands: Items<'a> },
     Query { machine: &'a [u8], query: Items<'a> },
+    Tick,
+    Raise(u32),
 }
 
 /// What a server answers.
@@ -66,24 +82,80 @@ pub enum Item<'a> {
 pub struct Items<'a>(&'a [u8]);
 
 impl<'a> Message<'a> {
+    /// Returns the message, without its time.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
-        let (first, rest) = take_number(rest)?;
-        let name = || rest.split_at_checked(usize::try_from(first).ok()?);
-        match kind {
-            0 => name().map(|(machine, _)| Self::Open { machine }),
-            1 => take_number(rest).map(|(serial, commands)| Self::Request {
+        let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
+        let [MAGIC, format, kind, body @ ..] = bytes else { return None };
+        let (first, rest) = take_number(body)?;
+        let version = || u32::try_from(first).ok();
+        match (*format, kind) {
+            (FORMAT, 0) => {
+                take_name(body).map(|(machine, _)| Self::Open { machine, founds_at: None })
+            }
+            (FORMAT, 1) => take_number(rest).map(|(serial, commands)| Self::Request {
                 session: first,
                 serial,
                 commands: Items(commands),
             }),
-            2 => name().map(|(machine, query)| Self::Query { machine, query: Items(query) }),
+            (FORMAT, 2) => {
+                take_name(body).map(|(machine, query)| Self::Query { machine, query: Items(query) })
+            }
+            (SECOND_FORMAT, 1) => Some(Self::Tick),
+            (SECOND_FORMAT, 2) => version().map(Self::Raise),
+            (SECOND_FORMAT, 3) => {
+                Some(Self::Open { machine: take_name(rest)?.0, founds_at: Some(version()?) })
+            }
             _ => None,
         }
     }
 }
 
-/// Whether the bytes are a message of a later release.
+fn take_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = take_number(bytes)?;
+    rest.split_at_checked(usize::try_from(length).ok()?)
+}
+
+#[inline]
+fn split_time(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let [MAGIC, SECOND_FORMAT, 0, rest @ ..] = bytes else { return None };
+    take_number(rest)
+}
+
+/// Returns the time of an entry, in milliseconds since the Unix epoch, if it has one.
+#[inline]
+pub fn time_of(entry: &[u8]) -> Option<u64> {
+    split_time(entry).map(|(time, _)| time)
+}
+
+/// Returns an entry with a time.
+pub fn timed(milliseconds: u64, entry: &[u8]) -> Bytes {
+    second(0, milliseconds, entry)
+}
+
+/// Returns the entry that raises the version in force.
+pub fn raise(version: u32) -> Bytes {
+    second(2, version.into(), &[])
+}
+
+/// Returns the entry that opens a session, and puts a cluster that has had none at this version.
+pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
+    let mut name = Vec::new();
+    put_number(machine.len() as u64, &mut name);
+    name.extend_from_slice(machine);
+    second(3, version.into(), &name)
+}
+
+fn second(kind: u8, number: u64, rest: &[u8]) -> Bytes {
+    // Of the exact size, which `Bytes` takes over without another allocation.
+    let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
+    let mut bytes = Vec::with_capacity(3 + digits + rest.len());
+    bytes.extend([MAGIC, SECOND_FORMAT, kind]);
+    put_number(number, &mut bytes);
+    bytes.extend_from_slice(rest);
+    bytes.into()
+}
+
+/// Whether bytes that cannot be parsed are a message of a later release.
 pub(crate) fn is_newer(bytes: &[u8]) -> bool {
     matches!(bytes, [MAGIC, format, ..] if *format > FORMAT)
 }

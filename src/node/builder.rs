@@ -1,11 +1,13 @@
 //! The builder of a node.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use jangada_machine::{AnyMachine, block_on};
+use jangada_machine::{AnyMachine, Arguments, DiskMachine, DiskResult, Machine, OnDisk, block_on};
 use jangada_raft::ServerId;
 
 use crate::settings::{Wishes, collect};
@@ -22,6 +24,8 @@ use crate::{Node, NodeError};
 #[must_use = "nothing happens before `start`"]
 pub struct Builder<M> {
     pub(crate) wishes: Wishes,
+    /// The `Arguments` for the state of `M`, which cannot be named without a bound on this type.
+    arguments: Arc<dyn Any + Send + Sync>,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -29,7 +33,20 @@ impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
         let (cluster, members, join, file) = (None, None, None, None);
         let wishes = Wishes { id, data, cluster, members, join, settings: BTreeMap::new(), file };
-        Self { wishes, machine: PhantomData }
+        Self { wishes, arguments: Arc::new(Arguments::<M::State>::default()), machine: PhantomData }
+    }
+
+    fn arguments(&self) -> Arguments<M::State> {
+        self.arguments.downcast_ref().cloned().expect("invariant: they are those of this machine")
+    }
+
+    /// Calls a function with the state whenever that has been made or restored, before any command or
+    /// query. This is how a machine gets what is not replicated, in fields with `#[serde(skip)]`: its
+    /// configuration, a channel, metrics. Whatever influences `apply` must be the same on all nodes and
+    /// in every run; a node that replays its log with other results stops.
+    pub fn setup(self, setup: impl Fn(&mut M::State) + Send + Sync + 'static) -> Self {
+        let arguments = Arguments { setup: Some(Arc::new(setup)), ..self.arguments() };
+        Self { arguments: Arc::new(arguments), ..self }
     }
 
     /// Names the cluster, or gives its uuid: the same on all of its nodes, and for good. Nodes of
@@ -125,10 +142,15 @@ impl<M: AnyMachine> Builder<M> {
     /// directory if there is none. Returns when it has read its log, and listens. It may not know
     /// a leader yet; its client waits for one.
     ///
+    /// A program whose types would misread the directory is refused here. One that replays the log with
+    /// other results than were acknowledged [fails](Node::failed) a moment later, before it is ready or
+    /// has answered anything.
+    ///
     /// # Errors
     /// Why it cannot start, and what to do. Its addresses and its directory are free again then.
     pub async fn start(self) -> Result<Node<M>, NodeError> {
-        Node::start(self.wishes).await
+        let arguments = self.arguments();
+        Node::start(self.wishes, arguments).await
     }
 
     /// Does the same for a program without an executor.
@@ -140,9 +162,32 @@ impl<M: AnyMachine> Builder<M> {
     }
 }
 
+impl<M: Machine> Builder<M> {
+    /// Makes the state that the log is applied to, in place of `Default`. It must be the same on all
+    /// nodes and in every run. A state that is restored from a snapshot is not made by this, and lacks
+    /// its fields with `#[serde(skip)]`: fill those in [`setup`](Self::setup).
+    pub fn initial_state(self, make: impl Fn() -> M + Send + Sync + 'static) -> Self {
+        let arguments = Arguments { make: Some(Arc::new(move |_| Ok(make()))), ..self.arguments() };
+        Self { arguments: Arc::new(arguments), ..self }
+    }
+}
+
+impl<D: DiskMachine> Builder<OnDisk<D>> {
+    /// Opens the machine by this function, in place of [`DiskMachine::open`], as with options for its
+    /// database.
+    pub fn open_with(self, open: impl Fn(&Path) -> DiskResult<D> + Send + Sync + 'static) -> Self {
+        let arguments = Arguments { make: Some(Arc::new(open)), ..self.arguments() };
+        Self { arguments: Arc::new(arguments), ..self }
+    }
+}
+
 impl<M> Clone for Builder<M> {
     fn clone(&self) -> Self {
-        Self { wishes: self.wishes.clone(), machine: PhantomData }
+        Self {
+            wishes: self.wishes.clone(),
+            arguments: self.arguments.clone(),
+            machine: PhantomData,
+        }
     }
 }
 

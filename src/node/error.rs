@@ -15,7 +15,7 @@ pub enum NodeError {
     #[error("the node cannot start: {0}")]
     Start(String),
     /// The node has ended by itself: its machine panicked, its disk failed, or its state differs
-    /// from that of the others.
+    /// from what was acknowledged, or from that of the others.
     #[error("the node has failed: {0}")]
     Failed(String),
     /// No node has accepted a [client](crate::connect).
@@ -24,7 +24,7 @@ pub enum NodeError {
     /// The node was stopped. A change that it had asked for may still be made.
     #[error("the node was stopped")]
     Stopped,
-    /// The members, or the leader, were not changed.
+    /// The members, the leader or the version were not changed.
     #[error("not done: {0}")]
     Refused(String),
     /// The change has begun, or may have, and may still be completed. It is safe to ask again.

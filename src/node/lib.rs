@@ -55,20 +55,23 @@
 mod builder;
 mod error;
 mod node;
+mod proof;
 mod remote;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 pub use builder::Builder;
 pub use error::NodeError;
 #[doc(inline)]
 pub use jangada_client::api::{Member, Membership, Status};
 pub use jangada_machine::{
-    AnyMachine, BlockingClient, Client, Consistency, DiskMachine, DiskResult, Error,
-    MAX_VALUE_BYTES, Machine, OnDisk, StateHash, block_on,
+    AnyMachine, Before, BlockingClient, Client, Consistency, Context, DiskMachine, DiskResult,
+    Error, MAX_VALUE_BYTES, Machine, OnDisk, Since, StateHash, block_on,
 };
 pub use jangada_raft::{MachineName, ServerId};
 pub use jangada_storage::DataDir;
 pub use node::Node;
 pub use remote::{Connect, connect};
+pub use versions::Versions;

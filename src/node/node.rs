@@ -5,15 +5,18 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use jangada_actors::ReplicaHandle;
 use jangada_client::api::{Member, Status};
 use jangada_daemon::{Control, Goal, Hosted, ServerError};
-use jangada_machine::{AnyMachine, Blueprint, Client, block_on};
+use jangada_machine::{AnyMachine, Arguments, Client, block_on};
 use jangada_net::lock;
 use jangada_raft::ServerId;
+use jangada_storage::StorageError;
 use tokio::sync::{oneshot, watch};
 
+use crate::proof::{Proof, attend};
 use crate::settings::{Wishes, check_address, check_id, check_loopback, check_name, is_any_port};
-use crate::{Builder, NodeError};
+use crate::{Builder, NodeError, Versions, versions};
 
 /// One member of a cluster that replicates the machine `M`, with its disk, its connections and its
 /// admin port, on threads of its own.
@@ -56,13 +59,16 @@ impl<M: AnyMachine> Node<M> {
         Builder::new(id.into(), data.into())
     }
 
-    pub(crate) async fn start(wishes: Wishes) -> Result<Self, NodeError> {
+    pub(crate) async fn start(
+        wishes: Wishes,
+        arguments: Arguments<M::State>,
+    ) -> Result<Self, NodeError> {
         let (id, name) = (wishes.id, check_name(M::NAME)?);
         let (config, only_loopback) = wishes.into_config()?;
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
-        let blueprint = Blueprint::of::<M>();
-        let machine = Hosted::new(name, move || blueprint.fresh());
+        let (proof, make) = Proof::new::<M>(&config.settings.data, arguments);
+        let machine = Hosted::new(name, make);
 
         let (leads, leader) = watch::channel(None);
         let on_role = move |_, _, leader| _ = leads.send_replace(leader);
@@ -73,14 +79,30 @@ impl<M: AnyMachine> Node<M> {
             let has_served = has_served.clone();
             move |control| has_served.store(serves.send(control).is_ok(), Relaxed)
         };
+        let ended = proof.clone();
         let on_end = move |result: Result<(), ServerError>| {
+            if let Err(ServerError::Storage { error, .. }) = &result
+                && matches!(**error, StorageError::Diverged(_))
+            {
+                ended.discard();
+            }
             let word =
                 if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
             ends.send_replace(Some(result.map_err(word)));
         };
         let spawned = jangada_daemon::spawn(config, machine, on_role, on_start, on_end);
         let (stop, end) = (spawned.map_err(NodeError::of_start)?.0, End(end));
-        let Ok(control) = started.await else { return Err(end.error().await) };
+        let control = started.await;
+        let loaded = tokio::select! {
+            biased;
+            loaded = proof.loaded() => loaded,
+            error = end.error() => return Err(error),
+        };
+        let (Ok(control), Ok(())) = (control, &loaded) else {
+            let error = end.error().await;
+            return Err(loaded.err().map_or(error, NodeError::Start));
+        };
+        attend(proof, control.handle());
 
         let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
         let node = Self { control, client, leader, end, stop, only_loopback, founds_alone };
@@ -224,6 +246,26 @@ impl<M: AnyMachine> Node<M> {
         self.reach(Goal::Leader(check_id(to.into())?)).await
     }
 
+    /// The version of the machine that is in force, and those that the members know.
+    ///
+    /// # Errors
+    /// If the node has ended.
+    pub async fn versions(&self) -> Result<Versions, NodeError> {
+        self.beside(async |handle| Versions::of(&handle).await).await
+    }
+
+    /// Puts the [`VERSION`](crate::Machine::VERSION) of this node's program in force, at one place in
+    /// the log, where every node [migrates](crate::Machine::migrate) its state. Returns when the leader
+    /// has; at once if that version is in force already. Any node can do this.
+    ///
+    /// From then on, no node can go back to an earlier program.
+    ///
+    /// # Errors
+    /// If a member runs an earlier version, or does not serve within 10 s.
+    pub async fn raise_version(&self) -> Result<(), NodeError> {
+        self.beside(async |handle| versions::raise(&handle, M::NAME, M::VERSION).await).await?
+    }
+
     /// Waits until the node has ended, and returns why: [`Failed`](NodeError::Failed) with the
     /// reason, or [`Stopped`](NodeError::Stopped). Its addresses and its directory are free then.
     ///
@@ -252,6 +294,18 @@ impl<M: AnyMachine> Node<M> {
 
     async fn reach(&self, goal: Goal) -> Result<(), NodeError> {
         Ok(self.unless_ended(self.control.reach(goal).await).await??)
+    }
+
+    /// Does work on the server's thread.
+    async fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>(
+        &self,
+        work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let ((done, result), handle) = (oneshot::channel(), self.control.handle().clone());
+        self.control.handle().run_beside(move || {
+            tokio::task::spawn_local(async move { drop(done.send(work(handle).await)) });
+        });
+        self.unless_ended(result.await.ok().flatten()).await
     }
 
     /// Returns the answer of the node's thread, or why there is none.

@@ -2,6 +2,9 @@
 //!
 //! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
 
+mod panics;
+mod upgrades;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{TcpListener, TcpStream};

@@ -89,7 +89,7 @@ impl Comparison {
 impl Server {
     /// Begins the comparisons that are due, and asks those that have not answered.
     pub(super) fn audit(&mut self) {
-        if self.node.role() != RoleKind::Leader {
+        if self.node.role() != RoleKind::Leader || self.shared.closed_gate().is_some() {
             self.auditor = Auditor::default();
             return;
         }
@@ -137,6 +137,11 @@ impl Server {
     }
 
     fn on_audit(&mut self, from: ServerId, audit: Audit) {
+        // A state that is not proven yet must not outvote another.
+        if let (Audit::State { index, hash, .. }, Some(gate)) = (&audit, self.shared.closed_gate())
+        {
+            return gate.hear(from, *index, *hash);
+        }
         match audit {
             Audit::State { index, hash, vote: false } if self.node.role() == RoleKind::Leader => {
                 self.on_position(from, index, hash);

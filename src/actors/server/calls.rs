@@ -8,8 +8,8 @@ use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_files::{FeatureLevel, stamp, timed};
 use jangada_invariants::Fact;
-use jangada_net::{CallError, Consistency, Request};
-use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, Ticket};
+use jangada_net::{CallError, Consistency, Request, Response};
+use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, RoleKind, Ticket};
 
 use super::{InputData, Server};
 use crate::call::{Call, Reply, answer};
@@ -52,6 +52,8 @@ impl Server {
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
+        // Any other server names the leader.
+        let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
         let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
         let (mut date, nameless) = (None, self.network.nameless_peers());
         // Tokens name the founding, because a cluster that is founded again has the same uuid.
@@ -62,7 +64,9 @@ impl Server {
                     self.refuse(reply, Refusal::TooLarge);
                 }
                 Request::Write(_)
-                    if lags || self.unanswered_writes() + commands.len() >= MAX_PENDING =>
+                    if lags
+                        || is_closed
+                        || self.unanswered_writes() + commands.len() >= MAX_PENDING =>
                 {
                     self.refuse(reply, Refusal::Busy);
                 }
@@ -89,12 +93,12 @@ impl Server {
                     if let Some(level) = self.shared.recorded_level() {
                         command = level.screen(command);
                     }
-                    if let Some(screen) = self.screen {
-                        command = screen(command);
+                    let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
+                    if let Some(controls) = &self.controls {
+                        command = controls.screen(command, &mut now);
                     }
                     if has_times {
-                        let now = date.get_or_insert_with(|| self.local.date(self.clock.now()));
-                        command = timed(command, *now);
+                        command = timed(command, now());
                     }
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
                     commands.push(cluster.into_iter().fold(command, stamp));
@@ -126,6 +130,14 @@ impl Server {
         reply: Reply,
         ctx: &mut Context<Self>,
     ) {
+        if let Some(gate) = self.shared.closed_gate() {
+            if let Some(output) = gate.answer(&query) {
+                return answer(reply, Ok(Response { index: Index(0), answer: output }));
+            }
+            if consistency != Consistency::Stale || !gate.admits_stale_reads() {
+                return self.refuse(reply, Refusal::Busy);
+            }
+        }
         if consistency == Consistency::Stale {
             return self.machine.do_send(Query { query, index: Index(0), reply });
         }

@@ -85,7 +85,10 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     }
     let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
-    let screen = launch.machine.screen();
+    let controls = launch.machine.controls();
+    if let Some(gate) = launch.machine.opener().and_then(|opener| opener.gate()) {
+        shared.set_gate(gate);
+    }
     let stamp = launch.machine.file_store().map(|_| launch.cluster);
     let machine = StateMachineActor::new(
         id,
@@ -119,7 +122,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         rng,
         machine: machine.clone(),
         stamp,
-        screen,
+        controls,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),
         renewals: Renewals::default(),

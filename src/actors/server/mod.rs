@@ -90,8 +90,8 @@ pub struct Server {
     machine: Addr<StateMachineActor>,
     /// The uuid of the cluster, if the state machine is a file store, which needs it for locks.
     stamp: Option<Uuid>,
-    /// Makes of a client's command what is proposed, if the state machine asks for that.
-    screen: Option<fn(bytes::Bytes) -> bytes::Bytes>,
+    /// What a typed machine shares with its server.
+    controls: Option<Arc<dyn crate::MachineControls>>,
     call_queue: Arc<CallQueue>,
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.
@@ -177,15 +177,14 @@ impl Server {
             return;
         }
         let now = self.clock.now();
-        self.report_applied(now);
+        self.report_applied(self.shared.applied(), now);
         self.step_once(now, input, data);
         self.poll_storage(now);
         self.finish_turn(ctx);
     }
 
     /// Tells the node what the state machine has applied.
-    fn report_applied(&mut self, now: Time) {
-        let applied = self.shared.applied();
+    fn report_applied(&mut self, applied: Index, now: Time) {
         if applied > self.node.applied() {
             let (at, rng, mut effects) = (self.local.at(now), &mut self.rng, Vec::new());
             let input = Input::Applied(applied);
@@ -333,7 +332,7 @@ impl Handler<Synced> for Server {
     fn handle(&mut self, _: Synced, ctx: &mut Context<Self>) {
         if !self.shared.has_ended() {
             let now = self.clock.now();
-            self.report_applied(now);
+            self.report_applied(self.shared.applied(), now);
             self.poll_storage(now);
             self.finish_turn(ctx);
         }

@@ -1,7 +1,7 @@
 //! The one timer of a server: for elections, heartbeats and the disk.
 
 use actix::prelude::{AsyncContext, Context, Handler};
-use jangada_raft::{Input, Time};
+use jangada_raft::{Input, RoleKind, Time};
 use rand::Rng;
 
 use super::{InputData, Server};
@@ -90,6 +90,12 @@ impl Server {
         }
         if let Some(restart) = self.node.reprieve(self.local.at(now), self.busy_links()) {
             self.step_once(now, restart, InputData::Nothing);
+        }
+        // A leader would hand over if its machine stood still while it encodes or hashes a large state.
+        if self.node.role() == RoleKind::Leader
+            && self.controls.as_ref().is_some_and(|controls| controls.is_pausing())
+        {
+            self.report_applied(self.node.commit_index(), now);
         }
         // The node checks whether its deadline has passed: its clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);

@@ -1,6 +1,7 @@
 //! The actor that owns a state machine. Its work is done in time slices, because it shares a thread
 //! with its server.
 
+mod alarm;
 mod apply;
 mod disk;
 mod locks;
@@ -86,6 +87,7 @@ pub struct StateMachineActor {
     /// How often a slow state machine has measured its work.
     measured: u32,
     locks: locks::Locks,
+    alarm: alarm::Alarm,
     /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
     next_sweep: Time,
     disk: disk::Disk,
@@ -145,6 +147,7 @@ impl StateMachineActor {
         Self {
             id,
             disk: disk::Disk::new(machine.opener(), server.cluster),
+            alarm: alarm::Alarm::new(machine.controls()),
             machine,
             server,
             shared,
@@ -253,6 +256,7 @@ impl Handler<Wake> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
+        self.tend_alarm(ctx);
         if self.is_on_disk() {
             return self.work(ctx);
         }

@@ -3,6 +3,7 @@
 
 mod actor;
 mod chunk_reader;
+mod controls;
 mod damage;
 mod disk;
 mod file_store;
@@ -20,6 +21,7 @@ use jangada_storage::{ChunkReader, MAX_CHUNK_BYTES};
 
 pub(crate) use actor::Owner;
 pub use actor::StateMachineActor;
+pub use controls::{Gate, MachineControls};
 pub use damage::{find_damage, recover_files};
 pub use disk::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine};
 pub(crate) use disk::{MachineHome, SandboxHome};
@@ -147,9 +149,9 @@ pub trait StateMachine: 'static {
         |_| false
     }
 
-    /// Returns a function that makes of a client's command what a leader proposes.
+    /// Returns what its server consults beside it. A server asks once, before any restore.
     #[doc(hidden)]
-    fn screen(&self) -> Option<fn(Bytes) -> Bytes> {
+    fn controls(&self) -> Option<Arc<dyn MachineControls>> {
         None
     }
 

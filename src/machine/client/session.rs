@@ -179,13 +179,16 @@ impl SessionClient {
 }
 
 impl Done {
-    /// Returns the replies, or the answer.
-    pub(super) fn results(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
-        let results = match Outcome::parse(&self.outcome) {
+    fn items(&self) -> Items<'_> {
+        match Outcome::parse(&self.outcome) {
             Some(Outcome::Done { results, .. }) => results,
             _ => Items::default(),
-        };
-        results.map(|result| match result {
+        }
+    }
+
+    /// Returns the replies, or the answer.
+    pub(super) fn results(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
+        self.items().map(|result| match result {
             Item::Value(value) => Ok(self.outcome.slice_ref(value)),
             Item::Unreadable => Err(Error::NotUnderstood),
             Item::TooLarge => {
@@ -196,6 +199,10 @@ impl Done {
     }
 
     pub(super) fn only_result(self) -> Result<Response, Error> {
+        let mut items = self.items();
+        if let (Some(Item::Unwritable), Some(Item::Value(text))) = (items.next(), items.next()) {
+            return Err(Error::Panicked(String::from_utf8_lossy(text).into_owned()));
+        }
         let answer = self.results().next().unwrap_or(Err(Error::NotUnderstood))?;
         Ok(Response { index: self.index, answer })
     }

@@ -1,22 +1,23 @@
-//! What is stored for a machine on disk beside its own data: format 1.
+//! What is stored for a machine on disk beside its own data.
 //!
 //! ```text
-//! checkpoint = magic, format, head, cluster, index, fingerprint
-//! snapshot   = frame(magic, format, head), frame(record)*
+//! checkpoint = magic, format, head, cluster, index, fingerprint, setting?
+//! snapshot   = frame(magic, format, head, setting?), frame(record)*
 //! magic      = "jangada disk machine\n"
 //! ```
 //!
-//! All after the format is encoded by postcard. [`stream`](super::stream) has the frames.
+//! Format 2 has the setting, and format 1 is kept for as long as that is the default. All after the
+//! format is encoded by postcard. [`stream`](super::stream) has the frames.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::context::Setting;
+use crate::snapshot::{FORMAT, decode_head, encode_head};
 use crate::table::SavedSession;
-use crate::value;
 
 const MAGIC: &[u8] = b"jangada disk machine\n";
-const FORMAT: u8 = 1;
 
 /// The part of the replicated state that is not the machine's.
 #[derive(Serialize, Deserialize)]
@@ -36,24 +37,29 @@ pub(super) struct SavedCheckpoint {
     pub(super) fingerprint: Option<u64>,
 }
 
-pub(super) fn encode(saved: &impl Serialize) -> Vec<u8> {
-    let mut bytes = [MAGIC, &[FORMAT]].concat();
-    value::append(saved, &mut bytes).expect("invariant: postcard can write numbers and bytes");
-    bytes
+pub(super) fn encode(saved: &impl Serialize, setting: Setting) -> Vec<u8> {
+    encode_head(MAGIC, saved, setting)
 }
 
-/// Returns what follows the format. `what` names the bytes in an error.
-pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<&'a [u8], String> {
+/// Returns the format and what follows it. `what` names the bytes in an error.
+pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<(u8, &'a [u8]), String> {
     match bytes.strip_prefix(MAGIC) {
-        Some([FORMAT, rest @ ..]) => Ok(rest),
+        Some([format @ 1..=FORMAT, rest @ ..]) => Ok((*format, rest)),
         Some([format, ..]) => Err(format!(
-            "{what} has format {format}, and this program reads {FORMAT}: upgrade jangada"
+            "{what} has format {format}, and this program reads up to {FORMAT}: upgrade jangada"
         )),
         _ => Err(format!("{what} was not written for a machine on disk")),
     }
 }
 
-pub(super) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, String> {
-    value::decode(check_beginning(what, bytes)?)
-        .map_err(|reason| format!("{what} is malformed: {reason}"))
+pub(super) fn decode<T: DeserializeOwned>(
+    what: &str,
+    bytes: &[u8],
+) -> Result<(T, Setting), String> {
+    let (format, rest) = check_beginning(what, bytes)?;
+    match decode_head(format, rest) {
+        Ok((saved, setting, [])) => Ok((saved, setting)),
+        Ok((.., rest)) => Err(format!("{what} is malformed: {} bytes are left over", rest.len())),
+        Err(reason) => Err(format!("{what} is malformed: {reason}")),
+    }
 }

@@ -6,19 +6,22 @@ mod open;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod unopened;
 
 use std::error::Error;
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::Path;
+use std::sync::Arc;
 
-use jangada_actors::StateMachine;
+use jangada_actors::{MachineOpener, StateMachine};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::machine::{AnyMachine, Observer, Sealed};
-use unopened::Unopened;
+use crate::context::Context;
+use crate::machine::{AnyMachine, Sealed};
+use crate::recipe::Recipe;
+use crate::shape::Shape;
+use crate::unopened::Unopened;
 
 /// The result of a method of a [`DiskMachine`]. An error stops the node; no client ever sees it.
 pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -51,6 +54,11 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 pub trait DiskMachine: Sized + 'static {
     /// As [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;
+    /// As [`Machine::VERSION`](crate::Machine::VERSION). Until the raise, the earlier program must be
+    /// able to open the directory, or else that is to be removed before one goes back.
+    const VERSION: u32 = 1;
+    /// As [`Machine::USES_TIME`](crate::Machine::USES_TIME).
+    const USES_TIME: bool = false;
 
     /// What changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -67,8 +75,31 @@ pub trait DiskMachine: Sized + 'static {
     /// empty, so is the state: it has no record.
     fn open(directory: &Path) -> DiskResult<Self>;
 
-    /// Applies a committed command.
-    fn apply(&mut self, command: Self::Command) -> DiskResult<Self::Reply>;
+    /// Applies a committed command. Implement either this or [`apply_with`](Self::apply_with).
+    fn apply(&mut self, _command: Self::Command) -> DiskResult<Self::Reply> {
+        const { panic!("a machine must implement `apply` or `apply_with`") }
+    }
+
+    /// Applies a committed command, with the version in force, the index and the time.
+    fn apply_with(
+        &mut self,
+        command: Self::Command,
+        _context: &mut Context<OnDisk<Self>>,
+    ) -> DiskResult<Self::Reply> {
+        self.apply(command)
+    }
+
+    /// As [`Machine::wake`](crate::Machine::wake).
+    fn wake(&mut self, _context: &mut Context<OnDisk<Self>>) -> DiskResult {
+        Ok(())
+    }
+
+    /// Is called when the version in force rises, once for each new [version](Context::version), at the
+    /// same place in the log on all servers. It writes to the open transaction. A field of the records
+    /// that is [`Since`](crate::Since) that version must get its value here.
+    fn migrate(&mut self, _context: &mut Context<OnDisk<Self>>) -> DiskResult {
+        Ok(())
+    }
 
     /// Answers a query from all that was applied, whether it is durable or not.
     fn query(&self, query: Self::Query) -> DiskResult<Self::Answer>;
@@ -100,7 +131,7 @@ impl<D: DiskMachine> OnDisk<D> {
     /// [`SandboxOptions::with_state_machine`](jangada_actors::SandboxOptions::with_state_machine),
     /// or for a `Replica`, which must be told where to keep it (`Replica::keep_machine_in`).
     pub fn state_machine() -> impl StateMachine {
-        Unopened::<D>::new(None)
+        Unopened::<Self>::new(Recipe::default())
     }
 }
 
@@ -108,6 +139,8 @@ impl<D: DiskMachine> Sealed for OnDisk<D> {}
 
 impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     const NAME: &'static str = D::NAME;
+    const VERSION: u32 = D::VERSION;
+    const USES_TIME: bool = D::USES_TIME;
 
     type State = D;
     type Command = D::Command;
@@ -115,8 +148,36 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     type Query = D::Query;
     type Answer = D::Answer;
 
-    fn build(observer: Option<Observer<D>>) -> Box<dyn StateMachine> {
-        Box::new(Unopened::new(observer))
+    fn build(recipe: Recipe<Self>) -> Box<dyn StateMachine> {
+        Box::new(Unopened::new(recipe))
+    }
+
+    fn opener(recipe: Recipe<Self>) -> Arc<dyn MachineOpener> {
+        Arc::new(open::Opener(recipe))
+    }
+
+    fn stored_shape() -> Shape {
+        Shape::of::<D::Record>()
+    }
+
+    fn call_apply(
+        state: &mut D,
+        command: D::Command,
+        context: &mut Context<Self>,
+    ) -> DiskResult<D::Reply> {
+        state.apply_with(command, context)
+    }
+
+    fn call_query(state: &D, query: D::Query) -> DiskResult<D::Answer> {
+        state.query(query)
+    }
+
+    fn call_wake(state: &mut D, context: &mut Context<Self>) -> DiskResult {
+        state.wake(context)
+    }
+
+    fn call_migrate(state: &mut D, context: &mut Context<Self>, _: &Recipe<Self>) -> DiskResult {
+        state.migrate(context)
     }
 }
 

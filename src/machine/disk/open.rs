@@ -13,8 +13,10 @@ use super::directory::Directory;
 use super::format::{self, Head, SavedCheckpoint};
 use super::stream::{Chunks, Frames, LENGTH_BYTES};
 use super::{DiskMachine, OnDisk};
-use crate::machine::Observer;
-use crate::table::{self, SessionTable};
+use crate::context::Setting;
+use crate::fields::as_of;
+use crate::instance::{Instance, Stop};
+use crate::recipe::Recipe;
 use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.
@@ -24,19 +26,17 @@ const TEMPORARY: &str = "jangada-machine-";
 /// What to do about a state that is damaged or refused.
 const ADVICE: &str = "If that directory is removed, the state is built again from the log";
 
-pub(super) struct Opener<D>(pub(super) Option<Observer<D>>);
+pub(super) struct Opener<D: DiskMachine>(pub(super) Recipe<OnDisk<D>>);
 
-struct Open<D> {
+struct Open<D: DiskMachine> {
     /// Declared first, so that it is closed before the directory is unlocked.
-    state: D,
+    instance: Instance<OnDisk<D>>,
     directory: Directory,
     cluster: Uuid,
-    sessions: SessionTable,
     /// A hash of all replies so far.
     replies: u64,
     checkpoint: Checkpoint,
     import: Option<Import>,
-    observer: Option<Observer<D>>,
 }
 
 #[derive(Default)]
@@ -90,26 +90,25 @@ impl<D: DiskMachine> Open<D> {
     fn load(
         mut directory: Directory,
         cluster: Uuid,
-        observer: Option<Observer<D>>,
+        recipe: Recipe<OnDisk<D>>,
     ) -> Result<Box<dyn OpenMachine>, String> {
         let (path, advised) = (&directory.path().to_owned(), |it| format!("{it}. {ADVICE}"));
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
-        let state = D::open(&directory.state()).map_err(failed::<D, _>("open its state", path));
+        let state = recipe.make(&directory.state(), || D::open(&directory.state()));
+        let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
         let mut open = Box::new(Self {
-            state,
+            instance: Instance::new(state, recipe),
             directory,
             cluster,
-            sessions: SessionTable::default(),
             replies: 0,
             checkpoint: Checkpoint::default(),
             import: None,
-            observer,
         });
         if open.directory.is_complete() {
-            let saved = open.state.checkpoint();
+            let saved = open.instance.state.checkpoint();
             match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
                 Some(saved) => open.resume(&saved).map_err(advised)?,
                 // Its files were lost, or some of them.
@@ -121,9 +120,9 @@ impl<D: DiskMachine> Open<D> {
 
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
         let what = &format!("the state in {}", place(self.directory.path()));
-        let SavedCheckpoint { head, cluster, index, fingerprint } =
+        let (SavedCheckpoint { head, cluster, index, fingerprint }, setting) =
             format::decode(what, checkpoint)?;
-        self.adopt(what, head)?;
+        self.adopt(what, (head, setting))?;
         if cluster != self.cluster {
             let own = self.cluster;
             return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
@@ -134,29 +133,28 @@ impl<D: DiskMachine> Open<D> {
     }
 
     fn head(&self) -> Head {
-        let (machine, sessions) = (D::NAME.to_owned(), self.sessions.save_all());
+        let (machine, sessions) = (D::NAME.to_owned(), self.instance.sessions.save_all());
         Head { machine, replies: self.replies, sessions }
     }
 
-    fn adopt(&mut self, what: &str, head: Head) -> Result<(), String> {
+    fn adopt(&mut self, what: &str, (head, setting): (Head, Setting)) -> Result<(), String> {
         if head.machine != D::NAME {
             let found = head.machine.escape_debug();
             return Err(format!("{what} is of the machine `{found}`, not of `{}`", D::NAME));
         }
-        (self.sessions, self.replies) = (SessionTable::restore(head.sessions), head.replies);
-        Ok(())
+        self.replies = head.replies;
+        self.instance.resume(setting, head.sessions)
     }
 
     fn observe(&self) {
-        if let Some(observer) = &self.observer {
-            observer(&self.state);
-        }
+        self.instance.recipe.observe(&self.instance.state);
     }
 
     fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
         let (head, cluster, index) = (self.head(), self.cluster, index.0);
-        let saved = format::encode(&SavedCheckpoint { head, cluster, index, fingerprint });
-        self.state.commit(&saved).map_err(failed::<D, _>("commit", self.directory.path()))
+        let saved = SavedCheckpoint { head, cluster, index, fingerprint };
+        let saved = format::encode(&saved, self.instance.setting());
+        self.instance.state.commit(&saved).map_err(failed::<D, _>("commit", self.directory.path()))
     }
 }
 
@@ -166,23 +164,19 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
-        let Self { state, directory, sessions, observer, .. } = self;
-        let outcome = sessions.apply::<OnDisk<D>>(index, entry, |command| {
-            let reply = state.apply(command).map_err(|error| {
-                failed::<D, _>(&format!("apply entry {index}"), directory.path())(error)
-            })?;
-            if let Some(observer) = observer {
-                observer(state);
+        self.instance.apply(index, entry).map_err(|stop| match stop {
+            Stop::Foreign(reason) => reason,
+            Stop::Failed(error) => {
+                failed::<D, _>(&format!("apply entry {index}"), self.directory.path())(error)
             }
-            Ok(reply)
-        });
-        let outcome = Bytes::copy_from_slice(outcome?);
-        self.replies = checksum::mix(self.replies, self.sessions.checksum());
-        Ok(outcome)
+        })?;
+        let hash = self.instance.setting().mix_into(self.instance.sessions.checksum());
+        self.replies = checksum::mix(self.replies, hash);
+        Ok(Bytes::copy_from_slice(self.instance.outcome()))
     }
 
     fn last_executed(&self) -> Option<(u64, u64)> {
-        self.sessions.last_executed()
+        self.instance.last_executed()
     }
 
     fn state_hash(&self) -> u64 {
@@ -191,8 +185,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {
-        table::answer::<OnDisk<D>, _>(query, |query| self.state.query(query))
-            .map_err(failed::<D, _>("answer a query", self.directory.path()))
+        self.instance.query(query).map_err(failed::<D, _>("answer a query", self.directory.path()))
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
@@ -211,22 +204,26 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
 
     fn export(&self) -> Result<ExportedChunks, String> {
         let path = self.directory.path().to_owned();
-        let records = self.state.export().map_err(failed::<D, _>("begin an export", &path))?;
+        let (setting, records) = (self.instance.setting(), self.instance.state.export());
+        let records = records.map_err(failed::<D, _>("begin an export", &path))?;
         let frames = records.map(move |record| {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;
             // The log is dropped for it. If it could not be read, that would show too late.
-            let readable = value::encode(&record)
-                .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes));
+            let readable = as_of(setting.version, || {
+                value::encode(&record)
+                    .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes))
+            });
             readable.map_err(failed::<D, _>("write a record and read it back", &path))
         });
-        Ok(Box::new(Chunks::new(&format::encode(&self.head()), frames)?))
+        Ok(Box::new(Chunks::new(&format::encode(&self.head(), setting), frames)?))
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
-        let Self { state, mut directory, cluster, observer, .. } = *self;
-        drop(state);
+        let Self { instance, mut directory, cluster, .. } = *self;
+        let recipe = instance.recipe.clone();
+        drop(instance);
         directory.clear().map_err(failed::<D, _>("clear its state", directory.path()))?;
-        Self::load(directory, cluster, observer)
+        Self::load(directory, cluster, recipe)
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
@@ -243,9 +240,9 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
                 continue;
             }
             let path = self.directory.path();
-            let record = value::decode(&frame)
+            let record = as_of(self.instance.setting().version, || value::decode(&frame))
                 .map_err(failed::<D, _>("read a record that another version has exported", path))?;
-            self.state.import(record).map_err(failed::<D, _>("import a record", path))?;
+            self.instance.state.import(record).map_err(failed::<D, _>("import a record", path))?;
         }
         import.uncommitted_bytes += chunk.len();
         if import.uncommitted_bytes >= IMPORT_COMMIT_BYTES {

@@ -47,6 +47,32 @@ fn format_1_is_as_in_its_golden_files() {
 }
 
 #[test]
+fn format_2_is_as_in_its_golden_files() {
+    let hex = |bytes: &[u8]| bytes.iter().map(|it| format!("{it:02x}")).collect::<String>();
+    let mut text = "# entry, outcome, state hash\n".to_owned();
+    let mut apply = |copy: &mut Replica, entry: Bytes| {
+        let entry = copy.screen(entry);
+        let (outcome, hash) = (copy.apply(&entry), copy.machine.state_hash().unwrap());
+        writeln!(text, "{} {} {hash:016x}", hex(&entry), hex(&outcome)).unwrap();
+    };
+    let mut raised = Replica::of::<versions::Third>();
+    [versions::push(1), wire::raise(3)].into_iter().for_each(|entry| apply(&mut raised, entry));
+    let machine = Blueprint::of::<versions::Third>().fresh();
+    apply(&mut Replica { machine, index: Index(0), seconds: 0 }, wire::open("list"));
+    let mut bell = Replica::of::<time::Bell>();
+    apply(&mut bell, time::ring_after(1, 1));
+    apply(&mut bell, time::ring_after(2, 9));
+    bell.seconds += 2;
+    apply(&mut bell, wire::TICK);
+    assert_golden("entries-v2.txt", text.as_bytes());
+
+    let snapshot = bell.chunks().concat();
+    assert_golden("snapshot-v2.bin", &snapshot);
+    let restored = bell.restored(&[snapshot.into()]).unwrap();
+    assert_eq!(restored.machine.state_hash(), bell.machine.state_hash());
+}
+
+#[test]
 fn a_snapshot_of_something_else_is_refused_with_the_reason() {
     let (tally, loose) = (Replica::of::<Tally>(), Replica::of::<Loose>());
     let reason = |copy: &Replica, chunks: &[Bytes]| copy.restored(chunks).err().unwrap();
@@ -54,7 +80,7 @@ fn a_snapshot_of_something_else_is_refused_with_the_reason() {
     assert_eq!(reason(&loose, &chunks), "the snapshot is of the machine `tally`, not of `loose`");
     assert_eq!(reason(&tally, &chunks[..1]), "the snapshot of `tally` has 0 bytes of 2");
     assert!(reason(&tally, &["files".into()]).contains("of another machine than `tally`"));
-    assert!(reason(&tally, &["jangada machine\n\x02".into()]).contains("has format 2"));
+    assert!(reason(&tally, &["jangada machine\n\x03".into()]).contains("has format 3"));
     let damaged = [chunks[0].clone(), Bytes::from_static(&[9, 9])];
     assert!(reason(&tally, &damaged).contains("cannot read the state of `tally`"));
 }

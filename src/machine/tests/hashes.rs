@@ -25,11 +25,9 @@ fn the_order_of_hash_maps_and_sets_does_not_count() {
 #[test]
 fn replies_count_but_not_the_order_of_a_hash_set_in_them() {
     let after = |words: HashSet<u32>| {
-        let (mut table, command) = (SessionTable::default(), request(1, 1, &[add("a")]));
-        let reply = (0, value::encode(&words).unwrap().into());
-        for (index, entry) in [(1, wire::open("tally")), (2, command)] {
-            table.apply::<Tally>(Index(index), &entry, |_| Ok(Reply::clone(&reply))).unwrap();
-        }
+        let mut table = SessionTable::default();
+        table.open(Index(1));
+        table.record(1, 1, &value::encode(&words).unwrap());
         table.checksum()
     };
     assert_eq!(after((0..500).collect()), after((0..500).collect()));

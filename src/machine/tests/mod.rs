@@ -8,11 +8,14 @@ mod hashes;
 mod sessions;
 #[cfg(feature = "tcp")]
 mod threads;
+mod time;
+mod versions;
 
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use jangada_actors::StateMachine;
+use jangada_files::Timestamp;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
@@ -125,16 +128,29 @@ fn counts(outcome: &[u8]) -> Vec<Option<u64>> {
     results.map(count).collect()
 }
 
+fn only_reply<T: serde::de::DeserializeOwned>(outcome: &[u8]) -> T {
+    match Outcome::parse(outcome) {
+        Some(Outcome::Done { mut results, .. }) => match results.next() {
+            Some(Item::Value(reply)) => value::decode(reply).unwrap(),
+            other => panic!("no reply: {other:?}"),
+        },
+        other => panic!("not done: {other:?}"),
+    }
+}
+
 /// One copy of a machine, and its last entry.
 struct Replica {
     machine: Box<dyn StateMachine>,
     index: Index,
+    /// What its clock shows.
+    seconds: i64,
 }
 
 impl Replica {
     /// Returns a copy in which session 1 is open.
     fn of<M: Machine>() -> Self {
-        let mut copy = Self { machine: Blueprint::of::<M>().fresh(), index: Index(0) };
+        let mut copy =
+            Self { machine: Blueprint::of::<M>().fresh(), index: Index(0), seconds: 100 };
         copy.apply(&wire::open(M::NAME));
         copy
     }
@@ -146,7 +162,10 @@ impl Replica {
 
     /// Returns what it would propose for an entry, as the leader.
     fn screen(&self, entry: Bytes) -> Bytes {
-        self.machine.screen().unwrap()(entry)
+        self.machine
+            .controls()
+            .unwrap()
+            .screen(entry, &mut || Timestamp::from_seconds(self.seconds))
     }
 
     fn chunks(&self) -> Vec<Bytes> {
@@ -159,6 +178,6 @@ impl Replica {
         for chunk in chunks {
             restorer.feed(jangada_raft::ChunkId([0; 32]), chunk)?;
         }
-        Ok(Self { machine: restorer.finish(self.index)?, index: self.index })
+        Ok(Self { machine: restorer.finish(self.index)?, ..*self })
     }
 }

@@ -57,7 +57,7 @@ fn an_old_follower_stops_at_a_new_command() {
 #[test]
 #[should_panic(expected = "its format is that of a later jangada")]
 fn a_server_stops_at_an_entry_of_a_later_format() {
-    Replica::of::<Tally>().apply(&Bytes::from_static(&[0x7f, 2, 0]));
+    Replica::of::<Tally>().apply(&Bytes::from_static(&[0x7f, 3, 0]));
 }
 
 #[test]

@@ -95,7 +95,8 @@ impl Server {
     }
 
     fn take_snapshot(&mut self) {
-        if !self.snapshots.is_busy() {
+        // Until the gate is open, the log is needed to go back to the previous program.
+        if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
             (self.snapshots.taking, self.snapshots.state_bytes) = (Some(BuildState::default()), 0);
             self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
         }

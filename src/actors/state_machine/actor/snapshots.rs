@@ -172,6 +172,7 @@ impl StateMachineActor {
         self.report_size();
         self.note_restored_locks();
         self.tend_locks(ctx);
+        self.tend_alarm(ctx);
         if self.recorder.has_monitor() {
             let (server, digest) = (self.id, self.digest(index));
             self.recorder.report(&Fact::Restored { server, index, digest });

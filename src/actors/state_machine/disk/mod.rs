@@ -1,4 +1,4 @@
-//! A state machine that keeps its state on disk, and blocks. The
+//! A state machine that blocks, as one does that keeps its state on disk. The
 //! [`StateMachineActor`](super::StateMachineActor) decides what it does next, and has a
 //! worker do it: on a thread of its own, or at once in a sandbox.
 //!
@@ -9,11 +9,13 @@ mod home;
 mod worker;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use jangada_raft::{Entry, Index, Payload};
 use uuid::Uuid;
 
+use super::Gate;
 pub(crate) use home::{MachineHome, Runner, SandboxHome};
 pub(crate) use worker::{Job, Report, Worker};
 
@@ -26,6 +28,11 @@ pub trait MachineOpener: Send + Sync {
 
     /// Creates a directory for a server of a sandbox, which is removed when it is dropped.
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String>;
+
+    /// Returns what keeps the server from serving until its machine is fit to, if anything does.
+    fn gate(&self) -> Option<Arc<dyn Gate>> {
+        None
+    }
 }
 
 /// A machine on disk. It is dropped after any error.
@@ -43,6 +50,25 @@ pub trait OpenMachine {
     /// Returns a hash that takes no time, and differs between servers that have answered
     /// differently.
     fn state_hash(&self) -> u64;
+
+    /// Returns a hash of the whole state as it is now, if it can have one. That may take long.
+    fn whole_hash(&self) -> Option<u64> {
+        None
+    }
+
+    /// Does work of its own between two jobs, when [asked to](crate::ReplicaHandle::tend_machine).
+    /// Its state is that after this entry.
+    fn tend(&mut self, _applied: Index) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Whether what it has applied may be made durable.
+    fn may_commit(&self) -> bool {
+        true
+    }
+
+    /// Is called before it is dropped, unless it has failed.
+    fn close(&mut self) {}
 
     /// Returns the hash as a digest. The whole state can be read only after a commit, and one for
     /// the sake of a look would change the run of a sandbox.

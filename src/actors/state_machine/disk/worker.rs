@@ -13,6 +13,7 @@ pub(crate) enum Job {
     Apply(Entries),
     Query(Vec<Bytes>),
     Commit,
+    Tend,
     /// Commit, and begin a snapshot.
     Export,
     NextChunk,
@@ -99,6 +100,7 @@ impl Worker {
                 self.commit()?;
                 report(Report::Committed);
             }
+            Job::Tend => self.machine.tend(self.applied)?,
             Job::Export => {
                 self.export = None;
                 self.commit()?;
@@ -141,7 +143,8 @@ impl Worker {
     }
 
     fn commit(&mut self) -> Result<(), String> {
-        let Some(last) = self.uncommitted.take() else { return Ok(()) };
+        let may_commit = self.machine.may_commit();
+        let Some(last) = self.uncommitted.take_if(|_| may_commit) else { return Ok(()) };
         let fingerprint = Some(fingerprint(&last));
         self.machine.commit(Checkpoint { index: self.applied, fingerprint })
     }
@@ -151,6 +154,7 @@ impl Worker {
         if let Err(reason) = self.commit() {
             log::warn!("the last commit of the state machine has failed: {reason}");
         }
+        self.machine.close();
     }
 
     pub(crate) fn inspect(&self) -> Inspection {

@@ -89,11 +89,15 @@ impl Subject {
         };
         let (mut outcome, (calls, difference, error)) = done?;
         outcome.tally.add(&calls);
-        outcome.violation = outcome.violation.map(|violation| match (panic, error, difference) {
-            (_, Some(text), _) => Violation { property: ERROR.to_owned(), text, ..violation },
-            (Some(panic), ..) => violation_of(panic, violation.at),
-            (.., Some(text)) if violation.is_difference() => Violation { text, ..violation },
-            _ => violation,
+        // The panic of a query stops no server, and is a fault of the machine all the same.
+        let contained = || panic.clone().map(|panic| violation_of(panic, Duration::ZERO));
+        outcome.violation = outcome.violation.or_else(contained).map(|violation| {
+            match (panic, error, difference) {
+                (_, Some(text), _) => Violation { property: ERROR.to_owned(), text, ..violation },
+                (Some(panic), ..) => violation_of(panic, violation.at),
+                (.., Some(text)) if violation.is_difference() => Violation { text, ..violation },
+                _ => violation,
+            }
         });
         Ok(outcome)
     }

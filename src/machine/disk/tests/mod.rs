@@ -149,7 +149,7 @@ async fn work_of(server: &Proposer) -> Work {
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
 fn open(directory: &Path) -> Box<dyn OpenMachine> {
-    Opener::<Journal>(None).open(directory, CLUSTER).unwrap()
+    Opener::<Journal>(crate::Recipe::default()).open(directory, CLUSTER).unwrap()
 }
 
 /// Opens a new journal, and commits these lines, from entry 2 on.
@@ -195,7 +195,10 @@ fn machine_that_has_lost_its_files_is_empty() {
 fn state_of_another_cluster_is_refused_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     drop(filled(directory.path(), &["a".to_owned()]));
-    let refusal = Opener::<Journal>(None).open(directory.path(), Uuid::nil()).err().unwrap();
+    let refusal = Opener::<Journal>(crate::Recipe::default())
+        .open(directory.path(), Uuid::nil())
+        .err()
+        .unwrap();
     assert!(refusal.contains(&format!("belongs to the cluster {CLUSTER}")), "{refusal}");
     assert_eq!(open(directory.path()).checkpoint().index, Index(2));
 }
@@ -211,12 +214,12 @@ fn foreign_and_truncated_snapshots_are_refused() {
     };
     let changed = |at: usize| {
         let mut head = chunks[0].to_vec();
-        head[at] += 1;
+        head[at] += 2;
         refusal(&[head.into()])
     };
     assert!(changed(4).contains("not written for a machine on disk"));
-    assert!(changed(25).contains("has format 2"));
-    assert!(changed(27).contains("is of the machine `kournal`"));
+    assert!(changed(25).contains("has format 3"));
+    assert!(changed(27).contains("is of the machine `lournal`"));
     assert!(refusal(&[chunks[0].clone(), chunks[1].slice(..6)]).contains("ends in the middle"));
 }
 

@@ -24,7 +24,7 @@ use super::StateMachineActor;
 use super::apply::DIGEST_EVERY;
 use super::queries::MAX_ANSWER;
 use crate::call::{Reply, answer};
-use crate::messages::{Applied, Apply, Inspection, SnapshotReply};
+use crate::messages::{Applied, Apply, Inspection, SnapshotReply, Tend};
 use crate::state_machine::disk::{
     Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint,
 };
@@ -60,6 +60,7 @@ pub(super) struct Disk {
     uncommitted_bytes: u64,
     has_commit_timer: bool,
     is_commit_due: bool,
+    is_tending_due: bool,
     /// Entries, queries and the chunks of a snapshot take turns.
     turn: usize,
     snapshots: snapshots::Snapshots,
@@ -79,6 +80,15 @@ impl Handler<Report> for StateMachineActor {
             self.on_report(report, ctx);
             self.work(ctx);
         }
+    }
+}
+
+impl Handler<Tend> for StateMachineActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Tend, ctx: &mut Context<Self>) {
+        self.disk.is_tending_due = true;
+        self.work(ctx);
     }
 }
 
@@ -147,6 +157,9 @@ impl StateMachineActor {
         self.pass_applied();
         if std::mem::take(&mut self.disk.is_commit_due) {
             return Some(Job::Commit);
+        }
+        if std::mem::take(&mut self.disk.is_tending_due) {
+            return Some(Job::Tend);
         }
         (0..3).find_map(|_| {
             self.disk.turn = (self.disk.turn + 1) % 3;
@@ -222,6 +235,7 @@ impl StateMachineActor {
             return None;
         }
         let last = Index(self.disk.at.next().0.next_multiple_of(JOB_SIZE));
+        let last = self.first_held_back().map_or(last, |held| last.min(held.previous()));
         let Apply { first, entries, replies, report } = self.take_entries(last)?;
         let mut replies = replies.into_iter().peekable();
         for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
@@ -232,7 +246,21 @@ impl StateMachineActor {
         Some(Job::Apply(entries))
     }
 
+    /// Returns the first command of the next batch that the gate does not let the machine apply yet.
+    fn first_held_back(&self) -> Option<Index> {
+        let (limit, batch) = (self.shared.closed_gate()?.applies_up_to(), self.queue.front()?);
+        let mut entries = (batch.first.0..).map(Index).zip(batch.entries.iter());
+        let held =
+            entries.find(|(at, it)| *at > limit && matches!(it.payload, Payload::Command(_)));
+        held.map(|(index, _)| index)
+    }
+
     fn query_job(&mut self) -> Option<Job> {
+        // The gate may have changed its mind since the server let them in.
+        if self.shared.closed_gate().is_some_and(|gate| !gate.admits_stale_reads()) {
+            let busy = CallError::Refused(Refusal::Busy);
+            self.waiting.drain(..).for_each(|query| answer(query.reply, Err(busy)));
+        }
         let (at, mut queries) = (self.disk.at, Vec::new());
         let ready = self.waiting.extract_if(.., |query| query.index <= at);
         for query in ready.take(JOB_SIZE as usize) {
@@ -247,7 +275,9 @@ impl StateMachineActor {
             Report::Opened(checkpoint, hash) => {
                 self.shared.record_state_hash(checkpoint.index, hash);
                 (self.disk.opened, self.disk.at) = (checkpoint, checkpoint.index);
-                log::info!("{}: its state machine has applied up to {}", self.id, checkpoint.index);
+                if checkpoint.index > Index(0) {
+                    log::info!("{}: its state machine has applied up to {}", self.id, self.disk.at);
+                }
             }
             Report::Applied { answer, request, hash } => self.on_applied(answer, request, hash),
             Report::Answered(output) => {
@@ -273,6 +303,7 @@ impl StateMachineActor {
             Report::Idle => {
                 self.disk.is_idle = true;
                 self.finish_batch(ctx);
+                self.tend_alarm(ctx);
             }
             Report::Failed(reason) => self.fail_machine(reason),
             Report::Panicked(message) => panic!("{message}"),

@@ -87,12 +87,14 @@ impl StateMachineActor {
     /// Returns the next step of an import. A machine that has all of the snapshot needs none.
     pub(super) fn restore_job(&mut self) -> Option<Job> {
         let restore = self.disk.snapshots.restore.as_mut()?;
+        let is_held = self.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
         match restore {
             Restore::Awaited | Restore::Finishing => None,
             &mut Restore::Requested(index, _) if index <= self.disk.at => {
                 self.finish_restore(index);
                 None
             }
+            Restore::Requested(..) if is_held => None,
             Restore::Requested(index, chunks) => {
                 let (index, chunks) = (*index, Arc::clone(chunks));
                 let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());

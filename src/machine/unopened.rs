@@ -1,25 +1,29 @@
-//! A [`DiskMachine`] as a [`StateMachine`], which cannot fail and has no directory.
+//! A machine that has a thread of its own, as a [`StateMachine`], which cannot fail and has no directory.
 
 use std::cell::OnceCell;
+use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangada_actors::{MachineOpener, OpenMachine, StateMachine};
+use jangada_actors::{MachineControls, MachineOpener, OpenMachine, StateMachine};
 use jangada_raft::Index;
 use uuid::Uuid;
 
-use super::open::Opener;
-use super::{DiskMachine, OnDisk};
-use crate::machine::Observer;
-use crate::table;
+use crate::controls::Controls;
+use crate::describe;
+use crate::machine::AnyMachine;
+use crate::recipe::Recipe;
 
 /// Tells a server how to open the machine. Whoever applies commands to this value itself, as a
 /// simulation does to check the replies, gets a copy in a temporary directory, and a panic for an
 /// error.
-pub(super) struct Unopened<D> {
-    opener: Arc<Opener<D>>,
+#[doc(hidden)]
+pub struct Unopened<M> {
+    opener: Arc<dyn MachineOpener>,
+    controls: Arc<Controls>,
     copy: OnceCell<TemporaryCopy>,
+    machine: PhantomData<fn() -> M>,
 }
 
 struct TemporaryCopy {
@@ -27,9 +31,14 @@ struct TemporaryCopy {
     _directory: Box<dyn AsRef<Path>>,
 }
 
-impl<D: DiskMachine> Unopened<D> {
-    pub(super) fn new(observer: Option<Observer<D>>) -> Self {
-        Self { opener: Arc::new(Opener(observer)), copy: OnceCell::new() }
+impl<M: AnyMachine> Unopened<M> {
+    pub(crate) fn new(recipe: Recipe<M>) -> Self {
+        Self::with(recipe.controls.clone(), M::opener(recipe))
+    }
+
+    /// Returns one that has another opener, which wraps that of a recipe with these controls.
+    pub fn with(controls: Arc<Controls>, opener: Arc<dyn MachineOpener>) -> Self {
+        Self { opener, controls, copy: OnceCell::new(), machine: PhantomData }
     }
 
     fn copy(&self) -> &dyn OpenMachine {
@@ -47,25 +56,25 @@ fn or_panic<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|reason| panic!("{reason}"))
 }
 
-impl<D: DiskMachine> StateMachine for Unopened<D> {
+impl<M: AnyMachine> StateMachine for Unopened<M> {
     fn name(&self) -> Option<&str> {
-        Some(D::NAME)
+        Some(M::NAME)
     }
 
     fn opener(&self) -> Option<Arc<dyn MachineOpener>> {
         Some(self.opener.clone())
     }
 
-    fn screen(&self) -> Option<fn(Bytes) -> Bytes> {
-        Some(table::screen::<OnDisk<D>>)
+    fn controls(&self) -> Option<Arc<dyn MachineControls>> {
+        Some(self.controls.clone())
     }
 
     fn describe(&self, entry: &Bytes) -> String {
-        table::describe::<OnDisk<D>>(entry)
+        describe::entry::<M>(entry)
     }
 
     fn is_refusal(&self, outcome: &Bytes) -> bool {
-        table::is_refusal(outcome)
+        describe::is_refusal(outcome)
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Bytes {

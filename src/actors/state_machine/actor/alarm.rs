@@ -1,0 +1,61 @@
+//! Wakes a machine at the time that it has asked for: the leader proposes an entry then. While no alarm
+//! is set, there is no timer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::{AsyncContext, Context, SpawnHandle};
+use jangada_files::Timestamp;
+use jangada_raft::RoleKind;
+
+use super::StateMachineActor;
+use crate::state_machine::MachineControls;
+
+/// The date is read at least this often, because clocks are set.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// While an alarm is overdue, a leader proposes its entry again after this time, and any other server
+/// checks whether it has become the leader.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+pub(super) struct Alarm {
+    controls: Option<Arc<dyn MachineControls>>,
+    /// The timer, and the alarm that it is for.
+    timer: Option<(Timestamp, SpawnHandle)>,
+}
+
+impl Alarm {
+    pub(super) fn new(controls: Option<Arc<dyn MachineControls>>) -> Self {
+        Self { controls, timer: None }
+    }
+}
+
+impl StateMachineActor {
+    /// Sets the timer if the alarm has changed, and proposes its entry if it is due.
+    pub(super) fn tend_alarm(&mut self, ctx: &mut Context<Self>) {
+        let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
+            return;
+        };
+        if self.alarm.timer.is_some_and(|(timed, _)| timed == alarm) || self.shared.has_ended() {
+            return;
+        }
+        let left =
+            alarm.nanos().saturating_sub(self.server.local.date(self.server.clock.now()).nanos());
+        let leads = matches!(self.shared.role(), Some((RoleKind::Leader, _)));
+        let wait = match u64::try_from(left) {
+            Ok(left @ 1..) => Duration::from_nanos(left).min(MAX_WAIT),
+            _ => {
+                if leads && !self.shared.is_paused() {
+                    self.server.propose(entry);
+                }
+                RETRY_AFTER
+            }
+        };
+        let timer = ctx.run_later(wait, |this, ctx| {
+            this.alarm.timer = None;
+            this.tend_alarm(ctx);
+        });
+        if let Some((_, earlier)) = self.alarm.timer.replace((alarm, timer)) {
+            ctx.cancel_future(earlier);
+        }
+    }
+}

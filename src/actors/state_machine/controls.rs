@@ -1,0 +1,51 @@
+//! What a server asks about a state machine that may be busy on another thread.
+
+use std::fmt;
+
+use bytes::Bytes;
+use jangada_files::Timestamp;
+use jangada_raft::{Index, ServerId};
+
+/// Prepares the entries of a machine, and says what it waits for. No method blocks.
+#[doc(hidden)]
+pub trait MachineControls: Send + Sync {
+    /// Makes of a client's command what a leader proposes. `date` reads the leader's clock.
+    fn screen(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
+
+    /// Returns a command that a leader is to propose at a certain time, if there is one.
+    fn alarm(&self) -> Option<(Timestamp, Bytes)>;
+
+    /// Whether the machine applies nothing for a good reason, such as that it encodes a snapshot.
+    fn is_pausing(&self) -> bool;
+}
+
+/// Keeps a server from serving until the state of its machine is known to be right. No method blocks.
+///
+/// While the gate is closed, the server votes and replicates. But it takes no command, answers no query,
+/// takes no snapshot, and has no part in the comparison of states. Once open, it stays open.
+#[doc(hidden)]
+pub trait Gate: Send + Sync {
+    fn is_open(&self) -> bool;
+
+    /// Returns why it is closed, for an operator.
+    fn reason(&self) -> String;
+
+    /// Returns the last command that may be applied while it is closed. As long as that is none, no
+    /// snapshot is restored, either.
+    fn applies_up_to(&self) -> Index;
+
+    /// Whether stale reads are answered although it is closed.
+    fn admits_stale_reads(&self) -> bool;
+
+    /// Answers a query that is not for the machine, while it is closed.
+    fn answer(&self, query: &Bytes) -> Option<Bytes>;
+
+    /// Takes the hash that the state of another server has had after an entry, while it is closed.
+    fn hear(&self, from: ServerId, index: Index, hash: u64);
+}
+
+impl fmt::Debug for dyn Gate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gate").field("is_open", &self.is_open()).finish()
+    }
+}

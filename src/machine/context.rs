@@ -1,0 +1,119 @@
+//! What a machine is told beside a command.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use jangada_files::checksum::mix;
+use jangada_raft::Index;
+use serde::{Deserialize, Serialize};
+
+use crate::machine::AnyMachine;
+
+/// Tells a machine which version is in force, which entry it applies, and what time it is. All of
+/// that comes from the log, so it is the same on every server and in every replay.
+pub struct Context<M> {
+    pub(crate) setting: Setting,
+    pub(crate) index: Index,
+    pub(crate) place: usize,
+    machine: PhantomData<fn() -> M>,
+}
+
+/// The part of the context that lasts from one entry to the next, and is therefore in snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    /// The version in force.
+    pub(crate) version: u32,
+    /// The latest time in the log, in milliseconds since the Unix epoch.
+    pub(crate) time: u64,
+    /// When the machine is to be woken.
+    pub(crate) alarm: Option<u64>,
+}
+
+impl Default for Setting {
+    fn default() -> Self {
+        Self { version: 1, time: 0, alarm: None }
+    }
+}
+
+impl Setting {
+    /// Adds the setting to the hash of a state. That of a machine without versions and alarms stays
+    /// what release 0.1.0 computes.
+    pub(crate) fn mix_into(self, hash: u64) -> u64 {
+        match (self.version, self.alarm) {
+            (1, None) => hash,
+            (version, alarm) => mix(mix(hash, version.into()), alarm.unwrap_or(0)),
+        }
+    }
+}
+
+impl<M> Context<M> {
+    pub(crate) fn of(setting: Setting) -> Self {
+        Self { setting, index: Index(0), place: 0, machine: PhantomData }
+    }
+}
+
+impl<M: AnyMachine> Context<M> {
+    /// Returns a context for a unit test of a machine, with this version in force and at this time.
+    pub fn for_test(version: u32, time: Duration) -> Self {
+        Self::of(Setting { version, time: milliseconds(time), alarm: None })
+    }
+
+    /// The version of the machine that is in force. It is below the program's own
+    /// [`VERSION`](crate::Machine::VERSION) until the cluster is raised, and whenever entries from
+    /// before the raise are replayed.
+    pub fn version(&self) -> u32 {
+        self.setting.version
+    }
+
+    /// The index of the entry in the log. Commands that were proposed together share an entry, so
+    /// only the index and the [place](Self::place) together identify a command.
+    pub fn index(&self) -> u64 {
+        self.index.0
+    }
+
+    /// The place of the command in its entry, from 0.
+    pub fn place(&self) -> usize {
+        self.place
+    }
+
+    /// The time since the Unix epoch at which the leader logged the entry, to the millisecond.
+    ///
+    /// It never goes back: after a leader whose clock was ahead, it stands still until the clock of
+    /// the next one has caught up. A program that calls this does not compile unless its machine
+    /// sets [`USES_TIME`](crate::Machine::USES_TIME).
+    pub fn time(&self) -> Duration {
+        const { assert!(M::USES_TIME, "add `const USES_TIME: bool = true;` to the machine") };
+        Duration::from_millis(self.setting.time)
+    }
+
+    /// Asks for a call of [`wake`](crate::Machine::wake) as soon as the [time](Self::time) is this or
+    /// later: before the first command of such a time, or else by an entry that the leader logs for
+    /// it.
+    ///
+    /// A machine has one alarm, which is the earliest time that it has asked for since it was last
+    /// woken. So `wake` must ask again for the next thing that is due.
+    pub fn wake_at(&mut self, time: Duration) {
+        // Not before the next millisecond, so that a machine that keeps asking cannot fill the log.
+        let time = milliseconds(time.max(self.time())).max(self.setting.time.saturating_add(1));
+        self.setting.alarm = Some(self.setting.alarm.map_or(time, |earlier| earlier.min(time)));
+    }
+
+    /// The time at which the machine is to be woken, if it has [asked](Self::wake_at) for that.
+    pub fn alarm(&self) -> Option<Duration> {
+        self.setting.alarm.map(Duration::from_millis)
+    }
+}
+
+/// Rounds up, so that nothing is woken early.
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+impl<M> fmt::Debug for Context<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut context = f.debug_struct("Context");
+        context.field("index", &self.index.0).field("version", &self.setting.version);
+        context.finish_non_exhaustive()
+    }
+}

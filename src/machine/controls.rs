@@ -1,0 +1,149 @@
+//! What a machine shares with the thread of its server, which prepares entries and watches the clock.
+
+use std::panic::catch_unwind;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use jangada_actors::MachineControls;
+use jangada_files::Timestamp;
+use jangada_net::lock;
+
+use crate::context::Setting;
+use crate::machine::AnyMachine;
+use crate::shape::{Shape, Shapes};
+use crate::skips::Skips;
+use crate::value::decode;
+use crate::wire::{self, Item, Message};
+
+const NANOS_PER_MILLISECOND: i64 = 1_000_000;
+
+/// The controls of one server's machine. They outlive each state that is restored into it.
+#[doc(hidden)]
+pub struct Controls {
+    /// The newest version that the program knows.
+    newest: u32,
+    uses_time: bool,
+    is_readable: fn(&[u8]) -> bool,
+    /// As of the last entry that was applied: the version in force, whether the log has times, the
+    /// alarm or else 0, and whether no session was ever opened.
+    version: AtomicU32,
+    has_times: AtomicBool,
+    alarm: AtomicU64,
+    is_new: AtomicBool,
+    /// An earlier version that the cluster was in, and the commands that its program could read.
+    earlier: Mutex<Option<(u32, Shape)>>,
+    is_pausing: AtomicBool,
+    /// The commands that are not applied, because they panic.
+    pub skips: Skips,
+}
+
+impl Controls {
+    pub(crate) fn of<M: AnyMachine>() -> Arc<Self> {
+        const { assert!(M::VERSION >= 1, "the versions of a machine count from 1") };
+        Arc::new(Self {
+            newest: M::VERSION,
+            uses_time: M::USES_TIME,
+            is_readable: |command| {
+                catch_unwind(|| decode::<M::Command>(command).is_ok()).unwrap_or(false)
+            },
+            version: AtomicU32::new(1),
+            has_times: AtomicBool::new(false),
+            alarm: AtomicU64::new(0),
+            is_new: AtomicBool::new(true),
+            earlier: Mutex::new(None),
+            is_pausing: AtomicBool::new(false),
+            skips: Skips::default(),
+        })
+    }
+
+    /// The version in force, as of the last entry that was applied.
+    pub fn version(&self) -> u32 {
+        self.version.load(Relaxed)
+    }
+
+    /// Says that a program of an earlier version has run in the cluster. While that version is in
+    /// force, a leader refuses the commands that it could not read, so that one can go back to it.
+    pub fn succeed(&self, version: u32, shapes: &Shapes) {
+        if version < self.newest {
+            *lock(&self.earlier) = Some((version, shapes.command.clone()));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn publish(&self, setting: Setting, is_new: bool) {
+        self.version.store(setting.version, Relaxed);
+        self.has_times.store(setting.time > 0, Relaxed);
+        self.alarm.store(setting.alarm.unwrap_or(0), Relaxed);
+        self.is_new.store(is_new, Relaxed);
+    }
+
+    /// Does work on the whole state. However long it takes, the machine does not count as stalled.
+    pub(crate) fn pause_for<T>(&self, work: impl FnOnce() -> T) -> T {
+        let was_pausing = self.is_pausing.swap(true, Relaxed);
+        let done = work();
+        self.is_pausing.store(was_pausing, Relaxed);
+        done
+    }
+
+    /// Strikes from a request what some server may be unable to read. So all of them refuse the same
+    /// commands, whichever version they run.
+    fn strike(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
+        let earlier = (self.version() < self.newest).then(|| lock(&self.earlier));
+        let earlier = earlier.as_deref().and_then(Option::as_ref);
+        let earlier = earlier.filter(|(version, _)| *version == self.version());
+        let is_known = |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
+        let is_readable =
+            |item| matches!(item, Item::Value(it) if (self.is_readable)(it) && is_known(it));
+        match message {
+            _ if wire::time_of(entry).is_some() => Some(Bytes::new()),
+            Message::Request { session, serial, commands }
+                if !commands.into_iter().all(is_readable) =>
+            {
+                let struck = commands.map(|it| if is_readable(it) { it } else { Item::Unreadable });
+                Some(wire::request(session, serial, struck))
+            }
+            // A new cluster begins at the newest version.
+            Message::Open { machine, founds_at: None }
+                if self.newest > 1 && self.is_new.load(Relaxed) && earlier.is_none() =>
+            {
+                Some(wire::found(machine, self.newest))
+            }
+            Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),
+            Message::Raise(version) if version > self.newest => Some(Bytes::new()),
+            _ => None,
+        }
+    }
+
+    /// A program of release 0.1.0 cannot read an entry with a time. So a cluster that has had none gets
+    /// them when the version that uses them is in force.
+    fn needs_time(&self, message: Message<'_>) -> bool {
+        self.uses_time
+            && (self.has_times.load(Relaxed)
+                || self.version() == self.newest
+                || matches!(message, Message::Raise(_)))
+    }
+}
+
+impl MachineControls for Controls {
+    fn screen(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        let Some(message) = Message::parse(&entry) else { return Bytes::new() };
+        let (struck, needs_time) = (self.strike(&entry, message), self.needs_time(message));
+        let entry = struck.unwrap_or(entry);
+        match needs_time && !entry.is_empty() {
+            true => wire::timed((date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64, &entry),
+            false => entry,
+        }
+    }
+
+    fn alarm(&self) -> Option<(Timestamp, Bytes)> {
+        let alarm = Some(self.alarm.load(Relaxed)).filter(|alarm| *alarm > 0 && self.uses_time)?;
+        let nanos = i64::try_from(alarm).unwrap_or(i64::MAX).saturating_mul(NANOS_PER_MILLISECOND);
+        Some((Timestamp::from_nanos(nanos), wire::TICK))
+    }
+
+    fn is_pausing(&self) -> bool {
+        self.is_pausing.load(Relaxed)
+    }
+}

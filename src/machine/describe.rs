@@ -1,0 +1,66 @@
+//! Says what entries and outcomes are, for people.
+
+use jangada_files::escape_control;
+
+use crate::machine::AnyMachine;
+use crate::value::to_json;
+use crate::wire::{Item, Message, Outcome};
+
+/// The most characters of a command that are shown in events, and in errors.
+const IN_EVENTS: usize = 100;
+const IN_ERRORS: usize = 1000;
+
+/// Describes an entry by its first command, as short JSON.
+#[doc(hidden)]
+pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
+    match Message::parse(entry) {
+        Some(Message::Open { .. }) => "open a session".to_owned(),
+        Some(Message::Tick) => "wake the machine".to_owned(),
+        Some(Message::Raise(version)) => format!("raise the version to {version}"),
+        Some(Message::Request { mut commands, .. }) => {
+            let first = command::<M>(commands.next(), IN_EVENTS);
+            match commands.count() {
+                0 => first,
+                more => format!("{first} and {more} more"),
+            }
+        }
+        Some(Message::Query { .. }) | None => "an unreadable command".to_owned(),
+    }
+}
+
+/// Describes one call of the program that an entry makes. Its place is as in a `Skip`.
+pub(crate) fn call<M: AnyMachine>(entry: &[u8], place: usize) -> String {
+    match (Message::parse(entry), place.checked_sub(1)) {
+        (Some(Message::Request { mut commands, .. }), Some(before)) => {
+            // It may be the decoding that panics.
+            let shown =
+                std::panic::catch_unwind(move || command::<M>(commands.nth(before), IN_ERRORS));
+            format!("the command {}", shown.as_deref().unwrap_or("that it cannot decode"))
+        }
+        (Some(Message::Raise(version)), Some(_)) => format!("the migration to version {version}"),
+        _ => "the call of `wake`".to_owned(),
+    }
+}
+
+fn command<M: AnyMachine>(command: Option<Item<'_>>, most: usize) -> String {
+    let json = match command {
+        Some(Item::Value(command)) => to_json::<M::Command>(command),
+        Some(_) => return "an unreadable command".to_owned(),
+        None => return "no command".to_owned(),
+    };
+    match json.char_indices().nth(most) {
+        Some((end, _)) => format!("{}...", escape_control(&json[..end])),
+        None => escape_control(&json).into_owned(),
+    }
+}
+
+/// Whether no command of an entry reached the machine, although it had some.
+pub(crate) fn is_refusal(outcome: &[u8]) -> bool {
+    match Outcome::parse(outcome) {
+        Some(Outcome::Done { results, .. }) => {
+            let mut results = results.peekable();
+            results.peek().is_some() && results.all(|result| result == Item::Unreadable)
+        }
+        _ => true,
+    }
+}

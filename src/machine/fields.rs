@@ -1,0 +1,116 @@
+//! Fields of a state that exist in some versions of a machine only.
+//!
+//! serde passes no argument down to a field. So the version for which a state is written, read,
+//! hashed or traced is a variable of the thread.
+
+use std::cell::Cell;
+use std::ops::{Deref, DerefMut};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+thread_local! {
+    /// `None` whenever the program itself uses serde, which then sees all fields.
+    static STORED_VERSION: Cell<Option<u32>> = const { Cell::new(None) };
+}
+
+/// Calls `work`, to which states look as they are stored while this version is in force.
+pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
+    struct Reset(Option<u32>);
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            STORED_VERSION.set(self.0);
+        }
+    }
+    let _reset = Reset(STORED_VERSION.replace(Some(version)));
+    work()
+}
+
+/// A field of the state that version `VERSION` of the machine has added. It dereferences to its value.
+///
+/// While an earlier version is in force, the field is in neither snapshots nor hashes, so the earlier
+/// program reads and computes the same. `apply` must not rely on it then: the field has its default
+/// value after each restore, and again when [`migrate`](crate::Machine::migrate) is called.
+///
+/// ```
+/// use jangada_machine::Since;
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Job {
+///     body: String,
+///     attempts: Since<2, u32>,
+/// }
+///
+/// let mut job = Job { body: "sail".into(), attempts: Since(0) };
+/// *job.attempts += 1;
+/// assert_eq!(serde_json::to_string(&job)?, r#"{"body":"sail","attempts":1}"#);
+/// # Ok::<(), serde_json::Error>(())
+/// ```
+///
+/// It is for the state and for records. Commands, replies, queries and answers travel between programs
+/// of both versions, and so can only gain variants.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Since<const VERSION: u32, T>(pub T);
+
+/// A field of the state that version `VERSION` of the machine has dropped: the reverse of [`Since`].
+///
+/// [`migrate`](crate::Machine::migrate) can still read it, and afterwards it has its default value. To
+/// change the type of a field, drop it, add another one, and move the contents there.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Before<const VERSION: u32, T>(pub T);
+
+/// A field that is not stored is an empty tuple, which postcard and the hash do not see.
+type Absent = [(); 0];
+
+macro_rules! field {
+    ($name:ident, stored if version $is:tt VERSION) => {
+        impl<const VERSION: u32, T> $name<VERSION, T> {
+            fn is_stored() -> bool {
+                STORED_VERSION.get().is_none_or(|version| version $is VERSION)
+            }
+        }
+
+        impl<const VERSION: u32, T: Serialize> Serialize for $name<VERSION, T> {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                match Self::is_stored() {
+                    true => self.0.serialize(serializer),
+                    false => Absent::default().serialize(serializer),
+                }
+            }
+        }
+
+        impl<'de, const VERSION: u32, T> Deserialize<'de> for $name<VERSION, T>
+        where
+            T: Deserialize<'de> + Default,
+        {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                match Self::is_stored() {
+                    true => T::deserialize(deserializer).map(Self),
+                    false => Absent::deserialize(deserializer).map(|[]| Self::default()),
+                }
+            }
+        }
+
+        impl<const VERSION: u32, T> From<T> for $name<VERSION, T> {
+            fn from(value: T) -> Self {
+                Self(value)
+            }
+        }
+
+        impl<const VERSION: u32, T> Deref for $name<VERSION, T> {
+            type Target = T;
+
+            fn deref(&self) -> &T {
+                &self.0
+            }
+        }
+
+        impl<const VERSION: u32, T> DerefMut for $name<VERSION, T> {
+            fn deref_mut(&mut self) -> &mut T {
+                &mut self.0
+            }
+        }
+    };
+}
+
+field!(Since, stored if version >= VERSION);
+field!(Before, stored if version < VERSION);

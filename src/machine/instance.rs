@@ -1,0 +1,262 @@
+//! One copy of a machine of any kind. It takes entries and queries as bytes, and calls the program.
+
+use std::error::Error;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use jangada_actors::panic_text;
+use jangada_raft::Index;
+
+use crate::context::{Context, Setting};
+use crate::describe;
+use crate::disk::DiskResult;
+use crate::machine::AnyMachine;
+use crate::recipe::Recipe;
+use crate::skips::Skip;
+use crate::table::{SavedSession, SessionTable};
+use crate::value::decode;
+use crate::wire::{self, Item, Items, Message, Outcome};
+
+/// Once an outcome has this many bytes, the other commands of its request are left for the next
+/// one. With the largest reply on top, it still fits into a message.
+pub(crate) const FULL_OUTCOME_BYTES: usize = 1 << 20;
+/// The most characters of the message of a query's panic that its caller gets.
+const MAX_PANIC_TEXT: usize = 1000;
+
+/// A state with its sessions, its version and its time.
+pub(crate) struct Instance<M: AnyMachine> {
+    pub(crate) state: M::State,
+    pub(crate) sessions: SessionTable,
+    pub(crate) recipe: Recipe<M>,
+    context: Context<M>,
+    /// The outcome of the last entry.
+    outcome: Vec<u8>,
+    last_executed: Option<(u64, u64)>,
+    /// How often the last entry has called the program, and the place of the last call, as in a `Skip`.
+    calls: u64,
+    place: usize,
+}
+
+/// Why the server must stop. The instance is of no use afterwards.
+pub(crate) enum Stop {
+    /// The entry is for another program, for this reason.
+    Foreign(String),
+    /// A machine on disk has returned this error.
+    Failed(Box<dyn Error + Send + Sync>),
+}
+
+impl<M: AnyMachine> Instance<M> {
+    pub(crate) fn new(state: M::State, recipe: Recipe<M>) -> Self {
+        let (sessions, outcome, last_executed) = Default::default();
+        let context = Context::of(Setting::default());
+        recipe.controls.publish(context.setting, true);
+        Self { state, sessions, recipe, context, outcome, last_executed, calls: 0, place: 0 }
+    }
+
+    /// Takes over what was stored with the state.
+    ///
+    /// # Errors
+    /// If that is of a version which this program does not know.
+    pub(crate) fn resume(
+        &mut self,
+        setting: Setting,
+        sessions: Vec<SavedSession>,
+    ) -> Result<(), String> {
+        check_version::<M>(setting.version)?;
+        (self.context.setting, self.sessions) = (setting, SessionTable::restore(sessions));
+        self.recipe.controls.publish(setting, self.sessions.is_empty());
+        Ok(())
+    }
+
+    pub(crate) fn setting(&self) -> Setting {
+        self.context.setting
+    }
+
+    /// Returns the outcome of the last entry.
+    pub(crate) fn outcome(&self) -> &[u8] {
+        &self.outcome
+    }
+
+    /// Returns the session and serial number of the last entry, if it was a new request.
+    pub(crate) fn last_executed(&self) -> Option<(u64, u64)> {
+        self.last_executed
+    }
+
+    /// Applies an entry. Returns how often that has called the program.
+    ///
+    /// # Panics
+    /// If the program does, with the entry and the command in the message.
+    pub(crate) fn apply(&mut self, index: Index, entry: &[u8]) -> Result<u64, Stop> {
+        (self.last_executed, self.calls, self.context.index) = (None, 0, index);
+        self.outcome.clear();
+        self.outcome.shrink_to(2 * FULL_OUTCOME_BYTES);
+        match catch_unwind(AssertUnwindSafe(|| self.interpret(index, entry))) {
+            Ok(done) => done?,
+            Err(panic) => self.explain_panic(entry, &panic_text(&*panic)),
+        }
+        self.recipe.controls.publish(self.context.setting, self.sessions.is_empty());
+        Ok(self.calls)
+    }
+
+    fn interpret(&mut self, index: Index, entry: &[u8]) -> Result<(), Stop> {
+        if let Some(time) = wire::time_of(entry) {
+            self.advance(time, entry).map_err(Stop::Failed)?;
+        }
+        let outcome = match Message::parse(entry) {
+            Some(Message::Request { session, serial, commands }) => {
+                if self.sessions.admit(index, session, serial, &mut self.outcome) {
+                    self.execute(commands, entry)?;
+                    self.sessions.record(session, serial, &self.outcome);
+                    self.last_executed = Some((session, serial));
+                }
+                return Ok(());
+            }
+            Some(Message::Open { machine, founds_at }) if machine == M::NAME.as_bytes() => {
+                if let Some(version) = founds_at.filter(|_| self.sessions.is_empty()) {
+                    check_version::<M>(version).map_err(Stop::Foreign)?;
+                    self.context.setting.version = self.context.version().max(version);
+                }
+                self.sessions.open(index);
+                Outcome::done(index)
+            }
+            Some(Message::Open { .. }) => Outcome::WrongMachine,
+            Some(Message::Tick) => Outcome::done(index),
+            Some(Message::Raise(_)) if self.is_skipped(1, entry) => Outcome::NotUnderstood,
+            Some(Message::Raise(version)) => {
+                self.raise(version)?;
+                Outcome::done(index)
+            }
+            None if wire::is_newer(entry) => {
+                return Err(unreadable::<M>(index, "its format is that of a later jangada"));
+            }
+            Some(Message::Query { .. }) | None => Outcome::NotUnderstood,
+        };
+        outcome.put(&mut self.outcome);
+        Ok(())
+    }
+
+    /// Notes which call is next, and returns whether it is to be left out.
+    #[inline]
+    fn is_skipped(&mut self, place: usize, entry: &[u8]) -> bool {
+        (self.place, self.context.place) = (place, place.saturating_sub(1));
+        self.recipe.controls.skips.has(self.context.index, place, entry)
+    }
+
+    fn has_called(&mut self) {
+        self.calls += 1;
+        self.recipe.observe(&self.state);
+    }
+
+    /// Takes the time of an entry, and wakes the machine if its alarm is due.
+    fn advance(&mut self, time: u64, entry: &[u8]) -> DiskResult {
+        let Setting { time: now, alarm, .. } = &mut self.context.setting;
+        *now = time.max(*now);
+        if alarm.take_if(|alarm| *alarm <= *now).is_some() && !self.is_skipped(0, entry) {
+            M::call_wake(&mut self.state, &mut self.context)?;
+            self.has_called();
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, commands: Items<'_>, entry: &[u8]) -> Result<(), Stop> {
+        for (place, command) in (1..).zip(commands) {
+            let (false, Item::Value(command)) = (self.is_skipped(place, entry), command) else {
+                Item::Unreadable.put(&mut self.outcome);
+                continue;
+            };
+            // A leader has read it, and so do all servers of that version: refusing it would be
+            // the beginning of another history.
+            let command =
+                decode(command).map_err(|why| unreadable::<M>(self.context.index, &why))?;
+            let reply = M::call_apply(&mut self.state, command, &mut self.context);
+            wire::put_result(&reply.map_err(Stop::Failed)?, &mut self.outcome);
+            self.has_called();
+            if self.outcome.len() >= FULL_OUTCOME_BYTES {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Migrates the state to each version up to this one.
+    fn raise(&mut self, version: u32) -> Result<(), Stop> {
+        check_version::<M>(version).map_err(Stop::Foreign)?;
+        while self.context.version() < version {
+            self.context.setting.version += 1;
+            let Self { state, context, recipe, .. } = self;
+            let migrated = recipe.controls.pause_for(|| M::call_migrate(state, context, recipe));
+            migrated.map_err(Stop::Failed)?;
+            self.has_called();
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn explain_panic(&self, entry: &[u8], message: &str) -> ! {
+        let (index, name) = (self.context.index, M::NAME);
+        let call = describe::call::<M>(entry, self.place);
+        let advice = self.recipe.controls.skips.advice(Skip::new(index, self.place, entry));
+        panic!("{message}; `{name}` was applying entry {index}, {call}{advice}")
+    }
+
+    /// Returns the outcome of a query. If the program panics, the outcome says so.
+    ///
+    /// # Errors
+    /// That of a machine on disk.
+    pub(crate) fn query(&self, query: &[u8]) -> DiskResult<Bytes> {
+        let mut outcome = Vec::with_capacity(32);
+        match Message::parse(query) {
+            Some(Message::Query { machine, mut query }) if machine == M::NAME.as_bytes() => {
+                Outcome::done(Index(0)).put(&mut outcome);
+                let (head, query) = (outcome.len(), query.next());
+                match catch_unwind(AssertUnwindSafe(|| self.answer(query, &mut outcome))) {
+                    Ok(answered) => answered?,
+                    Err(panic) => {
+                        outcome.truncate(head);
+                        let text: String =
+                            panic_text(&*panic).chars().take(MAX_PANIC_TEXT).collect();
+                        Item::Unwritable.put(&mut outcome);
+                        Item::Value(text.as_bytes()).put(&mut outcome);
+                    }
+                }
+            }
+            Some(Message::Query { .. }) => Outcome::WrongMachine.put(&mut outcome),
+            _ => Outcome::NotUnderstood.put(&mut outcome),
+        }
+        Ok(outcome.into())
+    }
+
+    fn answer(&self, query: Option<Item<'_>>, outcome: &mut Vec<u8>) -> DiskResult {
+        match query {
+            Some(Item::Value(query)) => match decode(query) {
+                Ok(query) => wire::put_result(&M::call_query(&self.state, query)?, outcome),
+                Err(_) => Item::Unreadable.put(outcome),
+            },
+            Some(_) => Item::Unreadable.put(outcome),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the cluster is at a version that this program does not know.
+#[doc(hidden)]
+pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
+    let (name, own) = (M::NAME, M::VERSION);
+    (in_force <= own).then_some(()).ok_or_else(|| {
+        format!(
+            "version {in_force} of `{name}` is in force, and this program has version {own}. A cluster \
+             cannot go back after a raise: start a program of version {in_force} or later, and nothing \
+             is lost"
+        )
+    })
+}
+
+#[cold]
+fn unreadable<M: AnyMachine>(index: Index, reason: &str) -> Stop {
+    Stop::Foreign(format!(
+        "this program cannot read entry {index} of the machine `{}` ({reason}): another version of it \
+         wrote the entry; start one that can read it, and nothing is lost",
+        M::NAME
+    ))
+}

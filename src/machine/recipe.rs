@@ -1,0 +1,84 @@
+//! How the states of one server's machine are made, and who looks at them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::controls::Controls;
+use crate::disk::DiskResult;
+use crate::machine::AnyMachine;
+
+/// Is shown the state after each command, and when it is restored.
+pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
+/// Makes the state that a machine begins with. One on disk is given its directory.
+type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
+type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
+
+/// What a program has said about the states of its machine.
+#[doc(hidden)]
+pub struct Arguments<S> {
+    /// Takes the place of `Default::default` or `DiskMachine::open`.
+    pub make: Option<Make<S>>,
+    /// Is called for each state that was made or restored.
+    pub setup: Option<Setup<S>>,
+}
+
+/// All that one server needs to make its machine. Clones share the controls.
+#[doc(hidden)]
+pub struct Recipe<M: AnyMachine> {
+    pub controls: Arc<Controls>,
+    pub(crate) arguments: Arguments<M::State>,
+    pub(crate) observer: Option<Observer<M::State>>,
+}
+
+impl<M: AnyMachine> Recipe<M> {
+    pub fn new(arguments: Arguments<M::State>) -> Self {
+        Self { controls: Controls::of::<M>(), arguments, observer: None }
+    }
+
+    /// Makes a state as the program says, or else by `default`.
+    pub(crate) fn make(
+        &self,
+        directory: &Path,
+        default: impl FnOnce() -> DiskResult<M::State>,
+    ) -> DiskResult<M::State> {
+        let made = self.arguments.make.as_ref().map_or_else(default, |make| make(directory));
+        made.map(|state| self.set_up(state))
+    }
+
+    pub(crate) fn set_up(&self, mut state: M::State) -> M::State {
+        self.arguments.setup.iter().for_each(|setup| setup(&mut state));
+        state
+    }
+
+    #[inline]
+    pub(crate) fn observe(&self, state: &M::State) {
+        if let Some(observer) = &self.observer {
+            observer(state);
+        }
+    }
+}
+
+impl<S> Default for Arguments<S> {
+    fn default() -> Self {
+        Self { make: None, setup: None }
+    }
+}
+
+impl<S> Clone for Arguments<S> {
+    fn clone(&self) -> Self {
+        Self { make: self.make.clone(), setup: self.setup.clone() }
+    }
+}
+
+impl<M: AnyMachine> Default for Recipe<M> {
+    fn default() -> Self {
+        Self::new(Arguments::default())
+    }
+}
+
+impl<M: AnyMachine> Clone for Recipe<M> {
+    fn clone(&self) -> Self {
+        let (controls, arguments) = (self.controls.clone(), self.arguments.clone());
+        Self { controls, arguments, observer: self.observer.clone() }
+    }
+}

@@ -1,0 +1,182 @@
+//! Says why a program would misread what another one has written.
+//!
+//! Two shapes fit if they differ only in the names of types, in aliases, and in variants at the end of
+//! an enum. A value with a variant that its reader lacks is not misread: it cannot be decoded.
+
+use std::collections::BTreeSet;
+
+use super::{Member, Part, Shape};
+
+/// The first thing in which two shapes differ.
+pub(super) struct Difference {
+    pub(super) text: String,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Moved,
+    Renamed,
+    Added,
+    Dropped,
+    Changed,
+    VariantsMoved,
+}
+
+impl Difference {
+    pub(super) fn advice_for_state(&self) -> &'static str {
+        match self.kind {
+            Kind::Added => {
+                "raise the machine's `VERSION` to N, and give the field the type `Since<N, _>`"
+            }
+            Kind::Dropped => {
+                "raise the machine's `VERSION` to N, and keep the field with the type `Before<N, _>`"
+            }
+            Kind::Changed => {
+                "raise the machine's `VERSION` to N, keep the old field as `Before<N, _>`, add the new \
+                 one as `Since<N, _>`, and fill that in `migrate`"
+            }
+            Kind::Moved | Kind::Renamed | Kind::VariantsMoved => self.advice_for_message(),
+        }
+    }
+
+    pub(super) fn advice_for_message(&self) -> &'static str {
+        match self.kind {
+            Kind::Moved => "values are stored by their order, so put the fields back",
+            Kind::VariantsMoved => {
+                "variants are stored by their order, so keep each in its place, and add new ones at \
+                 the end"
+            }
+            Kind::Renamed => {
+                "if it was only renamed, declare the old name with `#[serde(alias = \"...\")]`"
+            }
+            Kind::Added | Kind::Dropped | Kind::Changed => {
+                "the log and the other nodes have the old form, so keep that, and add a variant with \
+                 the new form at the end of the enum"
+            }
+        }
+    }
+}
+
+struct Comparison<'a> {
+    new: &'a Shape,
+    old: &'a Shape,
+    /// The pairs of definitions that are compared already, or being compared.
+    seen: BTreeSet<(usize, usize)>,
+}
+
+impl Shape {
+    /// `what` names the value in an error.
+    pub(super) fn check_reads(&self, old: &Self, what: &str) -> Result<(), Difference> {
+        let mut comparison = Comparison { new: self, old, seen: BTreeSet::new() };
+        let compared = comparison.parts(&self.root, &old.root, "its type");
+        compared.map_err(|it| Difference { text: format!("in {what}, {}", it.text), ..it })
+    }
+
+    fn describe(&self, part: &Part) -> String {
+        match self.resolve(part) {
+            (Part::Plain(name), _) => format!("`{name}`"),
+            (Part::Option(_), _) => "an option".to_owned(),
+            (Part::List(_), _) => "a list".to_owned(),
+            (Part::Map(..), _) => "a map".to_owned(),
+            (Part::Tuple(parts), _) => format!("a tuple of {}", parts.len()),
+            (Part::Fields(_), _) => "a struct".to_owned(),
+            (Part::Variants(_), _) => "an enum".to_owned(),
+            (Part::Unknown | Part::Type(_), _) => "unknown".to_owned(),
+        }
+    }
+}
+
+impl Comparison<'_> {
+    /// `place` says where the parts are, as in "the field `id` of `Job`".
+    fn parts(&mut self, new: &Part, old: &Part, place: &str) -> Result<(), Difference> {
+        if let (Part::Type(new), Part::Type(old)) = (new, old)
+            && !self.seen.insert((*new, *old))
+        {
+            return Ok(());
+        }
+        let ((own, name), (earlier, _)) = (self.new.resolve(new), self.old.resolve(old));
+        let owner = name.map_or_else(|| place.to_owned(), |name| format!("`{name}`"));
+        let within = |what| format!("{what} of {owner}");
+        match (own, earlier) {
+            (Part::Unknown, _) | (_, Part::Unknown) => Ok(()),
+            (Part::Plain(new), Part::Plain(old)) if new == old => Ok(()),
+            (Part::Option(new), Part::Option(old)) => self.parts(new, old, &within("the content")),
+            (Part::List(new), Part::List(old)) => self.parts(new, old, &within("an element")),
+            (Part::Map(new_key, new), Part::Map(old_key, old)) => {
+                self.parts(new_key, old_key, &within("a key"))?;
+                self.parts(new, old, &within("a value"))
+            }
+            (Part::Tuple(new), Part::Tuple(old)) if stored(new).count() == stored(old).count() => {
+                stored(new).zip(stored(old)).try_for_each(|((number, new), (_, old))| {
+                    self.parts(new, old, &format!("element {number} of {owner}"))
+                })
+            }
+            (Part::Fields(new), Part::Fields(old)) => {
+                check_fields(new, old, &owner)?;
+                self.members(new, old, "field", &owner)
+            }
+            (Part::Variants(new), Part::Variants(old)) => {
+                check_variants(new, old, &owner)?;
+                self.members(new, old, "variant", &owner)
+            }
+            _ => {
+                let (is, was) = (self.new.describe(new), self.old.describe(old));
+                Err(Difference {
+                    text: format!("{place} was {was}, and is {is}"),
+                    kind: Kind::Changed,
+                })
+            }
+        }
+    }
+
+    fn members(
+        &mut self,
+        new: &[Member],
+        old: &[Member],
+        kind: &str,
+        owner: &str,
+    ) -> Result<(), Difference> {
+        new.iter().zip(old).try_for_each(|(new, old)| {
+            self.parts(&new.part, &old.part, &format!("the {kind} {} of {owner}", new.name()))
+        })
+    }
+}
+
+/// The elements of a tuple with their numbers, without `Since` and `Before` in versions that lack them.
+fn stored(parts: &[Part]) -> impl Iterator<Item = (usize, &Part)> {
+    parts.iter().enumerate().filter(|(_, part)| !matches!(part, Part::Tuple(it) if it.is_empty()))
+}
+
+fn has(members: &[Member], member: &Member) -> bool {
+    members.iter().any(|it| it.is_named_like(member))
+}
+
+fn check_fields(new: &[Member], old: &[Member], owner: &str) -> Result<(), Difference> {
+    let added = new.iter().find(|field| !has(old, field));
+    let dropped = old.iter().find(|field| !has(new, field));
+    let moved = new.iter().zip(old).find(|(new, old)| !new.is_named_like(old));
+    let (kind, text) = match (added, dropped, moved) {
+        (Some(new), Some(old), _) => (
+            Kind::Renamed,
+            format!("{owner} has the field {} instead of {}", new.name(), old.name()),
+        ),
+        (Some(new), ..) => (Kind::Added, format!("{owner} has a new field {}", new.name())),
+        (_, Some(old), _) => (Kind::Dropped, format!("{owner} lacks the field {}", old.name())),
+        (.., Some((new, old))) => {
+            (Kind::Moved, format!("{owner} has the field {} where {} was", new.name(), old.name()))
+        }
+        _ if new.len() == old.len() => return Ok(()),
+        _ => (Kind::Changed, format!("{owner} had {} fields, and has {}", old.len(), new.len())),
+    };
+    Err(Difference { text, kind })
+}
+
+fn check_variants(new: &[Member], old: &[Member], owner: &str) -> Result<(), Difference> {
+    let Some((is, was)) = new.iter().zip(old).find(|(new, old)| !new.is_named_like(old)) else {
+        return Ok(());
+    };
+    let kind = if has(new, was) || has(old, is) { Kind::VariantsMoved } else { Kind::Renamed };
+    let text = format!("{owner} has the variant {} where {} was", is.name(), was.name());
+    Err(Difference { text, kind })
+}

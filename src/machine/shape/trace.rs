@@ -1,0 +1,356 @@
+//! Finds the shape of a type by watching what its `Deserialize` asks for.
+//!
+//! Each probe follows one path into the type, notes what is asked for at its end, and gives up with an
+//! error. So no value has to be completed, and a field that validates its input, such as a date, hides
+//! nothing behind it.
+
+use std::any::type_name;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::de::value::{Error, StrDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
+
+use super::sample::{SAMPLES, Sample};
+use super::{Definition, Member, Part, Shape};
+
+/// What is nested more deeply than this is unknown.
+const MAX_DEPTH: usize = 64;
+/// Of a longer tuple, which is an array, only the first element is traced.
+const MAX_TUPLE: usize = 16;
+
+type Names = &'static [&'static str];
+
+/// What a probe finds at the end of its path.
+#[derive(Clone, Copy)]
+enum Found {
+    Plain(&'static str),
+    Option,
+    List,
+    Map,
+    Tuple(usize),
+    Fields(Names),
+    Variants(Names),
+    /// A newtype, or the content of a variant with one value.
+    Wrapper,
+}
+
+#[derive(Default)]
+struct Notes {
+    found: Option<Found>,
+    /// The name of the struct or enum that was found, and the name of its visitor, which tells it from
+    /// all others.
+    named: Option<(&'static str, &'static str)>,
+    /// Tells the last field or variant on the path from its siblings, but not from its aliases.
+    member: Option<u64>,
+}
+
+struct Tracer {
+    deserialize: fn(Probe<'_>),
+    visitors: Vec<&'static str>,
+    types: Vec<Definition>,
+}
+
+impl Shape {
+    pub(crate) fn of<T: DeserializeOwned>() -> Self {
+        let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
+        let mut tracer = Tracer { deserialize, visitors: Vec::new(), types: Vec::new() };
+        Self { root: tracer.trace(&[]).0, types: tracer.types }
+    }
+}
+
+impl Tracer {
+    /// Returns the part at the end of a path, and the note on the member that leads to it.
+    fn trace(&mut self, path: &[usize]) -> (Part, Option<u64>) {
+        let probe = |sample| {
+            let mut notes = Notes::default();
+            let probe = Probe { path, sample: Sample::new(sample), notes: &mut notes };
+            // A type that unwraps what it reads may not like a sample.
+            let _ = catch_unwind(AssertUnwindSafe(|| (self.deserialize)(probe)));
+            notes.found.is_some().then_some(notes)
+        };
+        let notes = (0..SAMPLES).filter(|_| path.len() <= MAX_DEPTH).find_map(probe);
+        let Some(Notes { found: Some(found), named, member }) = notes else {
+            return (Part::Unknown, None);
+        };
+        let Some((name, visitor)) = named else { return (self.enter(found, path), member) };
+        let place = self.visitors.iter().position(|known| *known == visitor).unwrap_or_else(|| {
+            let place = self.types.len();
+            self.visitors.push(visitor);
+            self.types.push(Definition { name: name.to_owned(), part: Part::Unknown });
+            self.types[place].part = self.enter(found, path);
+            place
+        });
+        (Part::Type(place), member)
+    }
+
+    fn enter(&mut self, found: Found, path: &[usize]) -> Part {
+        let mut child = |step| self.trace(&[path, &[step]].concat()).0;
+        match found {
+            Found::Plain(name) => Part::Plain(name.to_owned()),
+            Found::Option => Part::Option(child(0).into()),
+            Found::List => Part::List(child(0).into()),
+            Found::Map => Part::Map(child(0).into(), child(1).into()),
+            Found::Tuple(length @ ..=MAX_TUPLE) => Part::Tuple((0..length).map(child).collect()),
+            Found::Tuple(length) => Part::Tuple(vec![child(0); length]),
+            Found::Wrapper => child(0),
+            Found::Variants(names) => Part::Variants(self.members(names, path)),
+            Found::Fields(names) => {
+                let mut fields = self.members(names, path);
+                // `Since` and `Before`, in the versions that lack them.
+                fields.retain(|field| field.part != Part::Tuple(Vec::new()));
+                Part::Fields(fields)
+            }
+        }
+    }
+
+    /// serde lists the aliases of a member beside its name.
+    fn members(&mut self, names: Names, path: &[usize]) -> Vec<Member> {
+        let (mut members, mut previous) = (Vec::<Member>::new(), None);
+        for (step, name) in names.iter().enumerate() {
+            let (part, member) = self.trace(&[path, &[step]].concat());
+            match members.last_mut() {
+                Some(last) if member.is_some() && member == previous => {
+                    last.names.push((*name).to_owned());
+                }
+                _ => members.push(Member { names: vec![(*name).to_owned()], part }),
+            }
+            previous = member;
+        }
+        members
+    }
+}
+
+/// A deserializer that follows a path. Each step is the place of a field, a variant or an element.
+struct Probe<'a> {
+    path: &'a [usize],
+    sample: Sample,
+    notes: &'a mut Notes,
+}
+
+fn give_up<T>() -> Result<T, Error> {
+    Err(Error::custom("the probe is over"))
+}
+
+impl Probe<'_> {
+    /// Notes what was found if the path ends here. Otherwise returns the next step, and the probe for
+    /// the rest.
+    fn step(self, found: Found) -> Result<(usize, Self), Error> {
+        let Some((step, path)) = self.path.split_first() else {
+            self.notes.found = Some(found);
+            return give_up();
+        };
+        Ok((*step, Self { path, ..self }))
+    }
+
+    fn named<V>(self, name: &'static str) -> Self {
+        if self.path.is_empty() {
+            self.notes.named = Some((name, type_name::<V>()));
+        }
+        self
+    }
+
+    fn elements<'de, V: Visitor<'de>>(self, found: Found, visitor: V) -> Result<V::Value, Error> {
+        let (before, probe) = self.step(found)?;
+        visitor.visit_seq(Elements { before, probe: Some(probe) })
+    }
+
+    fn fields<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Error> {
+        let (step, probe) = self.step(Found::Fields(names))?;
+        visitor.visit_map(Named { name: names.get(step).unwrap_or(&""), probe: Some(probe) })
+    }
+}
+
+macro_rules! plain {
+    ($($method:ident: $name:literal),*) => {$(
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+            self.step(Found::Plain($name)).and_then(|_| give_up())
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Probe<'_> {
+    type Error = Error;
+
+    plain!(deserialize_bool: "bool", deserialize_char: "char", deserialize_unit: "()");
+    plain!(deserialize_i8: "i8", deserialize_i16: "i16", deserialize_i32: "i32");
+    plain!(deserialize_u8: "u8", deserialize_u16: "u16", deserialize_u32: "u32");
+    plain!(deserialize_i64: "i64", deserialize_i128: "i128", deserialize_f32: "f32");
+    plain!(deserialize_u64: "u64", deserialize_u128: "u128", deserialize_f64: "f64");
+    plain!(deserialize_str: "string", deserialize_string: "string");
+    plain!(deserialize_bytes: "bytes", deserialize_byte_buf: "bytes");
+    serde::forward_to_deserialize_any!(identifier ignored_any);
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+        give_up()
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self.step(Found::Option)?.1)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, it: V) -> Result<V::Value, Error> {
+        self.deserialize_unit(it)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self.named::<V>(name).step(Found::Wrapper)?.1)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.elements(Found::List, visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, it: V) -> Result<V::Value, Error> {
+        self.elements(Found::Tuple(length), it)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.named::<V>(name).elements(Found::Tuple(length), visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let (before, probe) = self.step(Found::Map)?;
+        visitor.visit_map(Elements { before, probe: Some(probe) })
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: Names,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.named::<V>(name).fields(fields, visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: Names,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let (step, probe) = self.named::<V>(name).step(Found::Variants(variants))?;
+        visitor.visit_enum(Named { name: variants.get(step).unwrap_or(&""), probe: Some(probe) })
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Probe<'_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        self.step(Found::Plain("()")).and_then(|_| give_up())
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
+        seed.deserialize(self.step(Found::Wrapper)?.1)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.elements(Found::Tuple(length), visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, Error> {
+        self.fields(fields, visitor)
+    }
+}
+
+/// Gives samples for some elements, or for a key, and then the probe.
+struct Elements<'a> {
+    before: usize,
+    probe: Option<Probe<'a>>,
+}
+
+impl Elements<'_> {
+    fn next<'de, T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        match (self.probe.take_if(|_| self.before == 0), &self.probe) {
+            (Some(probe), _) => seed.deserialize(probe),
+            (None, Some(probe)) => {
+                self.before -= 1;
+                seed.deserialize(probe.sample)
+            }
+            (None, None) => give_up(),
+        }
+    }
+}
+
+impl<'de> de::SeqAccess<'de> for Elements<'_> {
+    type Error = Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
+        self.next(seed).map(Some)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Elements<'_> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
+        self.next(it).map(Some)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        self.next(seed)
+    }
+}
+
+/// Gives the name of a field or a variant, and then the probe.
+struct Named<'a> {
+    name: &'static str,
+    probe: Option<Probe<'a>>,
+}
+
+impl Named<'_> {
+    fn identify<'de, K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<K::Value, Error> {
+        let identifier = seed.deserialize(StrDeserializer::<Error>::new(self.name))?;
+        // Derived code reads a name as a variant of this enum, the same for all aliases.
+        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.path.is_empty())
+            && type_name::<K::Value>().ends_with("__Field")
+        {
+            let mut hasher = DefaultHasher::new();
+            std::mem::discriminant(&identifier).hash(&mut hasher);
+            probe.notes.member = Some(hasher.finish());
+        }
+        Ok(identifier)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Named<'_> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
+        self.identify(it).map(Some)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        self.probe.take().map_or_else(give_up, |probe| seed.deserialize(probe))
+    }
+}
+
+impl<'de, 'a> de::EnumAccess<'de> for Named<'a> {
+    type Error = Error;
+    type Variant = Probe<'a>;
+
+    fn variant_seed<K: DeserializeSeed<'de>>(
+        mut self,
+        seed: K,
+    ) -> Result<(K::Value, Probe<'a>), Error> {
+        let identifier = self.identify(seed)?;
+        self.probe.map_or_else(give_up, |probe| Ok((identifier, probe)))
+    }
+}

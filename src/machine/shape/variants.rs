@@ -1,0 +1,60 @@
+//! Walks through a value in postcard's encoding, to see whether an older program could read it.
+
+use super::{Part, Shape};
+
+/// What is nested more deeply than this is not looked at.
+const MAX_DEPTH: usize = 256;
+
+/// Why a walk ends early.
+enum End {
+    UnknownVariant,
+    /// The shape does not say how long the next part is.
+    Lost,
+}
+
+impl Shape {
+    /// Whether a value, which a later shape has encoded, has a variant that this one lacks.
+    pub(crate) fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
+        matches!(self.walk(&self.root, &mut value, 0), Err(End::UnknownVariant))
+    }
+
+    fn walk(&self, part: &Part, bytes: &mut &[u8], depth: usize) -> Result<(), End> {
+        let inner = |part, bytes: &mut &[u8]| self.walk(part, bytes, depth + 1);
+        match self.resolve(part).0 {
+            _ if depth > MAX_DEPTH => Err(End::Lost),
+            Part::Unknown | Part::Type(_) => Err(End::Lost),
+            Part::Plain(name) => {
+                let length = match &**name {
+                    "()" => 0,
+                    "bool" | "u8" | "i8" => 1,
+                    "f32" => 4,
+                    "f64" => 8,
+                    "string" | "bytes" | "char" => number(bytes)?,
+                    _ => 1 + bytes.iter().take_while(|byte| **byte >= 0x80).count(),
+                };
+                bytes.split_off(..length).map(drop).ok_or(End::Lost)
+            }
+            Part::Option(part) | Part::List(part) => {
+                (0..count(bytes)?).try_for_each(|_| inner(part, bytes))
+            }
+            Part::Map(key, value) => (0..count(bytes)?)
+                .try_for_each(|_| inner(key, bytes).and_then(|()| inner(value, bytes))),
+            Part::Tuple(parts) => parts.iter().try_for_each(|part| inner(part, bytes)),
+            Part::Fields(fields) => fields.iter().try_for_each(|field| inner(&field.part, bytes)),
+            Part::Variants(all) => {
+                inner(&all.get(number(bytes)?).ok_or(End::UnknownVariant)?.part, bytes)
+            }
+        }
+    }
+}
+
+fn number(bytes: &mut &[u8]) -> Result<usize, End> {
+    let (number, rest) = postcard::take_from_bytes(bytes).map_err(|_| End::Lost)?;
+    *bytes = rest;
+    Ok(number)
+}
+
+/// Elements that outnumber the bytes are empty, and have no variant.
+fn count(bytes: &mut &[u8]) -> Result<usize, End> {
+    Ok(number(bytes)?.min(bytes.len()))
+}

@@ -1,0 +1,95 @@
+//! Commands that an operator has ordered to be left out, because they make the machine panic.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, OnceLock};
+
+use jangada_files::checksum;
+use jangada_net::lock;
+use jangada_raft::Index;
+use serde::{Deserialize, Serialize};
+
+/// Names one call of a machine, as `ENTRY.PLACE.CHECK`. The check is a hash of the entry and of both
+/// numbers, so that a mistyped name, or one from another cluster, skips nothing.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Skip {
+    index: u64,
+    /// From 1 for commands; 0 is `wake`, and in an entry that raises the version, 1 is `migrate`.
+    place: usize,
+    check: u16,
+}
+
+/// The skips of one server.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Skips {
+    all: Mutex<BTreeSet<Skip>>,
+    has_any: AtomicBool,
+    /// Where an operator lists them, if there is such a place.
+    file: OnceLock<PathBuf>,
+}
+
+impl Skip {
+    pub(crate) fn new(index: Index, place: usize, entry: &[u8]) -> Self {
+        let check = checksum::mix(checksum::mix(checksum::of(entry), index.0), place as u64) as u16;
+        Self { index: index.0, place, check }
+    }
+}
+
+impl Skips {
+    pub fn set_file(&self, file: PathBuf) {
+        self.file.get_or_init(|| file);
+    }
+
+    /// Returns whether it is new.
+    pub fn add(&self, skip: Skip) -> bool {
+        self.has_any.store(true, Relaxed);
+        lock(&self.all).insert(skip)
+    }
+
+    pub fn all(&self) -> Vec<Skip> {
+        lock(&self.all).iter().copied().collect()
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, index: Index, place: usize, entry: &[u8]) -> bool {
+        let is_listed = || {
+            let here = |check| Skip { index: index.0, place, check };
+            let all = lock(&self.all);
+            all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
+        };
+        self.has_any.load(Relaxed) && is_listed()
+    }
+
+    /// Returns what an operator can do about a call that panics.
+    pub(crate) fn advice(&self, skip: Skip) -> String {
+        let Some(file) = self.file.get() else { return String::new() };
+        format!(
+            ". Every node stops there, and no client was told that it is done. Either start a program \
+             in which it does not panic, or leave it out: add the line `{skip}` to the file {}, and to \
+             the same file of every other node, and start them again",
+            file.display()
+        )
+    }
+}
+
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{:04x}", self.index, self.place, self.check)
+    }
+}
+
+impl FromStr for Skip {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let [index, place, check] = text.split('.').collect::<Vec<_>>()[..] else { return Err(()) };
+        let (index, place) = (index.parse().map_err(drop)?, place.parse().map_err(drop)?);
+        Ok(Self { index, place, check: u16::from_str_radix(check, 16).map_err(drop)? })
+    }
+}

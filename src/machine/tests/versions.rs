@@ -1,0 +1,94 @@
+//! Two versions of a machine that apply one log.
+
+use super::*;
+use crate::{Before, Context, Since};
+
+#[derive(Default, Serialize, Deserialize)]
+struct First(Vec<u8>);
+
+impl Machine for First {
+    const NAME: &str = "list";
+    type Command = u8;
+    type Reply = usize;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, item: u8) -> usize {
+        self.0.push(item);
+        self.0.len()
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+/// Keeps only the number of items. It counts too early, which must not show after the raise.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Third {
+    items: Before<2, Vec<u8>>,
+    count: Since<2, usize>,
+}
+
+impl Machine for Third {
+    const NAME: &str = "list";
+    const VERSION: u32 = 3;
+    type Command = u8;
+    type Reply = usize;
+    type Query = ();
+    type Answer = ();
+
+    fn apply_with(&mut self, item: u8, context: &mut Context<Self>) -> usize {
+        *self.count += 1;
+        if context.version() > 1 {
+            return *self.count + self.items.len();
+        }
+        self.items.push(item);
+        self.items.len()
+    }
+
+    fn migrate(&mut self, context: &mut Context<Self>) {
+        *self.count += if context.version() == 2 { self.items.len() } else { 100 };
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+pub(super) fn push(serial: u64) -> Bytes {
+    wire::request(1, serial, [Item::Value(&[7])].into_iter())
+}
+
+#[test]
+fn until_the_raise_both_programs_have_the_same_hashes_and_snapshots() {
+    let (mut old, mut new) = (Replica::of::<First>(), Replica::of::<Third>());
+    for serial in 1..40 {
+        assert_eq!(old.apply(&push(serial)), new.apply(&push(serial)));
+        assert_eq!(old.machine.state_hash(), new.machine.state_hash());
+    }
+    assert_eq!((old.chunks(), old.machine.digest()), (new.chunks(), new.machine.digest()));
+
+    let mut restarted = new.restored(&old.chunks()).unwrap();
+    for copy in [&mut new, &mut restarted] {
+        // A raise that is repeated migrates once.
+        copy.apply(&wire::raise(3));
+        copy.apply(&wire::raise(3));
+        assert_eq!(only_reply::<usize>(&copy.apply(&push(40))), 140);
+    }
+    assert_eq!(new.machine.state_hash(), restarted.machine.state_hash());
+    let refused = old.restored(&new.chunks()).err().unwrap();
+    assert!(refused.contains("version 3 of `list` is in force, and this program has version 1"));
+}
+
+#[test]
+#[should_panic = "version 2 of `list` is in force, and this program has version 1"]
+fn an_earlier_program_stops_at_the_raise() {
+    let mut old = Replica::of::<First>();
+    assert_eq!(old.screen(wire::raise(2)), Bytes::new(), "as the leader, it refuses");
+    old.apply(&wire::raise(2));
+}
+
+#[test]
+fn only_the_first_session_puts_a_cluster_at_a_version() {
+    let mut used = Replica::of::<Third>();
+    assert_eq!(used.screen(wire::open("list")), wire::open("list"));
+    used.apply(&wire::found(b"list", 3));
+    assert_eq!(used.chunks()[0][16], 1, "it is at version 1");
+}

@@ -1,0 +1,103 @@
+//! A [`Machine`] on a thread of its own, so that its server sends heartbeats while the state is
+//! encoded, decoded or hashed. To the server, it is a machine on disk that begins empty at each start.
+
+use std::path::Path;
+use std::thread;
+
+use bytes::Bytes;
+use jangada_actors::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine, panic_text};
+use jangada_raft::Index;
+use uuid::Uuid;
+
+use crate::machine::Machine;
+use crate::recipe::Recipe;
+use crate::replicated::{Replicated, Restorer, read_back};
+
+/// A larger state is read back on yet another thread, while the machine goes on.
+const READ_BACK_AT_ONCE: usize = 1 << 20;
+
+pub(crate) struct Opener<M: Machine>(pub(crate) Recipe<M>);
+
+struct Open<M: Machine> {
+    machine: Replicated<M>,
+    import: Option<Restorer<M>>,
+}
+
+impl<M: Machine> MachineOpener for Opener<M> {
+    fn open(&self, _: &Path, _: Uuid) -> Result<Box<dyn OpenMachine>, String> {
+        Ok(Open::empty(self.0.clone()))
+    }
+
+    fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
+        Ok(Box::new(""))
+    }
+}
+
+impl<M: Machine> Open<M> {
+    fn empty(recipe: Recipe<M>) -> Box<Self> {
+        Box::new(Self { machine: Replicated::new(recipe), import: None })
+    }
+}
+
+impl<M: Machine> OpenMachine for Open<M> {
+    fn checkpoint(&self) -> Checkpoint {
+        Checkpoint::default()
+    }
+
+    fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        self.machine.execute(index, entry).map(Bytes::copy_from_slice)
+    }
+
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        self.machine.instance.last_executed()
+    }
+
+    fn state_hash(&self) -> u64 {
+        self.machine.running_hash()
+    }
+
+    fn whole_hash(&self) -> Option<u64> {
+        Some(self.machine.whole_hash())
+    }
+
+    fn query(&self, query: &Bytes) -> Result<Bytes, String> {
+        Ok(self.machine.answer(query))
+    }
+
+    fn commit(&mut self, _: Checkpoint) -> Result<(), String> {
+        if let Some(import) = self.import.take() {
+            self.machine = import.build()?;
+        }
+        Ok(())
+    }
+
+    fn export(&self) -> Result<ExportedChunks, String> {
+        let (mut snapshot, state) = self.machine.encode()?;
+        let (version, is_small) =
+            (self.machine.instance.setting().version, state.len() <= READ_BACK_AT_ONCE);
+        let check = move || read_back::<M>(&state, version).map(drop);
+        let chunks = std::iter::from_fn(move || snapshot.next_bytes().map(Ok));
+        if is_small {
+            return check().map(|()| Box::new(chunks) as ExportedChunks);
+        }
+        let checking = thread::Builder::new().name("jangada-check".to_owned()).spawn(check);
+        let checking = checking.map_err(|error| format!("it cannot have a thread: {error}"))?;
+        let controls = self.machine.instance.recipe.controls.clone();
+        // The snapshot ends with the verdict, so the log is kept until then.
+        let verdict = std::iter::once_with(move || {
+            let checked = controls.pause_for(|| checking.join());
+            checked.unwrap_or_else(|panic| Err(panic_text(&*panic))).err().map(Err)
+        });
+        Ok(Box::new(chunks.chain(verdict.flatten())))
+    }
+
+    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
+        let recipe = self.machine.instance.recipe.clone();
+        drop(self);
+        Ok(Self::empty(recipe))
+    }
+
+    fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
+        self.import.get_or_insert_with(|| self.machine.restorer()).add(chunk)
+    }
+}

@@ -1,0 +1,104 @@
+//! The task beside a node's server that collects evidence for its proof, and then keeps its journal
+//! complete and durable.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Gate, Observation, ReplicaHandle};
+use jangada_net::lock;
+use jangada_raft::{RoleKind, ServerId};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Proof;
+use super::inquiry::View;
+use super::journal::Journal;
+use super::testimony::{Answer, Question, ask};
+
+/// The pause between two looks at the server, and between two questions to a node.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+const ASK_EVERY: Duration = Duration::from_millis(25);
+/// An old leader sends the hash of a new entry after two heartbeats.
+const PROVOKE_EVERY: Duration = Duration::from_millis(250);
+/// How long a leader without a journal waits for the other voters.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// After this time, a node logs what it waits for.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+/// How often the hash of the whole state is added if it is missing, and the journal is synced.
+const COMPLETE_EVERY: Duration = Duration::from_millis(100);
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts the task, which ends with the server's thread.
+pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
+    let own = handle.clone();
+    handle.run_beside(move || {
+        spawn_local(keep_durable(proof.clone()));
+        spawn_local(async move {
+            prove(&proof, &own).await;
+            loop {
+                sleep(COMPLETE_EVERY).await;
+                if proof.is_incomplete.load(SeqCst) {
+                    own.tend_machine();
+                }
+            }
+        });
+    });
+}
+
+async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
+    let (id, mut asked) = (handle.id(), BTreeSet::new());
+    let (mut warning, mut follows_until) = (Some(Instant::now() + WARN_AFTER), Instant::now());
+    while !proof.is_open()
+        && let Some(Observation { raft, applied, catching_up }) = handle.observe().await
+    {
+        let (now, voters, last) = (Instant::now(), raft.configuration.voters(), raft.last_log);
+        let leads = raft.role == RoleKind::Leader;
+        follows_until = if leads { follows_until } else { now };
+        for peer in voters.iter().chain(&raft.leader).filter(|it| **it != id && asked.insert(**it))
+        {
+            spawn_local(question(proof.clone(), handle.clone(), *peer));
+        }
+        let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
+        let (applied_all, has_waited) =
+            (has_all.then_some(applied), now >= follows_until + PATIENCE);
+        let view = View { own: id, voters, leader: raft.leader, applied_all, has_waited };
+        lock(&proof.inquiry).consider(&view);
+        handle.tend_machine();
+        if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
+            log::warn!(server = id.0; "{id} does not serve yet: {}", proof.reason());
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    // A gate that has opened holds nothing back any more.
+    handle.tend_machine();
+}
+
+/// Asks one node until there is enough evidence.
+async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
+    while lock(&proof.inquiry).needs_evidence() {
+        let answer = ask(&handle, peer, Question::State).await;
+        let is_old = matches!(answer, Some(Answer::Old(_)));
+        answer.into_iter().for_each(|answer| lock(&proof.inquiry).hear(peer, answer));
+        if is_old && handle.cluster_view().leader == Some(peer) {
+            // An empty entry changes nothing.
+            let _ = timeout(PATIENCE, handle.proposer(peer).propose(Bytes::new())).await;
+            sleep(PROVOKE_EVERY).await;
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
+async fn keep_durable(proof: Arc<Proof>) {
+    loop {
+        sleep(SYNC_EVERY).await;
+        if proof.is_unsynced.swap(false, SeqCst) {
+            let folder = proof.folder();
+            // A disk that fails here fails for the log, too, which stops the node.
+            #[expect(clippy::disallowed_methods, reason = "a node has real disks and no seed")]
+            let _ = tokio::task::spawn_blocking(move || Journal::sync(&folder)).await;
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The hashes that a node's state has had after its latest commands: `applied/hashes-1`.
+//!
+//! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is four
+//! numbers of 64 bits, with the lowest byte first: the index, the running hash, the hash of the whole
+//! state or else 0, and a checksum of these three. So no crash can tear it in a way that goes unnoticed,
+//! and a slot that is damaged only counts as empty.
+//!
+//! A slot is written before the command is answered, which outlasts `kill -9`. The file is synced once a
+//! second, so a power cut may leave that last second to be proven by the other nodes alone.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use jangada_files::checksum;
+use serde::{Deserialize, Serialize};
+
+/// The name has the number of the format.
+const FILE: &str = "hashes-1";
+const SLOTS: u64 = 1 << 15;
+const SLOT_BYTES: usize = 32;
+const FILE_BYTES: usize = SLOTS as usize * SLOT_BYTES;
+
+/// The hashes of a state after one entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) index: u64,
+    /// The hash that servers compare. It covers the last replies, and the state as of a recent entry.
+    pub(super) running: u64,
+    /// The hash of the whole state, if there was time for it.
+    pub(super) whole: Option<u64>,
+}
+
+pub(super) struct Journal(File);
+
+impl Journal {
+    /// Opens or creates the journal in a folder, and returns its marks by their indexes.
+    pub(super) fn open(folder: &Path) -> io::Result<(Self, BTreeMap<u64, Mark>)> {
+        let mut options = File::options();
+        let file =
+            options.read(true).write(true).create(true).mode(0o600).open(folder.join(FILE))?;
+        let mut bytes = Vec::new();
+        (&file).take(FILE_BYTES as u64).read_to_end(&mut bytes)?;
+        // All its space is taken now, so that a disk that fills up later costs no mark. On a disk that is
+        // full already, each write will say so.
+        let _ = file.write_all_at(&vec![0; FILE_BYTES - bytes.len()], bytes.len() as u64);
+        let marks = bytes.as_chunks().0.iter().filter_map(Mark::decode);
+        Ok((Self(file), marks.map(|mark| (mark.index, mark)).collect()))
+    }
+
+    pub(super) fn write(&self, mark: Mark) -> io::Result<()> {
+        self.0.write_all_at(&mark.encode(), mark.index % SLOTS * SLOT_BYTES as u64)
+    }
+
+    /// Makes the journal in a folder durable.
+    pub(super) fn sync(folder: &Path) -> io::Result<()> {
+        File::open(folder.join(FILE))?.sync_data()
+    }
+}
+
+impl Mark {
+    fn encode(self) -> [u8; SLOT_BYTES] {
+        let mut slot = [0; SLOT_BYTES];
+        let numbers = [self.index, self.running, self.whole.unwrap_or(0)].map(u64::to_le_bytes);
+        slot[..24].copy_from_slice(numbers.as_flattened());
+        slot[24..].copy_from_slice(&checksum::of(numbers.as_flattened()).to_le_bytes());
+        slot
+    }
+
+    fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Self> {
+        let [index, running, whole, _] =
+            std::array::from_fn(|at| u64::from_le_bytes(slot.as_chunks().0[at]));
+        let mark = Self { index, running, whole: Some(whole).filter(|it| *it != 0) };
+        (index > 0 && mark.encode() == *slot).then_some(mark)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_the_latest_marks_and_ignores_damaged_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let mark =
+            |index| Mark { index, running: 7 * index, whole: (index % 2 == 0).then_some(index) };
+        let (journal, marks) = Journal::open(folder.path()).unwrap();
+        assert!(marks.is_empty());
+        for index in [1, 2, 3, 4, SLOTS + 2] {
+            journal.write(mark(index)).unwrap();
+        }
+        journal.0.write_all_at(&[1], 3 * SLOT_BYTES as u64 + 20).unwrap();
+        let marks: Vec<_> = Journal::open(folder.path()).unwrap().1.into_values().collect();
+        assert_eq!(marks, [1, 4, SLOTS + 2].map(mark));
+    }
+}

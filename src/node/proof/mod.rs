@@ -1,0 +1,133 @@
+//! Proves that what a node has replayed is what was acknowledged, before it serves.
+//!
+//! Before a node answers a command, it notes the hash of its state in a journal. A program that starts
+//! replays the log, and must reach those hashes again. That is enough if it is the same program.
+//!
+//! Another program must also prove the entries that only other nodes have applied: a leader answers a
+//! command before its followers apply it. So it applies no command beyond its journal until it has
+//! evidence, which is any of these:
+//!
+//! - the state of a proven node, as of a linearizable read;
+//! - the ends of the journals of all other voters, if none is proven;
+//! - that it leads, and its log has no such command.
+//!
+//! Nodes of release 0.1.0 keep no journal. A leader of that release is evidence by the hashes that it
+//! sends anyway, and a leader without a journal waits only briefly for voters that are down.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `journal.rs` | the hashes on the disk |
+//! | `program.rs` | which program has written them, and the shapes of its types |
+//! | `skip_file.rs` | the commands that an operator has left out |
+//! | `testimony.rs` | what nodes tell each other |
+//! | `inquiry.rs` | decides whether the evidence is complete |
+//! | `checked.rs` | compares and records hashes, on the machine's thread |
+//! | `attend.rs` | asks the other nodes, on the server's thread |
+
+mod attend;
+mod checked;
+mod inquiry;
+mod journal;
+mod program;
+mod skip_file;
+mod testimony;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::{fs, io};
+
+use bytes::Bytes;
+use jangada_actors::{Gate, StateMachine};
+use jangada_machine::{AnyMachine, Arguments, Recipe, Unopened};
+use jangada_net::lock;
+use jangada_raft::{Index, ServerId};
+use tokio::sync::watch;
+
+pub(crate) use attend::attend;
+use inquiry::Inquiry;
+pub(crate) use testimony::{Answer, Question, ask};
+
+/// The folder of the journal and of the program's description, in a data directory.
+const FOLDER: &str = "applied";
+
+/// What the threads of a node share about its proof.
+pub(crate) struct Proof {
+    data: PathBuf,
+    is_open: AtomicBool,
+    /// Whether the journal has changed since it was synced, and whether its last hash does not cover
+    /// the whole state.
+    is_unsynced: AtomicBool,
+    is_incomplete: AtomicBool,
+    inquiry: Mutex<Inquiry>,
+    /// Set when the directory has been read: to why the program is refused, if it is.
+    loaded: watch::Sender<Option<Result<(), String>>>,
+}
+
+impl Proof {
+    /// Returns the proof of the node with this directory, and what makes its state machine.
+    pub(crate) fn new<M: AnyMachine>(
+        data: &Path,
+        arguments: Arguments<M::State>,
+    ) -> (Arc<Self>, impl Fn() -> Box<dyn StateMachine> + Send + use<M>) {
+        let (is_open, is_unsynced, is_incomplete, inquiry, loaded) = Default::default();
+        let data = data.to_owned();
+        let proof = Arc::new(Self { data, is_open, is_unsynced, is_incomplete, inquiry, loaded });
+        let recipe = Recipe::<M>::new(arguments);
+        let controls = recipe.controls.clone();
+        let opener = Arc::new(checked::Opener::new(recipe, proof.clone()));
+        (proof, move || Box::new(Unopened::<M>::with(controls.clone(), opener.clone())))
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.data.join(FOLDER)
+    }
+
+    /// Waits until the directory has been read.
+    ///
+    /// # Errors
+    /// Why this program must not use it.
+    pub(crate) async fn loaded(&self) -> Result<(), String> {
+        let mut loaded = self.loaded.subscribe();
+        loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
+    }
+
+    /// Removes the journal of a node whose state differs from the majority's: it would refuse the
+    /// program that is right. The next start asks the other nodes instead.
+    pub(crate) fn discard(&self) {
+        match fs::remove_dir_all(self.folder()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                log::warn!("cannot remove {}: {error}", self.folder().display());
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Gate for Proof {
+    fn is_open(&self) -> bool {
+        self.is_open.load(SeqCst)
+    }
+
+    fn reason(&self) -> String {
+        lock(&self.inquiry).reason(&self.folder())
+    }
+
+    fn applies_up_to(&self) -> Index {
+        lock(&self.inquiry).applies_up_to()
+    }
+
+    fn admits_stale_reads(&self) -> bool {
+        lock(&self.inquiry).is_state_as_stored
+    }
+
+    fn answer(&self, query: &Bytes) -> Option<Bytes> {
+        Question::parse(query)?;
+        lock(&self.inquiry).own.as_ref().map(testimony::Testimony::encode)
+    }
+
+    fn hear(&self, from: ServerId, index: Index, hash: u64) {
+        lock(&self.inquiry).hear_old(from, index, hash);
+    }
+}

@@ -1,0 +1,60 @@
+//! The file `skip` of a data directory, in which an operator lists commands that make the machine panic.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use jangada_machine::Skip;
+
+pub(super) const FILE: &str = "skip";
+/// The most bytes of the file: some 3,000 lines.
+const MAX_BYTES: u64 = 64 << 10;
+
+/// Reads the file, if there is one. It has a command on each line, and comments after `#`.
+pub(super) fn read(path: &Path) -> Result<Vec<Skip>, String> {
+    let text = match jangada_text::read(path, MAX_BYTES) {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        text => text.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+    };
+    let lines = text.lines().map(|line| jangada_text::trim(line.split('#').next().unwrap_or(line)));
+    let parse = |(number, line): (usize, &str)| {
+        line.trim_matches(['`', '"', '\'']).parse().map_err(|()| {
+            format!(
+                "{}, line {number}: {line:?} names no command; copy the line from the error of the \
+                 node that has panicked, as in `17.1.c0de`",
+                path.display()
+            )
+        })
+    };
+    (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(parse).collect()
+}
+
+/// Adds commands that another node skips. The file is written anew, in UTF-8.
+pub(super) fn add(path: &Path, skips: &[Skip]) -> io::Result<()> {
+    let (new, before) = (path.with_extension("new"), jangada_text::read(path, MAX_BYTES));
+    let mut file = File::create(&new)?;
+    before.iter().try_for_each(|text| writeln!(file, "{}", text.trim_end()))?;
+    skips.iter().try_for_each(|skip| writeln!(file, "{skip}"))?;
+    file.sync_all()?;
+    std::fs::rename(new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_the_file_as_people_save_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(FILE);
+        let read_as = |text: &[u8]| {
+            std::fs::write(&path, text).unwrap();
+            read(&path).map(|skips| skips.iter().map(Skip::to_string).collect::<Vec<_>>())
+        };
+        let saved = read_as(b"\xef\xbb\xbf# 1 May\r\n 17.1.C0DE \r\n\r\n`20.2.00aa` # twice");
+        assert_eq!(saved.unwrap(), ["17.1.c0de", "20.2.00aa"]);
+        add(&path, &["30.1.0001".parse().unwrap()]).unwrap();
+        assert_eq!(read(&path).unwrap().len(), 3);
+        assert!(read_as(b"\n17\n").unwrap_err().contains("line 2: \"17\" names no command"));
+    }
+}

@@ -1,0 +1,79 @@
+//! What a node tells another about its program and its state. It travels as the answer to a query, in
+//! JSON, to which later releases may add fields.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, ReplicaHandle};
+use jangada_machine::Skip;
+use jangada_machine::wire::{FOR_THE_NODE, Outcome};
+use jangada_raft::{Index, ServerId};
+use serde::{Deserialize, Serialize};
+
+use super::journal::Mark;
+use super::program::Types;
+
+/// How long a node may take to answer. It may have to finish a snapshot, and then hash its state.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Question {
+    /// Answered at once.
+    Version = 0,
+    /// Answered by a proven node as a linearizable read, with the hash of its whole state.
+    State = 1,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Testimony {
+    /// The newest version that its program knows.
+    pub(crate) version: u32,
+    pub(crate) in_force: u32,
+    /// If not, all else is from its directory, as the last proven program has left it.
+    pub(crate) is_proven: bool,
+    pub(super) marks: Vec<Mark>,
+    pub(super) types: Option<Types>,
+    pub(super) skips: Vec<Skip>,
+}
+
+pub(crate) enum Answer {
+    Testimony(Testimony),
+    /// The node is of release 0.1.0, and has applied this entry.
+    Old(Index),
+}
+
+impl Question {
+    pub(super) fn parse(query: &[u8]) -> Option<Self> {
+        match query.strip_prefix(&FOR_THE_NODE)? {
+            [0] => Some(Self::Version),
+            [1] => Some(Self::State),
+            _ => None,
+        }
+    }
+}
+
+impl Testimony {
+    pub(super) fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("invariant: no map has keys that are not text").into()
+    }
+}
+
+/// Asks a node, which may be this one. Returns `None` if it does not answer.
+pub(crate) async fn ask(
+    handle: &ReplicaHandle,
+    node: ServerId,
+    question: Question,
+) -> Option<Answer> {
+    let query = [&FOR_THE_NODE[..], &[question as u8]].concat().into();
+    let consistency = match question {
+        Question::Version => Consistency::Stale,
+        Question::State => Consistency::Linearizable,
+    };
+    let proposer = handle.proposer(node);
+    let response =
+        tokio::time::timeout(TIMEOUT, proposer.query(query, consistency)).await.ok()?.ok()?;
+    match Outcome::parse(&response.answer) {
+        Some(_) => Some(Answer::Old(response.index)),
+        None => serde_json::from_slice(&response.answer).ok().map(Answer::Testimony),
+    }
+}

@@ -1,0 +1,400 @@
+//! Nodes that get another program: carelessly, and as a new version.
+
+use std::path::PathBuf;
+
+use super::*;
+
+/// Adds numbers up to `MAX`. Each `MAX` is another program.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Jobs<const MAX: u64>(u64);
+
+impl<const MAX: u64> Machine for Jobs<MAX> {
+    const NAME: &str = "jobs";
+    type Command = u64;
+    type Reply = bool;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, number: u64) -> bool {
+        self.0 += if number <= MAX { number } else { 0 };
+        number <= MAX
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+/// The directories of three founders, and the addresses at which they have run last.
+pub(super) struct Trio(pub(super) Site, BTreeMap<u64, String>);
+
+impl Trio {
+    pub(super) fn new() -> Self {
+        Self(Site::new(), (1..=3).map(|id| (id, ANY.to_owned())).collect())
+    }
+
+    pub(super) fn start<M: Machine>(&mut self, id: u64) -> Node<M> {
+        self.try_start(id).unwrap()
+    }
+
+    fn try_start<M: Machine>(&mut self, id: u64) -> Result<Node<M>, NodeError> {
+        self.1.insert(id, ANY.to_owned());
+        let builder = self.0.builder(id).members(self.1.clone()).setting("snapshot-entries", 40);
+        builder.start_blocking().inspect(|node| drop(self.1.insert(id, node.address().to_owned())))
+    }
+}
+
+pub(super) fn patient<M: Machine>(node: &Node<M>) -> BlockingClient<M> {
+    node.client().with_timeout(PATIENCE).blocking()
+}
+
+/// Returns the body of `/readyz`, unless the node is ready.
+fn unready<M: Machine>(node: &Node<M>) -> Option<String> {
+    use std::io::{Read, Write};
+    let (mut socket, mut answer) =
+        (TcpStream::connect(node.admin_address()).unwrap(), String::new());
+    socket.write_all(b"GET /readyz HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").unwrap();
+    socket.read_to_string(&mut answer).unwrap();
+    (!answer.contains(" 200 ")).then_some(answer)
+}
+
+pub(super) fn until(mut holds: impl FnMut() -> bool + Send) {
+    std::thread::scope(|scope| {
+        let checking = scope.spawn(|| {
+            let began = tokio::time::Instant::now();
+            while !holds() {
+                assert!(began.elapsed() < PATIENCE, "it takes too long");
+                std::thread::yield_now();
+            }
+        });
+        checking.join().unwrap();
+    });
+}
+
+/// Waits until a node serves, and has applied all that the other has.
+pub(super) fn catch_up<M: Machine, O: Machine>(node: &Node<M>, other: &Node<O>) {
+    let applied = wait(other.status()).unwrap().last_applied;
+    until(|| unready(node).is_none() && wait(node.status()).unwrap().last_applied >= applied);
+}
+
+pub(super) fn failure<M: Machine>(node: &Node<M>) -> String {
+    wait(node.failed()).to_string()
+}
+
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+}
+
+fn journal(site: &Site, id: u64) -> PathBuf {
+    site.0.path().join(format!("{id}/applied/hashes-1"))
+}
+
+#[test]
+fn a_changed_rule_stops_a_sole_node_and_loses_nothing() {
+    let site = Site::new();
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!([2, 99, 3].map(|it| patient(&old).propose(it)), [Ok(true), Ok(true), Ok(true)]);
+    // As a node that is killed leaves it.
+    let left = fs::read(journal(&site, 1)).unwrap();
+    old.stop_blocking().unwrap();
+    fs::write(journal(&site, 1), left).unwrap();
+
+    for _ in 0..2 {
+        let new = site.alone::<Jobs<5>>().setting("snapshot-entries", 1).start_blocking().unwrap();
+        assert!(patient(&new).query_with((), Consistency::Stale).is_err());
+        assert_has(&failure(&new), &["change the past of `jobs`: after entry 4 (99)", "`VERSION`"]);
+    }
+    let harmless = site.alone::<Jobs<100>>().start_blocking().unwrap();
+    assert_eq!(patient(&harmless).query(()), Ok(104));
+    harmless.stop_blocking().unwrap();
+
+    fs::remove_dir_all(journal(&site, 1).parent().unwrap()).unwrap();
+    assert_eq!(patient(&site.alone::<Jobs<5>>().start_blocking().unwrap()).query(()), Ok(5));
+}
+
+#[test]
+fn a_change_that_no_reply_shows_is_found_in_a_large_state() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Quiet<const FACTOR: u32>(Vec<u32>);
+    impl<const FACTOR: u32> Machine for Quiet<FACTOR> {
+        const NAME: &str = "quiet";
+        type Command = u32;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, number: u32) {
+            self.0.resize(10_000, 0);
+            self.0[0] += number * FACTOR;
+        }
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    let old = site.alone::<Quiet<1>>().start_blocking().unwrap();
+    // The running hash covers the state as of the first command.
+    [0, 7, 0].into_iter().for_each(|number| patient(&old).propose(number).unwrap());
+    old.stop_blocking().unwrap();
+    let new = site.alone::<Quiet<2>>().start_blocking().unwrap();
+    assert_has(&failure(&new), &["change the past of `quiet`"]);
+}
+
+#[test]
+fn a_node_that_has_missed_the_command_is_refuted_by_the_others() {
+    let mut trio = Trio::new();
+    let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&one).propose(1), Ok(true));
+    catch_up(&three, &one);
+    three.stop_blocking().unwrap();
+    assert_eq!(patient(&two).propose(99), Ok(true));
+    assert_has(&failure(&trio.start::<Jobs<5>>(3)), &["change the past", "that S"]);
+    let three = trio.start::<Jobs<1000>>(3);
+    catch_up(&three, &one);
+    assert_eq!(patient(&three).query(()), Ok(100));
+}
+
+#[test]
+fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
+    let mut trio = Trio::new();
+    let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&old[0]).propose(1), Ok(true));
+    assert_eq!(patient(&old[0]).query(()), Ok(1));
+    old.iter().for_each(|node| old.iter().for_each(|other| catch_up(node, other)));
+    let before = [2, 3].map(|id| (id, fs::read(journal(&trio.0, id)).unwrap()));
+    assert_eq!(patient(&old[0]).propose(99), Ok(true));
+    old.iter().for_each(|node| old.iter().for_each(|other| catch_up(node, other)));
+    old.iter().for_each(|node| node.stop_blocking().unwrap());
+    // As if all were killed when only S1 had applied the command.
+    before.iter().for_each(|(id, bytes)| fs::write(journal(&trio.0, *id), bytes).unwrap());
+
+    let new = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
+    for node in &new {
+        until(|| unready(node).expect("it is ready").contains("waits to hear from S1 what was"));
+        let hasty = node.client().with_timeout(Duration::from_millis(200)).blocking();
+        assert!(matches!(hasty.query_with((), Consistency::Stale), Err(Error::NotDone(_))));
+        assert!(matches!(hasty.propose(1), Err(Error::NotDone(_))));
+    }
+    let _one = trio.start::<Jobs<1000>>(1);
+    // The first that stops may take the majority with it.
+    let failed = wait(async {
+        tokio::select! { it = new[0].failed() => it, it = new[1].failed() => it }
+    });
+    assert_has(&failed.to_string(), &["(99)", "that S1 had acknowledged"]);
+}
+
+macro_rules! counts {
+    ($name:ident { $($field:ident),* }) => {
+        #[derive(Default, Serialize, Deserialize)]
+        struct $name { $($field: u64),* }
+        impl Machine for $name {
+            const NAME: &str = "counts";
+            type Command = u64;
+            type Reply = ();
+            type Query = ();
+            type Answer = u64;
+            fn apply(&mut self, open: u64) { self.open += open }
+            fn query(&self, (): ()) -> u64 { self.open }
+        }
+    };
+}
+
+#[test]
+fn swapped_fields_are_refused_by_name_on_an_old_node_and_on_a_new_one() {
+    counts!(Old { open, done });
+    counts!(New { done, open });
+    let site = Site::new();
+    let old = site.alone::<Old>().start_blocking().unwrap();
+    patient(&old).propose(99).unwrap();
+    let swapped = "`New` has the field `done` where `open` was";
+
+    let joining = site.builder::<New>(2).join([(1, old.address())]).listen(ANY);
+    let new = joining.start_blocking().unwrap();
+    let adding = wait(async {
+        tokio::select! {
+            failed = new.failed() => failed,
+            () = async {
+                let _ = old.add_member(2, new.address()).await;
+                std::future::pending().await
+            } => unreachable!(),
+        }
+    });
+    assert_has(&adding.to_string(), &["that S1 has", swapped]);
+
+    old.stop_blocking().unwrap();
+    let Err(NodeError::Start(why)) = site.alone::<New>().start_blocking() else {
+        panic!("it starts")
+    };
+    assert_has(&why, &[swapped, "put the fields back"]);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct First {
+    sum: u64,
+    names: String,
+}
+
+#[derive(Serialize, Deserialize)]
+enum FirstCommand {
+    Add(u64),
+}
+
+impl Machine for First {
+    const NAME: &str = "sum";
+    type Command = FirstCommand;
+    type Reply = u64;
+    type Query = ();
+    type Answer = String;
+
+    fn apply(&mut self, FirstCommand::Add(number): FirstCommand) -> u64 {
+        self.sum += number;
+        self.names.push('x');
+        self.sum
+    }
+
+    fn query(&self, (): ()) -> String {
+        format!("{} {}", self.sum, self.names.len())
+    }
+}
+
+/// Adds at most 5 at a time, counts in a number, and can be reset.
+#[derive(Default, Serialize, Deserialize)]
+struct Second {
+    count: Since<2, usize>,
+    sum: u64,
+    names: Before<2, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum SecondCommand {
+    Add(u64),
+    Reset,
+}
+
+impl Machine for Second {
+    const NAME: &str = "sum";
+    const VERSION: u32 = 2;
+    type Command = SecondCommand;
+    type Reply = u64;
+    type Query = ();
+    type Answer = String;
+
+    fn apply_with(&mut self, command: SecondCommand, context: &mut Context<Self>) -> u64 {
+        match command {
+            SecondCommand::Add(number) if context.version() == 1 => {
+                self.sum += number;
+                self.names.push('x');
+            }
+            SecondCommand::Add(number) => {
+                (self.sum, *self.count) = (self.sum + number.min(5), *self.count + 1)
+            }
+            SecondCommand::Reset => self.sum = 0,
+        }
+        self.sum
+    }
+
+    fn migrate(&mut self, _: &mut Context<Self>) {
+        *self.count = self.names.len();
+    }
+
+    fn query(&self, (): ()) -> String {
+        format!("{} {}", self.sum, *self.count + self.names.len())
+    }
+}
+
+#[test]
+fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() {
+    let mut trio = Trio::new();
+    let [one, two, three] = [1, 2, 3].map(|id| trio.start::<First>(id));
+    assert_eq!(patient(&one).propose(FirstCommand::Add(99)), Ok(99));
+    [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
+    let [one, two] = [one, two].map(|old| {
+        old.stop_blocking().unwrap();
+        let new = trio.start::<Second>(old.id().0);
+        catch_up(&new, &three);
+        new
+    });
+    wait(one.transfer_leadership(1)).unwrap();
+    // Enough for a snapshot, which the earlier program must read.
+    (1..=50)
+        .for_each(|it| assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(99 + 10 * it)));
+    assert_eq!(patient(&two).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
+    assert_has(
+        &wait(two.raise_version()).unwrap_err().to_string(),
+        &["stays at version 1", "S3 runs version 1"],
+    );
+    until(|| wait(one.status()).unwrap().snapshot_index > 0);
+
+    one.stop_blocking().unwrap();
+    let back = trio.start::<First>(1);
+    wait(back.transfer_leadership(1)).unwrap();
+    assert_eq!(patient(&back).query(()).unwrap(), "599 51");
+    let [one, three] = [back, three].map(|old| {
+        old.stop_blocking().unwrap();
+        let new = trio.start::<Second>(old.id().0);
+        catch_up(&new, &two);
+        new
+    });
+
+    wait(three.raise_version()).unwrap();
+    assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(604));
+    assert_eq!(patient(&two).query(()).unwrap(), "604 52");
+    assert_eq!(patient(&two).propose(SecondCommand::Reset), Ok(0));
+    let versions = wait(two.versions()).unwrap();
+    assert_eq!(
+        (versions.in_force, versions.members.into_values().collect()),
+        (2, vec![Some(2); 3])
+    );
+    [&one, &two].into_iter().for_each(|node| catch_up(&three, node));
+    three.stop_blocking().unwrap();
+    let refused = trio.try_start::<First>(3).unwrap_err().to_string();
+    assert_has(&refused, &["version 2 of `sum` is in force, and this program has version 1"]);
+    catch_up(&trio.start::<Second>(3), &two);
+}
+
+#[test]
+fn a_new_cluster_begins_at_the_version_of_its_program_and_an_unused_one_does_not() {
+    let new = Site::new();
+    let node = new.alone::<Second>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(SecondCommand::Add(10)), Ok(5));
+
+    let unused = Site::new();
+    let old = unused.alone::<First>().start_blocking().unwrap();
+    assert_eq!(patient(&old).query(()).unwrap(), "0 0");
+    old.stop_blocking().unwrap();
+    let node = unused.alone::<Second>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(SecondCommand::Add(10)), Ok(10));
+}
+
+#[test]
+fn a_machine_gets_its_arguments_at_each_start_and_others_are_refused() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Capped {
+        sum: u64,
+        #[serde(skip)]
+        cap: u64,
+    }
+    impl Machine for Capped {
+        const NAME: &str = "capped";
+        type Command = u64;
+        type Reply = u64;
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, number: u64) -> u64 {
+            self.sum += number.min(self.cap);
+            self.sum
+        }
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    let start = |cap, snapshot_entries| {
+        let builder = site.alone::<Capped>().initial_state(|| Capped { sum: 100, cap: 0 });
+        let builder = builder.setting("snapshot-entries", snapshot_entries);
+        builder.setup(move |it| it.cap = cap).start_blocking().unwrap()
+    };
+    let node = start(5, 1000);
+    assert_eq!(patient(&node).propose(9), Ok(105));
+    node.stop_blocking().unwrap();
+    assert_has(&failure(&start(6, 1000)), &["its arguments differ"]);
+    let node = start(5, 1);
+    until(|| wait(node.status()).unwrap().snapshot_index > 2);
+    node.stop_blocking().unwrap();
+    assert_eq!(patient(&start(5, 1)).propose(9), Ok(110));
+}

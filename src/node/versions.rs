@@ -1,0 +1,102 @@
+//! Asks the members which versions of the machine they know, and raises the one in force.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jangada_actors::ReplicaHandle;
+use jangada_machine::wire::{self, Outcome};
+use jangada_net::Request;
+use jangada_raft::ServerId;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+
+use crate::NodeError;
+use crate::proof::{Answer, Question, ask};
+
+/// How long a raise waits for a member that is starting, and then for its entry to be applied.
+const PATIENCE: Duration = Duration::from_secs(10);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// The version of the machine that is in force in a cluster, and those that its members know.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Versions {
+    /// The highest version that a member has seen in force.
+    pub in_force: u32,
+    /// For each member, the [`VERSION`](crate::Machine::VERSION) of its program; `None` if it does not
+    /// answer, or does not serve yet.
+    pub members: BTreeMap<ServerId, Option<u32>>,
+}
+
+impl Versions {
+    /// Asks all members. Call it on the server's thread.
+    pub(crate) async fn of(handle: &ReplicaHandle) -> Option<Self> {
+        let members = handle.observe().await?.raft.configuration.members().into_iter();
+        let question = |id| {
+            let handle = handle.clone();
+            (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
+        };
+        let mut versions = Self { in_force: 1, members: BTreeMap::new() };
+        for (id, asking) in members.map(question).collect::<Vec<_>>() {
+            let known = asking.await.ok()?.and_then(|answer| match answer {
+                Answer::Old(_) => Some(1),
+                Answer::Testimony(it) => {
+                    versions.in_force = versions.in_force.max(it.in_force);
+                    it.is_proven.then_some(it.version)
+                }
+            });
+            versions.members.insert(id, known);
+        }
+        Some(versions)
+    }
+
+    /// Names the members that keep the cluster from this version.
+    fn obstacles(&self, version: u32) -> Vec<String> {
+        let obstacle = |(id, known): (&ServerId, &Option<u32>)| match known {
+            None => Some(format!("{id} does not answer, or does not serve yet")),
+            Some(known) => (*known < version).then(|| format!("{id} runs version {known}")),
+        };
+        self.members.iter().filter_map(obstacle).collect()
+    }
+}
+
+/// Puts a version in force. Call it on the server's thread. Returns `None` if the server ends.
+///
+/// A member that goes back between the question and the entry stops at that entry, and says why.
+pub(crate) async fn raise(
+    handle: &ReplicaHandle,
+    machine: &str,
+    version: u32,
+) -> Option<Result<(), NodeError>> {
+    let (deadline, mut versions) = (Instant::now() + PATIENCE, Versions::of(handle).await?);
+    let is_starting = |it: &Versions| {
+        it.members.values().any(Option::is_none)
+            && it.members.values().flatten().all(|it| *it >= version)
+    };
+    while versions.in_force < version && is_starting(&versions) && Instant::now() < deadline {
+        sleep(ASK_EVERY).await;
+        versions = Versions::of(handle).await?;
+    }
+    let (in_force, obstacles) = (versions.in_force, versions.obstacles(version).join(", "));
+    if in_force >= version {
+        return Some(Ok(()));
+    }
+    if !obstacles.is_empty() || versions.members.is_empty() {
+        let obstacles = if obstacles.is_empty() { "this node is not a member" } else { &obstacles };
+        return Some(Err(NodeError::Refused(format!(
+            "the cluster stays at version {in_force} of `{machine}`: {obstacles}. Every member must run \
+             a program of version {version}; upgrade, start or remove these"
+        ))));
+    }
+    let (client, entry) = (handle.client_for(machine), Request::Write(wire::raise(version)));
+    Some(match client.repeat(entry, None, PATIENCE).await {
+        (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
+            Ok(())
+        }
+        (Ok(_), _) => {
+            Err(NodeError::Refused(format!("the leader does not know version {version}")))
+        }
+        (Err(why), true) => Err(NodeError::Unfinished(why.to_string())),
+        (Err(why), false) => Err(NodeError::Refused(why.to_string())),
+    })
+}
