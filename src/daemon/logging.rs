@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use env_logger::Logger;
 use env_logger::fmt::Formatter;
 use jangada_actors::{Event, EventKind, Recorder};
-use jangada_files::is_control;
 use jangada_net::lock;
 use jangada_raft::{RoleKind, Term};
 use log::kv::{self, Key, Value, VisitSource};
@@ -19,6 +18,7 @@ use super::config::LogFormat;
 pub fn start(filter: &str, format: LogFormat) {
     // If the program has set another logger already, that one stays.
     if log::set_logger(&ReloadableLogger).is_ok() {
+        log::leave_pairs_to_the_logger();
         replace(builder(filter, format).build());
     }
 }
@@ -84,26 +84,12 @@ fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
 fn text(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
     let style = out.default_level_style(record.level());
     let (time, level) = (out.timestamp_millis(), record.level());
-    let mut pairs = Pairs(String::new());
-    let _ = record.key_values().visit(&mut pairs);
-    writeln!(out, "{time} {style}{level:<5}{style:#} {}{}", record.args(), pairs.0)
-}
-
-/// Collects the key-value pairs of a record for its line, as in ` term=4`.
-struct Pairs(String);
-
-impl<'kvs> VisitSource<'kvs> for Pairs {
-    fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
-        let text = value.to_string();
-        // It may be from others, such as the address of a server, and be shown by a terminal.
-        let is_special = |it: char| matches!(it, ' ' | '"') || is_control(it);
-        let quoted = text.is_empty() || text.contains(is_special);
-        self.0 += &match quoted {
-            true => format!(" {key}={text:?}"),
-            false => format!(" {key}={text}"),
-        };
-        Ok(())
-    }
+    writeln!(
+        out,
+        "{time} {style}{level:<5}{style:#} {}{}",
+        record.args(),
+        log::pairs_as_text(record)
+    )
 }
 
 fn json_line(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {

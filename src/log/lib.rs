@@ -1,4 +1,4 @@
-//! The crate `log`, with the targets that filters name.
+//! The crate `log`, with the targets that filters name, and messages that are whole in any logger.
 //!
 //! The target of a record is the path of its module, which begins with the name of a crate:
 //! `jangada_net::peers`. But operators and programs filter by the paths of the package `jangada`:
@@ -7,7 +7,10 @@
 
 #![forbid(unsafe_code)]
 
+mod pairs;
+
 pub use log::*;
+pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 
 /// The modules that the package `jangada` has in another place than their crate.
 const MOVED: &[(&str, &str)] = &[
@@ -38,31 +41,31 @@ macro_rules! target {
 /// Logs at the level `error`.
 #[macro_export]
 macro_rules! error {
-    ($($record:tt)+) => { $crate::log!(target: $crate::target!(), $crate::Level::Error, $($record)+) };
+    ($($record:tt)+) => { $crate::log!(logger: $crate::PairsInText, target: $crate::target!(), $crate::Level::Error, $($record)+) };
 }
 
 /// Logs at the level `warn`.
 #[macro_export]
 macro_rules! warn {
-    ($($record:tt)+) => { $crate::log!(target: $crate::target!(), $crate::Level::Warn, $($record)+) };
+    ($($record:tt)+) => { $crate::log!(logger: $crate::PairsInText, target: $crate::target!(), $crate::Level::Warn, $($record)+) };
 }
 
 /// Logs at the level `info`.
 #[macro_export]
 macro_rules! info {
-    ($($record:tt)+) => { $crate::log!(target: $crate::target!(), $crate::Level::Info, $($record)+) };
+    ($($record:tt)+) => { $crate::log!(logger: $crate::PairsInText, target: $crate::target!(), $crate::Level::Info, $($record)+) };
 }
 
 /// Logs at the level `debug`.
 #[macro_export]
 macro_rules! debug {
-    ($($record:tt)+) => { $crate::log!(target: $crate::target!(), $crate::Level::Debug, $($record)+) };
+    ($($record:tt)+) => { $crate::log!(logger: $crate::PairsInText, target: $crate::target!(), $crate::Level::Debug, $($record)+) };
 }
 
 /// Logs at the level `trace`.
 #[macro_export]
 macro_rules! trace {
-    ($($record:tt)+) => { $crate::log!(target: $crate::target!(), $crate::Level::Trace, $($record)+) };
+    ($($record:tt)+) => { $crate::log!(logger: $crate::PairsInText, target: $crate::target!(), $crate::Level::Trace, $($record)+) };
 }
 
 #[cfg(test)]

@@ -1,0 +1,59 @@
+//! The key-value pairs of a record, which say which server is meant and why something failed.
+//!
+//! Most loggers drop them: `env_logger` does without its feature `kv`, and so does the bridge to
+//! `tracing`. So they are appended to the message, unless the logger is jangada's own.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use log::kv::{self, Key, Value, VisitSource};
+use log::{Log, Metadata, Record};
+
+static LOGGER_SHOWS_PAIRS: AtomicBool = AtomicBool::new(false);
+
+/// Says that the logger of the process shows the pairs itself.
+pub fn leave_pairs_to_the_logger() {
+    LOGGER_SHOWS_PAIRS.store(true, Relaxed);
+}
+
+/// Passes records on to the logger of the process, with their pairs in the message, too.
+pub struct PairsInText;
+
+impl Log for PairsInText {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        log::logger().enabled(metadata)
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if record.key_values().count() == 0 || LOGGER_SHOWS_PAIRS.load(Relaxed) {
+            log::logger().log(record);
+        } else if self.enabled(record.metadata()) {
+            let (message, pairs) = (record.args(), pairs_as_text(record));
+            log::logger().log(&record.to_builder().args(format_args!("{message}{pairs}")).build());
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// Returns the pairs of a record for its line, as in ` term=4 error="connection refused"`.
+pub fn pairs_as_text(record: &Record<'_>) -> String {
+    let mut text = Text(String::new());
+    let _ = record.key_values().visit(&mut text);
+    text.0
+}
+
+struct Text(String);
+
+impl<'kvs> VisitSource<'kvs> for Text {
+    fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
+        let text = value.to_string();
+        // It may be from others, such as the address of a server, and be shown by a terminal.
+        let is_plain = |it: char| it.is_alphanumeric() || it.is_ascii_graphic() && it != '"';
+        self.0 += &match !text.is_empty() && text.chars().all(is_plain) {
+            true => format!(" {key}={text}"),
+            false => format!(" {key}={text:?}"),
+        };
+        Ok(())
+    }
+}
