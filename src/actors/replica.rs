@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use actix::Addr;
@@ -50,7 +50,7 @@ use super::random::{RngStream, seeded_rng};
 use super::record::Recorder;
 use super::sandbox::StartError;
 use super::server::{
-    CallQueue, Launch, RunningServer, Server, SnapshotPolicy, deliver_rpc, launch,
+    CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
 use super::state_machine::{Gate, MachineHome, StateMachineActor, StateMachineFactory};
 
@@ -131,7 +131,8 @@ struct Shared {
     state_machine: Addr<StateMachineActor>,
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
-    transport: OnceLock<Arc<dyn PeerTransport>>,
+    /// The server owns it. It has a handle to deliver to, and a circle would never be freed.
+    transport: OnceLock<Weak<dyn PeerTransport>>,
     /// The two parts of its [`ClusterView`]. Clients wait for changes of the first.
     leader: watch::Sender<Option<ServerId>>,
     members: Mutex<Vec<ServerId>>,
@@ -223,9 +224,9 @@ impl Replica {
         if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
             machines.set_own(own);
         }
-        self.network.set_transport(self.handle.0.id, transport.clone());
         // If it is connected twice, only the network uses the new transport.
-        let _ = self.handle.0.transport.set(transport);
+        let _ = self.handle.0.transport.set(Arc::downgrade(&transport));
+        self.network.set_transport(self.handle.0.id, transport);
     }
 
     /// Makes a file server follow the feature level that is `recorded` on its disk. Call it once,
@@ -233,6 +234,13 @@ impl Replica {
     #[doc(hidden)]
     pub fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
         self.running.shared.set_recorded_level(RecordedLevel(Box::new(recorded)));
+    }
+
+    /// Says that each snapshot of its machine costs as much as the whole state. It then takes them at
+    /// other times than its peers, and if it `may_wait`, less often the larger the state is.
+    #[doc(hidden)]
+    pub fn pace_snapshots(&self, may_wait: bool) {
+        self.running.shared.set_snapshot_pace(SnapshotPace::new(self.id(), may_wait));
     }
 
     /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
@@ -431,9 +439,13 @@ impl ReplicaHandle {
         answer.await.unwrap_or(Err(OrderError::Unknown))
     }
 
+    fn transport(&self) -> Option<Arc<dyn PeerTransport>> {
+        self.0.transport.get()?.upgrade()
+    }
+
     fn send(&self, to: ServerId, call: Call) {
-        match self.0.transport.get() {
-            Some(transport) => self.0.pending_calls.send(&**transport, to, call),
+        match self.transport() {
+            Some(transport) => self.0.pending_calls.send(&*transport, to, call),
             None => answer(call.reply, Err(CallError::Unreachable)),
         }
     }

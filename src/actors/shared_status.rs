@@ -9,6 +9,7 @@ use jangada_files::FeatureLevel;
 use jangada_raft::{Index, RoleKind, Term};
 
 use super::level::RecordedLevel;
+use super::server::SnapshotPace;
 use super::state_machine::{Gate, MachineHome};
 
 /// The status that a server, its state machine and the supervisor share, so that a crash or a pause
@@ -30,6 +31,7 @@ struct StatusCells {
     applied_level: Cell<FeatureLevel>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
+    snapshot_pace: Cell<SnapshotPace>,
 }
 
 /// How much was removed from the state.
@@ -101,6 +103,14 @@ impl SharedStatus {
 
     pub(crate) fn set_gate(&self, gate: Arc<dyn Gate>) {
         self.0.gate.get_or_init(|| gate);
+    }
+
+    pub(crate) fn snapshot_pace(&self) -> SnapshotPace {
+        self.0.snapshot_pace.get()
+    }
+
+    pub(super) fn set_snapshot_pace(&self, pace: SnapshotPace) {
+        self.0.snapshot_pace.set(pace);
     }
 
     /// The feature level on its disk, if it is a file server that keeps one there.

@@ -4,8 +4,10 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use jangada_machine::{AnyMachine, Arguments, DiskMachine, DiskResult, Machine, OnDisk, block_on};
 use jangada_raft::ServerId;
@@ -123,9 +125,51 @@ impl<M: AnyMachine> Builder<M> {
         self.setting("tokens", file.as_ref().display())
     }
 
-    /// Sets any other setting of `jangada serve`, as in `.setting("election-timeout", "1s..2s")`
-    /// or `.setting("snapshot-entries", 10_000)`. `jangada serve --help` lists them. Those of the
-    /// log have no effect: the logger is the program's.
+    /// Sets the address at which other nodes reach this one, if that is not where it
+    /// [listens](Self::listen), as behind a port mapping.
+    pub fn advertise(self, address: impl Display) -> Self {
+        self.setting("advertise", address)
+    }
+
+    /// Sets how long it waits for a leader before it starts an election. Each wait is drawn from this
+    /// range; by default from 300 to 600 ms. Make it ten round trips between the nodes, or more.
+    pub fn election_timeout(self, range: Range<Duration>) -> Self {
+        self.setting("election-timeout", format!("{}..{}", time(range.start), time(range.end)))
+    }
+
+    /// Sets the interval between its heartbeats as the leader; by default 50 ms.
+    pub fn heartbeat(self, interval: Duration) -> Self {
+        self.setting("heartbeat", time(interval))
+    }
+
+    /// Lets it answer queries [by lease](crate::Consistency::Lease) without asking a majority, which
+    /// delays elections. All nodes need the same.
+    pub fn leases(self, are_on: bool) -> Self {
+        self.setting("leases", are_on)
+    }
+
+    /// Makes it take a snapshot when its log has grown by this many entries, or by this many bytes; by
+    /// default 131,072 or 24 MiB. Each node does so a little sooner, by its id, so that no two stand
+    /// still at once. With the default, a node whose state has more than 24 MiB waits in proportion
+    /// longer, up to 32 times.
+    pub fn snapshot_after(self, entries: u64, bytes: u64) -> Self {
+        self.setting("snapshot-entries", entries).setting("snapshot-bytes", bytes)
+    }
+
+    /// Sets the size in bytes of the recording from which `jangada replay` and `why` explain what the
+    /// protocol did; by default 64 MiB. `None` records nothing.
+    pub fn black_box(self, bytes: Option<u64>) -> Self {
+        self.setting("blackbox", bytes.map_or("off".to_owned(), |bytes| bytes.to_string()))
+    }
+
+    /// Sets how long [`Node::stop`] may take; by default 5 s.
+    pub fn shutdown_timeout(self, timeout: Duration) -> Self {
+        self.setting("shutdown-timeout", time(timeout))
+    }
+
+    /// Sets any other setting of `jangada serve`, as in `.setting("scrub", "30d")`.
+    /// `jangada serve --help` lists them. Those of the log have no effect: the logger is the
+    /// program's.
     pub fn setting(mut self, name: &str, value: impl Display) -> Self {
         self.wishes.settings.insert(name.to_owned(), value.to_string());
         self
@@ -179,6 +223,11 @@ impl<D: DiskMachine> Builder<OnDisk<D>> {
         let arguments = Arguments { make: Some(Arc::new(open)), ..self.arguments() };
         Self { arguments: Arc::new(arguments), ..self }
     }
+}
+
+/// Writes a duration as settings have it.
+fn time(duration: Duration) -> String {
+    format!("{}ms", duration.as_nanos().div_ceil(1_000_000))
 }
 
 impl<M> Clone for Builder<M> {

@@ -41,6 +41,25 @@ fn a_node_and_its_laboratory_need_neither_the_console_nor_s3() {
     assert!(!uses("jangada-node", "jangada-lab"));
 }
 
+/// It would be on for all of the program, and slow down each reading of the clock.
+#[test]
+fn only_crates_with_virtual_time_turn_on_the_test_clock_of_tokio() {
+    let has_test_clock = |name| {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["tree", "--locked", "--edges", "normal", "--format", "{p} {f}", "-p", name]);
+        let output =
+            cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs tests");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).contains("test-util")
+    };
+    let with = ["jangada", "jangada-actors", "jangada-machine", "jangada-lab"];
+    assert_eq!(with.map(has_test_clock), [true; 4]);
+    assert_eq!(
+        ["jangada-node", "jangada-client", "jangada-daemon"].map(has_test_clock),
+        [false; 3]
+    );
+}
+
 #[test]
 fn crates_do_without_each_other() {
     for (user, used) in [

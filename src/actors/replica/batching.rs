@@ -93,7 +93,7 @@ impl ClientTransport for BatchingTransport {
     }
 
     fn is_busy(&self, server: ServerId) -> bool {
-        self.handle.0.transport.get().is_some_and(|link| {
+        self.handle.transport().is_some_and(|link| {
             link.is_sending(server, BUSY_WITHIN) || link.is_receiving(server, BUSY_WITHIN)
         })
     }

@@ -19,7 +19,7 @@ impl ReplicaHandle {
     /// they are about to free counts as room if `hopeful`. Contacts no other server.
     #[doc(hidden)]
     pub async fn lack_of_room(&self, bytes: u64, hopeful: bool) -> Option<String> {
-        let transport = self.0.transport.get()?;
+        let transport = self.transport()?;
         let room_of = |server| Some(largest_content(transport.room_of(server)?, hopeful));
         let is_short = |server: &ServerId| room_of(*server).is_some_and(|room| room < bytes);
         if !is_short(&self.id()) && !self.cluster_view().members.iter().any(is_short) {
@@ -39,7 +39,7 @@ impl ReplicaHandle {
     /// Returns whether this server's disk counts as full, even with what it is about to free.
     #[doc(hidden)]
     pub fn has_no_room(&self) -> bool {
-        let room = self.0.transport.get().and_then(|transport| transport.room_of(self.id()));
+        let room = self.transport().and_then(|transport| transport.room_of(self.id()));
         room.is_some_and(|room| largest_content(room, true) < MIN_ROOM)
     }
 }

@@ -52,6 +52,18 @@ thread_local! {
     static DRIVEN: RefCell<Option<Arc<Mutex<IdleState>>>> = const { RefCell::new(None) };
 }
 
+#[cfg(feature = "virtual-time")]
+fn with_paused_clock() -> io::Result<tokio::runtime::Builder> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.start_paused(true);
+    Ok(builder)
+}
+
+#[cfg(not(feature = "virtual-time"))]
+fn with_paused_clock() -> io::Result<tokio::runtime::Builder> {
+    Err(io::Error::other("virtual time needs jangada-actors with its default features"))
+}
+
 impl VirtualTime {
     /// Starts a system at time zero.
     ///
@@ -61,10 +73,9 @@ impl VirtualTime {
         check_outside_runtime()?;
         let idle = Arc::<Mutex<IdleState>>::default();
         let hook = idle.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        let runtime = with_paused_clock()?
             // Without I/O: nothing comes from outside, and polling for it would take system calls.
             .enable_time()
-            .start_paused(true)
             // Called when no task is ready. If this wakes one, time does not advance.
             .on_thread_park(move || {
                 let idle = &mut *lock(&hook);

@@ -52,6 +52,7 @@ use room::OwnRoom;
 #[cfg(feature = "tcp")]
 pub(crate) use room::too_full;
 use scrub::Scrub;
+pub(crate) use snapshots::SnapshotPace;
 pub use snapshots::SnapshotPolicy;
 use snapshots::Snapshots;
 

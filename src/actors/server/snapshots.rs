@@ -27,6 +27,7 @@ use actix::prelude::{Context, Handler};
 use jangada_raft::{ChunkId, Index, Input, Position, ServerId, SnapshotPart, Time};
 use jangada_storage::{ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, WriteId, is_list};
 
+pub(crate) use policy::SnapshotPace;
 pub use policy::SnapshotPolicy;
 use replacement::Replacement;
 

@@ -81,6 +81,11 @@ pub(super) fn start_server(
         black_box,
     });
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
+    if !has_files {
+        // A policy that was chosen is followed.
+        let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
+        server.pace_snapshots(settings.snapshots == usual);
+    }
     server.keep_machine_in(directory.path().join("machine"));
     logging::log_events(server.events());
     counts.count_events(server.events());

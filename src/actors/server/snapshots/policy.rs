@@ -1,5 +1,13 @@
 //! When a server takes a snapshot.
 
+use std::time::Duration;
+
+use jangada_raft::ServerId;
+
+/// A server that may wait lets its log grow once more by the policy for each this many bytes of its
+/// state, up to this many times. So it writes about as much for snapshots as for the log.
+const WAIT_PER_STATE: (u64, u64) = (24 << 20, 32);
+
 /// When a server takes a snapshot by itself: at the latest when its log has grown by either of
 /// these since the last one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,5 +22,59 @@ impl Default for SnapshotPolicy {
     /// Every 131,072 entries or 64 MiB.
     fn default() -> Self {
         Self { entries: 1 << 17, bytes: 64 << 20 }
+    }
+}
+
+/// Spreads out the snapshots of a machine that stands still for each, as one in memory does. The default
+/// changes nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SnapshotPace {
+    /// Differs between the servers of a cluster of up to five: from 0 to 4.
+    turn: u64,
+    may_wait: bool,
+}
+
+impl SnapshotPace {
+    pub(crate) fn new(id: ServerId, may_wait: bool) -> Self {
+        Self { turn: id.0.saturating_sub(1) % 5, may_wait }
+    }
+
+    /// Returns the growth after which a snapshot is due, if it would be `due` without this.
+    #[inline]
+    pub(super) fn growth(self, due: SnapshotPolicy, state_bytes: u64) -> SnapshotPolicy {
+        let times = if self.may_wait {
+            (state_bytes / WAIT_PER_STATE.0).clamp(1, WAIT_PER_STATE.1)
+        } else {
+            1
+        };
+        let paced = |growth: u64| (growth - growth / 16 * self.turn).saturating_mul(times);
+        SnapshotPolicy { entries: paced(due.entries), bytes: paced(due.bytes) }
+    }
+
+    /// Returns how much later than the first server this one counts as idle.
+    pub(super) fn delay(self) -> Duration {
+        Duration::from_secs(2 * self.turn)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_take_turns_and_wait_longer_for_a_larger_state() {
+        let due = SnapshotPolicy { entries: 1600, bytes: u64::MAX };
+        let entries = |id, may_wait, state| {
+            SnapshotPace::new(ServerId(id), may_wait).growth(due, state).entries
+        };
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|id| entries(id, false, 1 << 30)),
+            [1600, 1500, 1400, 1300, 1200]
+        );
+        assert_eq!(
+            [0, 48 << 20, 1 << 40].map(|state| entries(1, true, state)),
+            [1600, 3200, 51_200]
+        );
+        assert_eq!(SnapshotPace::default().growth(due, 1 << 30), due);
     }
 }

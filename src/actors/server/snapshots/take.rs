@@ -20,7 +20,8 @@ impl Server {
         let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
         let applied = self.shared.applied();
         let nothing_new = *looked_at == applied;
-        let quiet = nothing_new && now.since(*when) >= IDLE_AFTER;
+        let quiet =
+            nothing_new && now.since(*when) >= IDLE_AFTER + self.shared.snapshot_pace().delay();
         let clears = self.disk_space.cleared();
         let frees = clears <= applied && !self.snapshots.all_cover(clears)
             || self.may_help_full_peer(applied, now);
@@ -44,6 +45,7 @@ impl Server {
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
             due.bytes = due.bytes.min(self.room.most_unsaved_bytes());
         }
+        let due = self.shared.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if !reaches(&due, 1) && !frees {
             self.snapshots.last_check = (applied, now);
             return;
