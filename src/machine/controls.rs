@@ -10,6 +10,7 @@ use jangada_actors::MachineControls;
 use jangada_files::Timestamp;
 use jangada_net::lock;
 
+use crate::backup;
 use crate::context::Setting;
 use crate::machine::AnyMachine;
 use crate::shape::{Shape, Shapes};
@@ -128,7 +129,9 @@ impl Controls {
 
 impl MachineControls for Controls {
     fn screen(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
-        let Some(message) = Message::parse(&entry) else { return Bytes::new() };
+        let Some(message) = Message::parse(&entry) else {
+            return if backup::is_step(&entry) { entry } else { Bytes::new() };
+        };
         let (struck, needs_time) = (self.strike(&entry, message), self.needs_time(message));
         let entry = struck.unwrap_or(entry);
         match needs_time && !entry.is_empty() {

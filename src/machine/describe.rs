@@ -2,6 +2,7 @@
 
 use jangada_files::escape_control;
 
+use crate::backup::describe_step;
 use crate::machine::AnyMachine;
 use crate::value::to_json;
 use crate::wire::{Item, Message, Outcome};
@@ -24,7 +25,9 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
                 more => format!("{first} and {more} more"),
             }
         }
-        Some(Message::Query { .. }) | None => "an unreadable command".to_owned(),
+        Some(Message::Query { .. }) | None => {
+            describe_step(entry).unwrap_or("an unreadable command").to_owned()
+        }
     }
 }
 

@@ -47,6 +47,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod blueprint;
 mod client;
 mod context;
@@ -85,6 +86,7 @@ pub use value::MAX_VALUE_BYTES;
 pub use jangada_actors::{Consistency, block_on};
 
 // For the other crates of the workspace: hidden, and not promised to programs.
+pub use backup::{Export, ImportError, Imported, abandon_stalled_imports, import};
 pub use blueprint::Blueprint;
 pub use client::SessionClient;
 pub use controls::Controls;

@@ -54,6 +54,17 @@ impl SessionTable {
         self.sessions.ids().next().is_none()
     }
 
+    /// Whether a session has had a request; `None` if it does not exist.
+    pub(crate) fn is_used(&self, id: u64) -> Option<bool> {
+        self.sessions.get(id).map(|session| session.acknowledged > 0)
+    }
+
+    /// Whether no session has ever had a request. A full table may have forgotten one that has.
+    pub(crate) fn are_unused(&self) -> bool {
+        self.sessions.ids().all(|id| self.is_used(id) == Some(false))
+            && self.sessions.ids().count() < MAX_SESSIONS
+    }
+
     /// Opens the session whose id is the index of this entry.
     pub(crate) fn open(&mut self, index: Index) {
         self.sessions.open(index.0, &self.limits);

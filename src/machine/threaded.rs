@@ -9,6 +9,8 @@ use jangada_actors::{Checkpoint, ExportedChunks, MachineOpener, OpenMachine, pan
 use jangada_raft::Index;
 use uuid::Uuid;
 
+use crate::backup::{Portable, Replaceable};
+use crate::instance::Instance;
 use crate::machine::Machine;
 use crate::recipe::Recipe;
 use crate::replicated::{Replicated, Restorer, read_back};
@@ -24,8 +26,8 @@ struct Open<M: Machine> {
 }
 
 impl<M: Machine> MachineOpener for Opener<M> {
-    fn open(&self, _: &Path, _: Uuid) -> Result<Box<dyn OpenMachine>, String> {
-        Ok(Open::empty(self.0.clone()))
+    fn open(&self, path: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
+        Portable::<Open<M>>::open(path, cluster, self.0.clone())
     }
 
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
@@ -33,9 +35,30 @@ impl<M: Machine> MachineOpener for Opener<M> {
     }
 }
 
-impl<M: Machine> Open<M> {
-    fn empty(recipe: Recipe<M>) -> Box<Self> {
-        Box::new(Self { machine: Replicated::new(recipe), import: None })
+impl<M: Machine> Replaceable for Open<M> {
+    type Machine = M;
+    const IS_ON_DISK: bool = false;
+
+    fn open(_: &Path, _: Uuid, recipe: Recipe<M>) -> Result<Self, String> {
+        Ok(Self { machine: Replicated::new(recipe), import: None })
+    }
+
+    fn instance(&mut self) -> &mut Instance<M> {
+        &mut self.machine.instance
+    }
+
+    fn emptied(self) -> Result<Self, String> {
+        let recipe = self.machine.instance.recipe.clone();
+        drop(self);
+        Self::open(Path::new(""), Uuid::nil(), recipe)
+    }
+
+    /// The hashes go with the state.
+    fn with_state_of(self, mut other: Self) -> Result<Self, String> {
+        let mut instance = self.machine.instance;
+        instance.state = other.machine.instance.state;
+        other.machine.instance = instance;
+        Ok(other)
     }
 }
 
@@ -92,9 +115,7 @@ impl<M: Machine> OpenMachine for Open<M> {
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
-        let recipe = self.machine.instance.recipe.clone();
-        drop(self);
-        Ok(Self::empty(recipe))
+        Ok(Box::new(self.emptied()?))
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {

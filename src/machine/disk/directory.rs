@@ -5,6 +5,7 @@
 //! | `lock` | locked while the machine is open |
 //! | `state/` | the machine's own files |
 //! | `complete` | an empty file; without it, `state/` is being created, imported or removed |
+//! | `import/` | the same for the state of a backup, while that is imported |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -18,6 +19,8 @@ const COMPLETE: &str = "complete";
 pub(super) struct Directory {
     path: PathBuf,
     is_complete: bool,
+    /// Whether no commit makes it complete.
+    is_provisional: bool,
     _lock: File,
 }
 
@@ -29,7 +32,7 @@ impl Directory {
         let lock = File::create(path.join(LOCK))?;
         lock.lock()?;
         let is_complete = path.join(COMPLETE).try_exists()? && path.join(STATE).try_exists()?;
-        Ok(Self { path: path.to_owned(), is_complete, _lock: lock })
+        Ok(Self { path: path.to_owned(), is_complete, is_provisional: false, _lock: lock })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -48,20 +51,38 @@ impl Directory {
 
     /// Records that it has. If a crash undoes this, the state is only built again.
     pub(super) fn mark_complete(&mut self) -> io::Result<()> {
-        if !std::mem::replace(&mut self.is_complete, true) {
+        if !self.is_provisional && !std::mem::replace(&mut self.is_complete, true) {
             File::create(self.path.join(COMPLETE))?;
         }
         Ok(())
     }
 
-    /// Leaves an empty directory for the machine's files.
-    pub(super) fn clear(&mut self) -> io::Result<()> {
+    fn mark_incomplete(&mut self) -> io::Result<()> {
         self.is_complete = false;
         if removed(fs::remove_file(self.path.join(COMPLETE)))? {
             File::open(&self.path)?.sync_all()?;
         }
+        Ok(())
+    }
+
+    /// Says whether the state is to be discarded at the next start, whatever is committed.
+    pub(super) fn set_provisional(&mut self, is_provisional: bool) -> io::Result<()> {
+        self.is_provisional = is_provisional;
+        if is_provisional { self.mark_incomplete() } else { Ok(()) }
+    }
+
+    /// Leaves an empty directory for the machine's files.
+    pub(super) fn clear(&mut self) -> io::Result<()> {
+        self.mark_incomplete()?;
         removed(fs::remove_dir_all(self.state()))?;
         fs::create_dir(self.state())
+    }
+
+    /// Moves another folder into the place of the machine's files. The next commit completes it.
+    pub(super) fn replace_state(&mut self, other: &Path) -> io::Result<()> {
+        self.clear()?;
+        fs::rename(other, self.state())?;
+        File::open(&self.path)?.sync_all()
     }
 }
 

@@ -13,6 +13,7 @@ use super::directory::Directory;
 use super::format::{self, Head, SavedCheckpoint};
 use super::stream::{Chunks, Frames, LENGTH_BYTES};
 use super::{DiskMachine, OnDisk};
+use crate::backup::{Portable, Replaceable};
 use crate::context::Setting;
 use crate::fields::as_of;
 use crate::instance::{Instance, Stop};
@@ -48,9 +49,7 @@ struct Import {
 
 impl<D: DiskMachine> MachineOpener for Opener<D> {
     fn open(&self, path: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
-        let directory =
-            Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
-        Open::load(directory, cluster, self.0.clone())
+        Portable::<Open<D>>::open(path, cluster, self.0.clone())
     }
 
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
@@ -91,7 +90,7 @@ impl<D: DiskMachine> Open<D> {
         mut directory: Directory,
         cluster: Uuid,
         recipe: Recipe<OnDisk<D>>,
-    ) -> Result<Box<dyn OpenMachine>, String> {
+    ) -> Result<Self, String> {
         let (path, advised) = (&directory.path().to_owned(), |it| format!("{it}. {ADVICE}"));
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
@@ -99,20 +98,20 @@ impl<D: DiskMachine> Open<D> {
         let state = recipe.make(&directory.state(), || D::open(&directory.state()));
         let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
-        let mut open = Box::new(Self {
+        let mut open = Self {
             instance: Instance::new(state, recipe),
             directory,
             cluster,
             replies: 0,
             checkpoint: Checkpoint::default(),
             import: None,
-        });
+        };
         if open.directory.is_complete() {
             let saved = open.instance.state.checkpoint();
             match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
                 Some(saved) => open.resume(&saved).map_err(advised)?,
                 // Its files were lost, or some of them.
-                None => return open.clear(),
+                None => return open.emptied(),
             }
         }
         Ok(open)
@@ -155,6 +154,46 @@ impl<D: DiskMachine> Open<D> {
         let saved = SavedCheckpoint { head, cluster, index, fingerprint };
         let saved = format::encode(&saved, self.instance.setting());
         self.instance.state.commit(&saved).map_err(failed::<D, _>("commit", self.directory.path()))
+    }
+}
+
+impl<D: DiskMachine> Replaceable for Open<D> {
+    type Machine = OnDisk<D>;
+    const IS_ON_DISK: bool = true;
+
+    fn open(path: &Path, cluster: Uuid, recipe: Recipe<OnDisk<D>>) -> Result<Self, String> {
+        let directory =
+            Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
+        Self::load(directory, cluster, recipe)
+    }
+
+    fn instance(&mut self) -> &mut Instance<OnDisk<D>> {
+        &mut self.instance
+    }
+
+    fn emptied(self) -> Result<Self, String> {
+        let Self { instance, mut directory, cluster, .. } = self;
+        let recipe = instance.recipe.clone();
+        drop(instance);
+        directory.clear().map_err(failed::<D, _>("clear its state", directory.path()))?;
+        Self::load(directory, cluster, recipe)
+    }
+
+    fn set_provisional(&mut self, is_provisional: bool) -> Result<(), String> {
+        let marked = self.directory.set_provisional(is_provisional);
+        marked.map_err(failed::<D, _>("commit", self.directory.path()))
+    }
+
+    /// Both are closed while the files move.
+    fn with_state_of(mut self, other: Self) -> Result<Self, String> {
+        let (theirs, own) = (other.directory.state(), self.directory.state());
+        drop((other, self.instance.state));
+        let moved = self.directory.replace_state(&theirs);
+        moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
+        let state = self.instance.recipe.make(&own, || D::open(&own));
+        self.instance.state =
+            state.map_err(failed::<D, _>("open its state", self.directory.path()))?;
+        Ok(self)
     }
 }
 
@@ -219,11 +258,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
-        let Self { instance, mut directory, cluster, .. } = *self;
-        let recipe = instance.recipe.clone();
-        drop(instance);
-        directory.clear().map_err(failed::<D, _>("clear its state", directory.path()))?;
-        Self::load(directory, cluster, recipe)
+        Ok(Box::new(self.emptied()?))
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {

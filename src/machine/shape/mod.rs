@@ -94,8 +94,7 @@ impl Shapes {
     /// # Errors
     /// The first difference, and what to do about it.
     pub fn check_reads(&self, earlier: &Self) -> Result<(), String> {
-        let state = self.state.check_reads(&earlier.state, "the state");
-        state.map_err(|it| format!("{}; {}", it.text, it.advice_for_state()))?;
+        self.check_reads_state(earlier)?;
         let messages = [
             (&self.command, &earlier.command, "the command"),
             (&self.reply, &earlier.reply, "the reply"),
@@ -104,6 +103,12 @@ impl Shapes {
         ];
         let checked = messages.iter().try_for_each(|(own, old, what)| own.check_reads(old, what));
         checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_message()))
+    }
+
+    /// Does the same for the state alone.
+    pub(crate) fn check_reads_state(&self, earlier: &Self) -> Result<(), String> {
+        let state = self.state.check_reads(&earlier.state, "the state");
+        state.map_err(|it| format!("{}; {}", it.text, it.advice_for_state()))
     }
 }
 

@@ -6,7 +6,7 @@ use std::{env, fs};
 use super::*;
 
 /// Compares bytes with a golden file, which `JANGADA_BLESS=1` creates, but never changes.
-fn assert_golden(name: &str, bytes: &[u8]) {
+pub(crate) fn assert_golden(name: &str, bytes: &[u8]) {
     let path = format!("{}/../../tests/golden/machine/{name}", env!("CARGO_MANIFEST_DIR"));
     if env::var_os("JANGADA_BLESS").is_some() && !fs::exists(&path).unwrap() {
         fs::write(&path, bytes).unwrap();

@@ -3,7 +3,7 @@
 #![expect(clippy::disallowed_types, reason = "programs keep hash maps in their states")]
 
 mod clients;
-mod formats;
+pub(crate) mod formats;
 mod hashes;
 mod sessions;
 #[cfg(feature = "tcp")]

@@ -1,0 +1,70 @@
+//! What a backup says of itself.
+
+use serde::{Deserialize, Serialize};
+
+use crate::context::Setting;
+use crate::machine::AnyMachine;
+use crate::shape::Shapes;
+
+/// The most bytes of its JSON. With that, it fits into one chunk of a snapshot.
+const MAX_BYTES: usize = 1000 << 10;
+
+/// It is stored as JSON, to which later releases may add fields.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Description {
+    machine: String,
+    /// Whether the state is the records of a `DiskMachine`.
+    on_disk: bool,
+    /// The last entry that the state includes.
+    pub(super) index: u64,
+    #[serde(flatten)]
+    pub(super) setting: Setting,
+    shapes: Shapes,
+}
+
+impl Description {
+    pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting) -> Self {
+        let (machine, shapes) = (M::NAME.to_owned(), Shapes::of::<M>(setting.version));
+        Self { machine, on_disk, index: 0, setting, shapes }
+    }
+
+    pub(super) fn check_size(json: &[u8]) -> Result<(), String> {
+        let too_large = || format!("its description has more than {MAX_BYTES} bytes");
+        (json.len() <= MAX_BYTES).then_some(()).ok_or_else(too_large)
+    }
+
+    pub(super) fn parse(json: &[u8]) -> Result<Self, String> {
+        Self::check_size(json)?;
+        serde_json::from_slice(json)
+            .map_err(|error| format!("its description is malformed: {error}"))
+    }
+
+    pub(super) fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("invariant: no map has keys that are not text")
+    }
+
+    /// Checks that this program reads the state as it was meant. The types of commands and queries do
+    /// not matter, because a backup has none.
+    pub(super) fn check<M: AnyMachine>(&self, on_disk: bool) -> Result<(), String> {
+        let (name, own, version) = (M::NAME, M::VERSION, self.setting.version);
+        let kind = |on_disk| if on_disk { "a `DiskMachine`" } else { "a `Machine`" };
+        if self.machine != name {
+            let found = self.machine.escape_debug();
+            return Err(format!("it is a backup of the machine `{found}`, not of `{name}`"));
+        }
+        if self.on_disk != on_disk {
+            let (found, own) = (kind(self.on_disk), kind(on_disk));
+            return Err(format!(
+                "it is a backup of {found}, and in this program `{name}` is {own}"
+            ));
+        }
+        if version > own {
+            return Err(format!(
+                "it has version {version} of `{name}`, and this program has version {own}: upgrade \
+                 every member first"
+            ));
+        }
+        let checked = Shapes::of::<M>(version).check_reads_state(&self.shapes);
+        checked.map_err(|difference| format!("this program would misread it: {difference}"))
+    }
+}

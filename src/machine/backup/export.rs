@@ -1,0 +1,52 @@
+//! Reads an export from the machine of one server.
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, Proposer};
+use jangada_raft::Index;
+use serde::de::DeserializeOwned;
+
+use super::description::Description;
+use super::messages::{Question, parse_answer};
+
+/// An export that has begun. A machine has one at a time, and keeps it until it is [ended](Self::end).
+#[doc(hidden)]
+pub struct Export(Proposer);
+
+jangada_actors::impl_debug!(Export);
+
+impl Export {
+    /// Returns the export of a server of this process.
+    pub fn at(server: Proposer) -> Self {
+        Self(server)
+    }
+
+    /// Begins with the state that the server has now, which must include the entry `at_least`. Returns
+    /// the description, as JSON.
+    pub async fn begin(&self, at_least: Index) -> Result<Bytes, String> {
+        let (index, json): (_, Bytes) = self.ask(Question::BeginExport).await?;
+        if index < at_least {
+            return Err("the node is building its state again: repeat the backup".to_owned());
+        }
+        let mut description = Description::parse(&json)?;
+        description.index = index.0;
+        Ok(description.to_json().into())
+    }
+
+    /// Returns the next part of the state, of at most 1 MiB; `None` after the last.
+    pub async fn next(&self) -> Result<Option<Bytes>, String> {
+        Ok(self.ask(Question::NextChunk).await?.1)
+    }
+
+    /// Lets the machine drop what it has kept.
+    pub async fn end(&self) {
+        // If this fails, the next export drops it.
+        let _ = self.ask::<()>(Question::EndExport).await;
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, question: Question) -> Result<(Index, T), String> {
+        let response = self.0.query(question.query(), Consistency::Stale).await;
+        let response = response.map_err(|error| format!("the node does not answer: {error}"))?;
+        let answer = parse_answer(&response.answer).ok_or("the machine cannot export")?;
+        Ok((response.index, answer?))
+    }
+}

@@ -1,0 +1,245 @@
+//! Sends an import through the log, from any server.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, NotDone, Response, StateMachineClient};
+use jangada_net::Request;
+use jangada_raft::ServerId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::messages::{Question, Step, parse_answer};
+use crate::wire::{self, Outcome};
+
+/// How long an entry may take, and how long a member may be down. Whatever waits for work on the whole
+/// state has one more second for each MiB.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a member may take to examine a description.
+const EXAMINE_WITHIN: Duration = Duration::from_secs(10);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// How often an import that waits for a member logs an entry, and how often a leader looks for one.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// After this many looks that find no new entry, a leader abandons an import.
+const STALLED_LOOKS: u32 = 6;
+
+/// An import that has taken effect.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Imported {
+    /// The entry at which it has.
+    pub index: u64,
+    /// The version that is in force.
+    pub version: u32,
+}
+
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ImportError {
+    /// It has not taken effect, and never will.
+    Refused(String),
+    /// It may have taken effect, or may still.
+    Unknown(String),
+}
+
+/// Imports a backup into the cluster of the machine with this name. `next` returns the parts of its
+/// state, of at most 1 MiB each, and `None` only if all of them were sound.
+#[doc(hidden)]
+pub async fn import(
+    (servers, machine): (&StateMachineClient, &str),
+    members: impl AsyncFn() -> Vec<ServerId>,
+    (description, replace): (Bytes, bool),
+    next: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
+) -> Result<Imported, ImportError> {
+    let question = Question::Examine { description: description.clone(), replace };
+    examine(servers, members().await, &question).await.map_err(ImportError::Refused)?;
+    let id = open_session(servers, machine).await.map_err(ImportError::Refused)?;
+    let mut sender = Sender { servers, id, length: 0 };
+    let prepared = async {
+        sender.send(Step::Begin { description, replace }, PATIENCE).await?;
+        sender.send_state(next).await?;
+        for member in members().await {
+            sender.await_candidate(member).await?;
+        }
+        Ok(())
+    };
+    let finished = match prepared.await {
+        Ok(()) => sender.finish().await,
+        Err(why) => Err(ImportError::Refused(why)),
+    };
+    if matches!(finished, Err(ImportError::Refused(_))) {
+        // If this fails, a leader does it later.
+        let _ = sender.send(Step::Abandon, Duration::from_secs(2)).await;
+    }
+    finished
+}
+
+/// Fails unless every member would take the backup.
+async fn examine(
+    servers: &StateMachineClient,
+    members: Vec<ServerId>,
+    question: &Question,
+) -> Result<(), String> {
+    if members.is_empty() {
+        return Err("this node does not know the members of its cluster yet".to_owned());
+    }
+    for member in members {
+        let deadline = Instant::now() + EXAMINE_WITHIN;
+        while ask::<()>(servers, member, question).await?.is_none() {
+            if Instant::now() >= deadline {
+                return Err(absent(member));
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the answer of a member; `None` if it gives none.
+async fn ask<T: DeserializeOwned>(
+    servers: &StateMachineClient,
+    member: ServerId,
+    question: &Question,
+) -> Result<Option<T>, String> {
+    let request = Request::Read(question.query(), Consistency::Stale);
+    let (Ok(response), _) = servers.repeat(request, Some(member), LOOK_EVERY).await else {
+        return Ok(None);
+    };
+    match parse_answer(&response.answer) {
+        Some(answer) => {
+            answer.map(Some).map_err(|why| format!("{member} refuses the backup: {why}"))
+        }
+        None => Err(format!(
+            "{member} runs a program of jangada 0.1.0, which cannot import: upgrade every member first"
+        )),
+    }
+}
+
+/// Logs an entry, and also waits for a majority that is known to be down. Returns too whether an attempt
+/// without an answer may have been applied.
+async fn write(
+    servers: &StateMachineClient,
+    entry: Bytes,
+    timeout: Duration,
+) -> (Result<Response, NotDone>, bool) {
+    let (deadline, mut maybe_applied) = (Instant::now() + timeout, false);
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let (done, is_in_doubt) = servers.repeat(Request::Write(entry.clone()), None, left).await;
+        maybe_applied |= is_in_doubt;
+        if done.is_ok() || Instant::now() + RETRY_AFTER >= deadline {
+            return (done, maybe_applied);
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+fn absent(member: ServerId) -> String {
+    format!(
+        "{member} does not answer, does not serve yet, or is far behind. Every member must read the \
+         backup: start or remove that one, and repeat the import"
+    )
+}
+
+fn interrupted(why: impl std::fmt::Display) -> String {
+    format!("the import was interrupted ({why}), and must be repeated")
+}
+
+/// Opens the session of an import. In a new cluster, that also puts the newest version in force.
+async fn open_session(servers: &StateMachineClient, machine: &str) -> Result<u64, String> {
+    let (opened, _) = write(servers, wire::open(machine), PATIENCE).await;
+    match Outcome::parse(&opened.map_err(interrupted)?.answer) {
+        Some(Outcome::Done { index, .. }) => Ok(index.0),
+        _ => Err(format!("the leader does not run the machine `{machine}`")),
+    }
+}
+
+struct Sender<'a> {
+    servers: &'a StateMachineClient,
+    id: u64,
+    /// The bytes that were sent.
+    length: u64,
+}
+
+impl Sender<'_> {
+    fn long_patience(&self) -> Duration {
+        PATIENCE + Duration::from_secs(self.length >> 20)
+    }
+
+    async fn send(&self, step: Step, timeout: Duration) -> Result<(), String> {
+        let (done, _) = write(self.servers, step.entry(self.id), timeout).await;
+        let answer = parse_answer(&done.map_err(interrupted)?.answer);
+        answer.unwrap_or_else(|| Err(interrupted("the leader cannot import")))
+    }
+
+    async fn send_state(
+        &mut self,
+        mut next: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        while let Some(bytes) = next().await? {
+            let (offset, length) = (self.length, bytes.len() as u64);
+            self.send(Step::Part { offset, bytes }, PATIENCE).await?;
+            self.length += length;
+        }
+        self.send(Step::Seal, self.long_patience()).await
+    }
+
+    /// Waits until a member has built the state.
+    async fn await_candidate(&self, member: ServerId) -> Result<(), String> {
+        let began = Instant::now();
+        let (mut seen, mut logged) = (began, began);
+        loop {
+            let asked = Instant::now();
+            match ask(self.servers, member, &Question::IsReady(self.id)).await? {
+                Some(true) => return Ok(()),
+                // One that is down fails at once, and one that is busy takes its time.
+                None if asked.elapsed() < Duration::from_secs(1) => {}
+                _ => seen = Instant::now(),
+            }
+            if seen.elapsed() >= PATIENCE || began.elapsed() >= self.long_patience() {
+                return Err(absent(member));
+            }
+            if logged.elapsed() >= LOOK_EVERY {
+                self.send(Step::Part { offset: 0, bytes: Bytes::new() }, PATIENCE).await?;
+                logged = Instant::now();
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn finish(&self) -> Result<Imported, ImportError> {
+        let entry = Step::Finish.entry(self.id);
+        let (done, maybe_applied) = write(self.servers, entry, self.long_patience()).await;
+        match done.map(|it| parse_answer(&it.answer)) {
+            Ok(Some(answer)) => answer.map_err(ImportError::Refused),
+            Ok(None) => Err(ImportError::Unknown("its outcome is forgotten".to_owned())),
+            Err(why) if maybe_applied => Err(ImportError::Unknown(why.to_string())),
+            Err(why) => Err(ImportError::Refused(interrupted(why))),
+        }
+    }
+}
+
+/// While the server `own` leads, abandons each import whose sender has gone, which would stay in all
+/// snapshots. It never returns.
+#[doc(hidden)]
+pub async fn abandon_stalled_imports(
+    servers: StateMachineClient,
+    own: ServerId,
+    leads: impl Fn() -> bool,
+) {
+    let (mut last, mut looks) = (None, 0);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let progress: Option<(u64, u64)> = match leads() {
+            true => ask(&servers, own, &Question::Progress).await.ok().flatten().flatten(),
+            false => None,
+        };
+        looks = if std::mem::replace(&mut last, progress) == progress { looks + 1 } else { 0 };
+        if let Some((id, _)) = progress.filter(|_| looks >= STALLED_LOOKS) {
+            // If this fails, the next look finds the import again.
+            let _ = Sender { servers: &servers, id, length: 0 }.send(Step::Abandon, PATIENCE).await;
+        }
+    }
+}

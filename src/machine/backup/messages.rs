@@ -1,0 +1,122 @@
+//! The entries of an import, and the queries of imports and exports.
+//!
+//! ```text
+//! entry  = 0x7f, 2, 8, id, step
+//! query  = 0x7f, 1, 8, question
+//! answer = an outcome that is done, with one item: a result, whose error is a reason
+//! ```
+//!
+//! All after the first three bytes is encoded by postcard. The id of an import is a session that was
+//! opened for it. A program of release 0.1.0 answers the queries with "not understood".
+
+use bytes::Bytes;
+use jangada_raft::Index;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::value;
+use crate::wire::{self, Item, Outcome};
+
+const ENTRY: [u8; 3] = [0x7f, 2, 8];
+const QUERY: [u8; 3] = [0x7f, 1, 8];
+
+/// An entry of an import. Each can be repeated.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step {
+    /// Begins it, in place of any earlier one.
+    Begin {
+        description: Bytes,
+        replace: bool,
+    },
+    /// Adds bytes of the snapshot. Without any, it only shows that the import is not abandoned.
+    Part {
+        offset: u64,
+        bytes: Bytes,
+    },
+    /// Says that the snapshot is complete.
+    Seal,
+    /// Replaces the state. Its result is an [`Imported`](super::Imported).
+    Finish,
+    Abandon,
+}
+
+/// A query for one server.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Whether it would take a backup with this description.
+    Examine {
+        description: Bytes,
+        replace: bool,
+    },
+    /// Whether the candidate of this import is ready; an error if it never will be.
+    IsReady(u64),
+    /// The import that is under way, if any: its id and its latest entry.
+    Progress,
+    /// Begins an export in place of any other. Its result is a description.
+    BeginExport,
+    /// The next chunk of that export; none after the last.
+    NextChunk,
+    EndExport,
+}
+
+impl Step {
+    pub(super) fn entry(&self, id: u64) -> Bytes {
+        encode(ENTRY, &(id, self))
+    }
+
+    pub(super) fn parse(entry: &[u8]) -> Option<(u64, Self)> {
+        value::decode(entry.strip_prefix(&ENTRY)?).ok()
+    }
+}
+
+impl Question {
+    pub(super) fn query(&self) -> Bytes {
+        encode(QUERY, self)
+    }
+
+    #[inline]
+    pub(super) fn parse(query: &[u8]) -> Option<Self> {
+        value::decode(query.strip_prefix(&QUERY)?).ok()
+    }
+}
+
+fn encode(head: [u8; 3], message: &impl Serialize) -> Bytes {
+    let mut bytes = head.to_vec();
+    value::append(message, &mut bytes).expect("invariant: postcard can write numbers and bytes");
+    bytes.into()
+}
+
+/// Whether an entry begins like a step.
+#[inline]
+pub(super) fn is_of_import(entry: &[u8]) -> bool {
+    entry.starts_with(&ENTRY)
+}
+
+/// Whether an entry is a step that this program understands.
+pub(crate) fn is_step(entry: &[u8]) -> bool {
+    Step::parse(entry).is_some()
+}
+
+/// Says what an entry does, if it is a step.
+pub(crate) fn describe_step(entry: &[u8]) -> Option<&'static str> {
+    Some(match Step::parse(entry)?.1 {
+        Step::Begin { .. } => "begin an import",
+        Step::Part { .. } | Step::Seal => "a part of an import",
+        Step::Finish => "finish an import",
+        Step::Abandon => "abandon an import",
+    })
+}
+
+pub(super) fn answer<T: Serialize>(result: &Result<T, String>) -> Bytes {
+    let mut outcome = Vec::new();
+    Outcome::done(Index(0)).put(&mut outcome);
+    wire::put_result(result, &mut outcome);
+    outcome.into()
+}
+
+/// Returns `None` if the server has not understood the message.
+pub(super) fn parse_answer<T: DeserializeOwned>(answer: &[u8]) -> Option<Result<T, String>> {
+    let Outcome::Done { mut results, .. } = Outcome::parse(answer)? else { return None };
+    let Item::Value(result) = results.next()? else { return None };
+    value::decode(result).ok()
+}

@@ -1,0 +1,39 @@
+//! Exports the state of a machine, and imports one into a running cluster.
+//!
+//! An export is a [description](description::Description), and a snapshot without sessions.
+//!
+//! An import passes through the log, and changes nothing before its last entry:
+//!
+//! 1. Every member examines the description, and may refuse it.
+//! 2. The snapshot is logged in parts. Each server keeps them in a temporary file, and builds a second
+//!    machine of them, the candidate. If the backup is of an earlier version, that is migrated.
+//! 3. Every member is asked whether its candidate is sound. Only this answer depends on what a server
+//!    can decode; no outcome of an entry does.
+//! 4. One entry gives the candidate's state to the machine, which keeps its sessions.
+//!
+//! The parts are in every snapshot that is taken meanwhile, so a server that restarts or falls behind
+//! builds its candidate again.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `description.rs` | what a backup says of itself, and whether a program can read it |
+//! | `messages.rs` | the entries and the queries |
+//! | `portable.rs` | wraps a machine on its thread, and takes these messages |
+//! | `staging.rs` | an import that is under way, and its part of a snapshot |
+//! | `spool.rs` | the temporary file |
+//! | `export.rs`, `import.rs` | send the messages |
+
+mod description;
+mod export;
+mod import;
+mod messages;
+mod portable;
+mod spool;
+mod staging;
+#[cfg(test)]
+mod tests;
+
+pub use export::Export;
+pub use import::{ImportError, Imported, abandon_stalled_imports, import};
+pub(crate) use messages::{describe_step, is_step};
+pub(crate) use portable::{Portable, Replaceable};

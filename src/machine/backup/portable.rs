@@ -1,0 +1,383 @@
+//! Wraps a machine on its thread, and takes the entries and queries of imports and exports.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::iter;
+use std::path::{Path, PathBuf};
+use std::rc::{Rc, Weak};
+
+use bytes::Bytes;
+use jangada_actors::{Checkpoint, ExportedChunks, OpenMachine};
+use jangada_raft::Index;
+use uuid::Uuid;
+
+use super::Imported;
+use super::description::Description;
+use super::messages::{Question, Step, answer, is_of_import};
+use super::spool::Spool;
+use super::staging::{Progress, Staging, clean_up};
+use crate::context::Setting;
+use crate::instance::Instance;
+use crate::machine::AnyMachine;
+use crate::recipe::Recipe;
+use crate::wire::{self, Outcome};
+
+const IS_THERE: &str = "invariant: a machine is dropped after any error";
+const SUPERSEDED: &str = "the import was abandoned, or another one has taken its place";
+
+/// A machine whose state can be exchanged for that of a second one.
+pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
+    type Machine: AnyMachine;
+    const IS_ON_DISK: bool;
+
+    fn open(directory: &Path, cluster: Uuid, recipe: Recipe<Self::Machine>)
+    -> Result<Self, String>;
+
+    fn instance(&mut self) -> &mut Instance<Self::Machine>;
+
+    /// As [`OpenMachine::clear`].
+    fn emptied(self) -> Result<Self, String>;
+
+    /// Says whether what it commits from now on is to be discarded when it is opened again.
+    fn set_provisional(&mut self, _is_provisional: bool) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Takes the state of another machine, which has committed all of it, and keeps all else.
+    fn with_state_of(self, other: Self) -> Result<Self, String>;
+}
+
+/// Where a server keeps its machine.
+pub(super) struct Home {
+    pub(super) directory: PathBuf,
+    pub(super) cluster: Uuid,
+}
+
+impl Home {
+    pub(super) fn of_candidate(&self) -> PathBuf {
+        self.directory.join("import")
+    }
+}
+
+/// A machine that can export and import. The fields that use the machine or its directory are declared
+/// before it, so that they are dropped first.
+pub(crate) struct Portable<R> {
+    /// The export that is being read.
+    backup: RefCell<Option<ExportedChunks>>,
+    staging: Option<Staging<R>>,
+    /// An export commits it, although it is a query. It is absent only while its state is exchanged.
+    machine: RefCell<Option<R>>,
+    home: Home,
+    /// The last command, unless it is committed.
+    uncommitted: Cell<Option<Index>>,
+    /// The snapshots of a machine on disk that are being read.
+    snapshots: RefCell<Vec<Weak<RefCell<ExportedChunks>>>>,
+    /// While a snapshot is restored: how many of its next bytes belong to the staging.
+    restoring: Option<u64>,
+}
+
+impl<R: Replaceable> Portable<R> {
+    pub(crate) fn open(
+        directory: &Path,
+        cluster: Uuid,
+        recipe: Recipe<R::Machine>,
+    ) -> Result<Box<dyn OpenMachine>, String> {
+        let machine = R::open(directory, cluster, recipe)?;
+        let home = Home { directory: directory.to_owned(), cluster };
+        clean_up::<R>(&home);
+        Ok(Self::around(machine, home))
+    }
+
+    fn around(machine: R, home: Home) -> Box<Self> {
+        // A new machine on disk may need a first commit before it can export.
+        let uncommitted = Cell::new(Some(machine.checkpoint().index).filter(|it| *it == Index(0)));
+        let (backup, staging, snapshots, restoring) = Default::default();
+        let machine = RefCell::new(Some(machine));
+        Box::new(Self { backup, staging, machine, home, uncommitted, snapshots, restoring })
+    }
+
+    #[inline]
+    fn machine(&self) -> Ref<'_, R> {
+        Ref::map(self.machine.borrow(), |it| it.as_ref().expect(IS_THERE))
+    }
+
+    #[inline]
+    fn machine_mut(&mut self) -> &mut R {
+        self.machine.get_mut().as_mut().expect(IS_THERE)
+    }
+
+    fn with_machine<T>(&self, work: impl FnOnce(&mut R) -> T) -> T {
+        work(self.machine.borrow_mut().as_mut().expect(IS_THERE))
+    }
+
+    /// Does work on a whole state, during which the machine does not count as stalled.
+    fn pausing<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let controls = self.machine_mut().instance().recipe.controls.clone();
+        controls.pause_for(|| work(self))
+    }
+
+    /// A staging is not durable. So a machine on disk that restarts before its end is built again from
+    /// the snapshot and the log, which have the staging.
+    fn save(&self, checkpoint: Checkpoint) -> Result<(), String> {
+        self.uncommitted.set(None);
+        self.with_machine(|machine| {
+            machine.set_provisional(self.staging.is_some())?;
+            machine.commit(checkpoint)
+        })
+    }
+
+    fn check_unused(&self, replace: bool) -> Result<(), String> {
+        if replace || self.with_machine(|machine| machine.instance().sessions.are_unused()) {
+            return Ok(());
+        }
+        Err(format!(
+            "`{}` has been given commands or a backup before. To replace its state, use `jangada \
+             restore --replace` or `Node::import_replacing`",
+            R::Machine::NAME
+        ))
+    }
+
+    /// Returns the outcome of an entry of an import.
+    #[cold]
+    fn take_step(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        let (id, step) = match Step::parse(entry) {
+            Some((id, Step::Finish)) => return self.finish(index, id),
+            Some(step) => step,
+            // The machine stops at an entry of a later release.
+            None => return self.machine_mut().apply(index, entry),
+        };
+        self.pass(index)?;
+        Ok(answer(&self.stage(index, id, step)))
+    }
+
+    /// Tells the machine of an entry that changes nothing for it.
+    fn pass(&mut self, index: Index) -> Result<(), String> {
+        self.machine_mut().apply(index, &Bytes::new()).map(drop)
+    }
+
+    /// Takes any step but the last. An error is a refusal, which all servers agree on.
+    fn stage(&mut self, index: Index, id: u64, step: Step) -> Result<(), String> {
+        let Some(staging) = self.staging.as_mut().filter(|it| it.progress.id == id) else {
+            let Step::Begin { description, replace } = step else { return Err(SUPERSEDED.into()) };
+            return self.begin(index, id, description, replace);
+        };
+        let progress = &mut staging.progress;
+        progress.last_entry = index.0;
+        match step {
+            Step::Part { offset, .. } if offset > progress.length => {
+                return Err("a part of the import is missing".to_owned());
+            }
+            Step::Part { offset, bytes }
+                if offset == progress.length && !progress.is_sealed && !bytes.is_empty() =>
+            {
+                progress.length += bytes.len() as u64;
+                staging.feed(&bytes);
+            }
+            Step::Seal if !progress.is_sealed => {
+                self.pausing(|this| this.staging.iter_mut().for_each(Staging::seal));
+            }
+            Step::Abandon => self.staging = None,
+            // It has come before.
+            Step::Begin { .. } | Step::Part { .. } | Step::Seal | Step::Finish => {}
+        }
+        Ok(())
+    }
+
+    fn begin(
+        &mut self,
+        index: Index,
+        id: u64,
+        description: Bytes,
+        replace: bool,
+    ) -> Result<(), String> {
+        let is_finished = self.machine_mut().instance().sessions.is_used(id) == Some(true);
+        if is_finished || self.staging.as_ref().is_some_and(|it| it.progress.id > id) {
+            return Err(SUPERSEDED.to_owned());
+        }
+        Description::check_size(&description)?;
+        self.check_unused(replace)?;
+        let instance = self.machine_mut().instance();
+        let (Setting { version, time, .. }, recipe) = (instance.setting(), instance.recipe.clone());
+        let (length, is_sealed, last_entry) = (0, false, index.0);
+        let progress =
+            Progress { id, description, replace, version, time, length, is_sealed, last_entry };
+        // The candidates of both would have the same directory.
+        self.staging = None;
+        self.staging = Some(Staging::new(progress, &self.home, &recipe));
+        Ok(())
+    }
+
+    /// Replaces the state, unless that is refused or has been done.
+    fn finish(&mut self, index: Index, id: u64) -> Result<Bytes, String> {
+        let instance = self.machine_mut().instance();
+        let (in_force, is_finished) = (instance.setting().version, instance.sessions.is_used(id));
+        let verdict = match self.staging.take_if(|it| it.progress.id == id && it.progress.is_sealed)
+        {
+            Some(staging) if staging.progress.version != in_force => {
+                Err("the version in force was raised during the import: repeat it".to_owned())
+            }
+            Some(staging) => self.check_unused(staging.progress.replace).map(|()| Some(staging)),
+            None if is_finished == Some(false) => Err(SUPERSEDED.to_owned()),
+            None => Ok(None),
+        };
+        let is_replaced = matches!(verdict, Ok(Some(_)));
+        match verdict {
+            Ok(Some(staging)) => self.pausing(|this| this.replace(index, staging))?,
+            Ok(None) => {}
+            Err(refusal) => return self.pass(index).map(|()| answer::<()>(&Err(refusal))),
+        }
+        // An empty request makes the session remember the entry, and marks the machine as used.
+        let outcome = self.machine_mut().apply(index, &wire::request(id, 1, iter::empty()))?;
+        let version = self.machine_mut().instance().setting().version;
+        Ok(match Outcome::parse(&outcome) {
+            Some(Outcome::Done { index, .. }) => answer(&Ok(Imported { index: index.0, version })),
+            _ if is_replaced => answer(&Ok(Imported { index: index.0, version })),
+            // The session has expired, so nobody knows.
+            _ => outcome,
+        })
+    }
+
+    fn replace(&mut self, index: Index, mut staging: Staging<R>) -> Result<(), String> {
+        let theirs = staging.setting().map_err(|why| {
+            format!(
+                "this node cannot finish the import of entry {index}, which every member could read: \
+                 {why}. Remove the cause and start it again, or start it with an empty directory"
+            )
+        })?;
+        if R::IS_ON_DISK {
+            // These read from files that are about to be removed.
+            self.backup.take();
+            for snapshot in self.snapshots.take().iter().filter_map(Weak::upgrade) {
+                let rest = Spool::buffer(&self.home.directory, &mut snapshot.borrow_mut())?;
+                *snapshot.borrow_mut() = rest;
+            }
+        }
+        let machine = staging.finish(self.machine.take().expect(IS_THERE))?;
+        let instance = self.machine.get_mut().insert(machine).instance();
+        let setting = Setting { time: theirs.time.max(instance.setting().time), ..theirs };
+        instance.resume(setting, instance.sessions.save_all())?;
+        instance.recipe.observe(&instance.state);
+        Ok(())
+    }
+
+    #[cold]
+    fn answer_question(&self, question: Question) -> Result<Bytes, String> {
+        Ok(match question {
+            Question::Examine { description, replace } => {
+                let description = Description::parse(&description);
+                let checked = description.and_then(|it| it.check::<R::Machine>(R::IS_ON_DISK));
+                answer(&checked.and_then(|()| self.check_unused(replace)))
+            }
+            Question::IsReady(id) => answer(&match &self.staging {
+                Some(staging) if staging.progress.id == id => staging.is_ready(),
+                _ => Ok(false),
+            }),
+            Question::Progress => {
+                let progress = self.staging.as_ref().map(|it| &it.progress);
+                answer(&Ok(progress.map(|it| (it.id, it.last_entry))))
+            }
+            Question::BeginExport => {
+                self.backup.take();
+                if let Some(index) = self.uncommitted.get() {
+                    self.save(Checkpoint { index, fingerprint: None })?;
+                }
+                answer(&self.with_machine(|machine| self.begin_export(machine)))
+            }
+            Question::NextChunk => answer(&match &mut *self.backup.borrow_mut() {
+                Some(chunks) => chunks.next().transpose(),
+                None => Err("its state was replaced during the backup: repeat it".to_owned()),
+            }),
+            Question::EndExport => {
+                self.backup.take();
+                answer(&Ok(()))
+            }
+        })
+    }
+
+    /// Returns the description.
+    fn begin_export(&self, machine: &mut R) -> Result<Bytes, String> {
+        let sessions = std::mem::take(&mut machine.instance().sessions);
+        let chunks = machine.export();
+        machine.instance().sessions = sessions;
+        self.backup.replace(Some(chunks?));
+        let setting = machine.instance().setting();
+        Ok(Description::of::<R::Machine>(R::IS_ON_DISK, setting).to_json().into())
+    }
+}
+
+impl<R: Replaceable> OpenMachine for Portable<R> {
+    fn checkpoint(&self) -> Checkpoint {
+        self.machine().checkpoint()
+    }
+
+    fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        self.uncommitted.set(Some(index));
+        match is_of_import(entry) {
+            true => self.take_step(index, entry),
+            false => self.machine_mut().apply(index, entry),
+        }
+    }
+
+    fn last_executed(&self) -> Option<(u64, u64)> {
+        self.machine().last_executed()
+    }
+
+    fn state_hash(&self) -> u64 {
+        self.machine().state_hash()
+    }
+
+    fn whole_hash(&self) -> Option<u64> {
+        self.machine().whole_hash()
+    }
+
+    fn query(&self, query: &Bytes) -> Result<Bytes, String> {
+        match Question::parse(query) {
+            Some(question) => self.answer_question(question),
+            None => self.machine().query(query),
+        }
+    }
+
+    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        if self.restoring.take().is_some() {
+            self.staging.iter_mut().filter(|it| it.progress.is_sealed).for_each(Staging::seal);
+        }
+        self.save(checkpoint)
+    }
+
+    fn export(&self) -> Result<ExportedChunks, String> {
+        let mut chunks = self.machine().export()?;
+        if R::IS_ON_DISK {
+            let (shared, mut snapshots) =
+                (Rc::new(RefCell::new(chunks)), self.snapshots.borrow_mut());
+            snapshots.retain(|it| it.strong_count() > 0);
+            snapshots.push(Rc::downgrade(&shared));
+            chunks = Box::new(iter::from_fn(move || shared.borrow_mut().next()));
+        }
+        Ok(match &self.staging {
+            Some(staging) => Box::new(staging.chunks().chain(chunks)),
+            None => chunks,
+        })
+    }
+
+    fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
+        let Self { backup, staging, machine, home, .. } = *self;
+        drop((backup, staging));
+        Ok(Self::around(machine.into_inner().expect(IS_THERE).emptied()?, home))
+    }
+
+    fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
+        match (self.restoring, &mut self.staging) {
+            (None, _) => {
+                let recipe = self.machine_mut().instance().recipe.clone();
+                let (staging, left) = Staging::resume(chunk, &self.home, &recipe)?.unzip();
+                (self.staging, self.restoring) = (staging, Some(left.unwrap_or(0)));
+                if left.is_some() { Ok(()) } else { self.machine_mut().import(chunk) }
+            }
+            (Some(left @ 1..), Some(staging)) => {
+                staging.feed(chunk);
+                self.restoring = Some(left.saturating_sub(chunk.len() as u64));
+                Ok(())
+            }
+            _ => self.machine_mut().import(chunk),
+        }
+    }
+}

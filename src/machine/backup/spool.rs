@@ -1,0 +1,66 @@
+//! A temporary file without a name, which only grows.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use jangada_actors::ExportedChunks;
+use jangada_storage::MAX_CHUNK_BYTES;
+
+/// A clone keeps the length that the file had, and can be read while the file grows.
+#[derive(Clone)]
+pub(super) struct Spool {
+    file: Rc<File>,
+    length: u64,
+}
+
+impl Spool {
+    /// Creates one on the disk of a machine's directory, which need not exist.
+    pub(super) fn beside(directory: &Path) -> Result<Self, String> {
+        let file = match directory.ancestors().find(|it| it.is_dir()) {
+            Some(folder) => tempfile::tempfile_in(folder),
+            None => tempfile::tempfile(),
+        };
+        Ok(Self { file: Rc::new(file.map_err(failed)?), length: 0 })
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let mut file = &*self.file;
+        file.seek(SeekFrom::End(0)).and_then(|_| file.write_all(bytes)).map_err(failed)?;
+        self.length += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn read(&self, offset: u64, length: usize) -> Result<Bytes, String> {
+        let (mut file, mut bytes) = (&*self.file, vec![0; length]);
+        let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut bytes));
+        read.map(|()| bytes.into()).map_err(failed)
+    }
+
+    /// Returns its bytes as chunks of the largest size.
+    pub(super) fn into_chunks(self) -> impl Iterator<Item = Result<Bytes, String>> {
+        let offsets = (0..self.length).step_by(MAX_CHUNK_BYTES);
+        offsets
+            .map(move |at| self.read(at, (self.length - at).min(MAX_CHUNK_BYTES as u64) as usize))
+    }
+
+    /// Reads the remaining chunks of an export now, and returns an iterator over them.
+    pub(super) fn buffer(
+        directory: &Path,
+        chunks: &mut ExportedChunks,
+    ) -> Result<ExportedChunks, String> {
+        let (mut spool, mut places) = (Self::beside(directory)?, Vec::new());
+        for chunk in chunks {
+            let chunk = chunk?;
+            places.push((spool.length, chunk.len()));
+            spool.append(&chunk)?;
+        }
+        Ok(Box::new(places.into_iter().map(move |(offset, length)| spool.read(offset, length))))
+    }
+}
+
+fn failed(error: io::Error) -> String {
+    format!("a temporary file in its data directory has failed: {error}")
+}
