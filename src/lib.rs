@@ -236,8 +236,9 @@ pub mod invariants {
 /// [`jangada_machine`] has the introduction.
 pub mod machine {
     pub use jangada_machine::{
-        AnyMachine, BlockingClient, Client, Consistency, DiskMachine, DiskResult, Error,
-        MAX_VALUE_BYTES, Machine, OnDisk, StateHash, block_on, state_machine,
+        AnyMachine, BlockingClient, BlockingWatch, Change, ChangeKind, Client, Consistency,
+        DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine, OnDisk, StateHash, Watch,
+        block_on, state_machine,
     };
 }
 
@@ -267,9 +268,10 @@ pub mod net {
 /// [`jangada_node`] has the introduction.
 pub mod node {
     pub use jangada_node::{
-        AnyMachine, BlockingClient, Builder, Client, Connect, Consistency, DataDir, DiskMachine,
-        DiskResult, Error, MAX_VALUE_BYTES, Machine, MachineName, Member, Membership, Node,
-        NodeError, OnDisk, ServerId, StateHash, Status, block_on, connect,
+        AnyMachine, BlockingClient, BlockingWatch, Builder, Change, ChangeKind, Client, Connect,
+        Consistency, DataDir, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine,
+        MachineName, Member, Membership, Node, NodeError, OnDisk, ServerId, StateHash, Status,
+        Watch, block_on, connect,
     };
 }
 

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use actix::Addr;
@@ -129,6 +130,7 @@ struct Shared {
     machine: Option<MachineName>,
     server: Addr<Server>,
     state_machine: Addr<StateMachineActor>,
+    machine_thread: Arc<OnceLock<ThreadId>>,
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
     /// The server owns it. It has a handle to deliver to, and a circle would never be freed.
@@ -203,6 +205,7 @@ impl Replica {
             machine: name,
             server: running.address.clone(),
             state_machine: running.machine.clone(),
+            machine_thread: Arc::default(),
             gate,
             call_queue: running.call_queue.clone(),
             transport: OnceLock::new(),
@@ -246,7 +249,8 @@ impl Replica {
     /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
     /// it right after [`start`](Self::start), before awaiting anything.
     pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
-        self.running.shared.set_machine_home(MachineHome::Directory(directory.as_ref().into()));
+        let home = MachineHome::Directory(directory.as_ref().into(), self.handle.machine_thread());
+        self.running.shared.set_machine_home(home);
     }
 
     /// Returns a handle for other threads.

@@ -49,6 +49,19 @@ pub enum Error {
         /// The machine of this client.
         expected: &'static str,
     },
+    /// A [watch](crate::Watch) needs a change that no server has any more, or the state was replaced.
+    #[error(
+        "the watch is at entry {next}, but the history of the servers begins at entry {oldest}: read \
+         the state with `query_with_index` and watch from the next index, or watch from {oldest} and \
+         miss the changes before it"
+    )]
+    #[non_exhaustive]
+    Behind {
+        /// The entry that the watch has reached.
+        next: u64,
+        /// The earliest entry from which a watch was possible.
+        oldest: u64,
+    },
     /// A blocking call was made on the thread that would have to answer it.
     #[error(
         "not done: a blocking call would stop the thread of its own server: use `.await` there"

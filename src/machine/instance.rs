@@ -1,5 +1,7 @@
 //! One copy of a machine of any kind. It takes entries and queries as bytes, and calls the program.
 
+pub(crate) mod history;
+
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -7,6 +9,7 @@ use bytes::Bytes;
 use jangada_actors::panic_text;
 use jangada_raft::Index;
 
+use self::history::History;
 use crate::context::{Context, Setting};
 use crate::describe;
 use crate::disk::DiskResult;
@@ -28,6 +31,7 @@ pub(crate) struct Instance<M: AnyMachine> {
     pub(crate) state: M::State,
     pub(crate) sessions: SessionTable,
     pub(crate) recipe: Recipe<M>,
+    pub(crate) history: History,
     context: Context<M>,
     /// The outcome of the last entry.
     outcome: Vec<u8>,
@@ -47,10 +51,20 @@ pub(crate) enum Stop {
 
 impl<M: AnyMachine> Instance<M> {
     pub(crate) fn new(state: M::State, recipe: Recipe<M>) -> Self {
-        let (sessions, outcome, last_executed) = Default::default();
+        let (sessions, history, outcome, last_executed) = Default::default();
         let context = Context::of(Setting::default());
         recipe.controls.publish(context.setting, true);
-        Self { state, sessions, recipe, context, outcome, last_executed, calls: 0, place: 0 }
+        Self {
+            state,
+            sessions,
+            recipe,
+            history,
+            context,
+            outcome,
+            last_executed,
+            calls: 0,
+            place: 0,
+        }
     }
 
     /// Takes over what was stored with the state.
@@ -107,6 +121,12 @@ impl<M: AnyMachine> Instance<M> {
                 if self.sessions.admit(index, session, serial, &mut self.outcome) {
                     self.execute(commands, entry)?;
                     self.sessions.record(session, serial, &self.outcome);
+                    self.history.note_request(
+                        index,
+                        self.context.setting.time,
+                        entry,
+                        &self.outcome,
+                    );
                     self.last_executed = Some((session, serial));
                 }
                 return Ok(());
@@ -153,6 +173,7 @@ impl<M: AnyMachine> Instance<M> {
         *now = time.max(*now);
         if alarm.take_if(|alarm| *alarm <= *now).is_some() && !self.is_skipped(0, entry) {
             M::call_wake(&mut self.state, &mut self.context)?;
+            self.history.note_wake(self.context.index, self.context.setting.time);
             self.has_called();
         }
         Ok(())
@@ -186,6 +207,7 @@ impl<M: AnyMachine> Instance<M> {
             let Self { state, context, recipe, .. } = self;
             let migrated = recipe.controls.pause_for(|| M::call_migrate(state, context, recipe));
             migrated.map_err(Stop::Failed)?;
+            self.history.note_raise(context.index, context.setting.time, context.version());
             self.has_called();
         }
         Ok(())
@@ -221,7 +243,7 @@ impl<M: AnyMachine> Instance<M> {
                 }
             }
             Some(Message::Query { .. }) => Outcome::WrongMachine.put(&mut outcome),
-            _ => Outcome::NotUnderstood.put(&mut outcome),
+            _ => self.history.answer(M::NAME, query, &mut outcome),
         }
         Ok(outcome.into())
     }

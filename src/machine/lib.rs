@@ -73,7 +73,7 @@ mod value;
 #[doc(hidden)]
 pub mod wire;
 
-pub use client::{BlockingClient, Client};
+pub use client::{BlockingClient, BlockingWatch, Change, ChangeKind, Client, Watch};
 pub use context::Context;
 pub use disk::{DiskMachine, DiskResult, OnDisk};
 pub use error::Error;

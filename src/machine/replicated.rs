@@ -211,7 +211,9 @@ impl<M: Machine> StateRestorer for Restorer<M> {
         self.add(chunk)
     }
 
-    fn finish(self: Box<Self>, _: Index) -> Result<Box<dyn StateMachine>, String> {
-        Ok(Box::new(self.build()?))
+    fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String> {
+        let mut machine = self.build()?;
+        machine.instance.history.begin_after(index);
+        Ok(Box::new(machine))
     }
 }

@@ -87,9 +87,10 @@ impl<M: Machine> OpenMachine for Open<M> {
         Ok(self.machine.answer(query))
     }
 
-    fn commit(&mut self, _: Checkpoint) -> Result<(), String> {
+    fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
         if let Some(import) = self.import.take() {
             self.machine = import.build()?;
+            self.machine.instance.history.begin_after(checkpoint.index);
         }
         Ok(())
     }

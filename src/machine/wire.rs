@@ -7,7 +7,9 @@
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
 //!                         | 1, session, serial, item*   an entry with commands
 //!                         | 2, name, item?              a query
-//!                         | 3, ...                      a question to a node, not to its machine )
+//!                         | 3, ...                      a question to a node, not to its machine
+//!                         | 4, ...                      a long poll, which the server answers itself
+//!                         | 5, ...                      a query for a page of the history )
 //!         | 0x7f, 2,      ( 0, milliseconds, message    an entry with the time of its leader
 //!                         | 1, 0                        an entry for the sake of that time
 //!                         | 2, version                  an entry that raises the version

@@ -67,8 +67,9 @@ pub use error::NodeError;
 #[doc(inline)]
 pub use jangada_client::api::{Member, Membership, Status};
 pub use jangada_machine::{
-    AnyMachine, Before, BlockingClient, Client, Consistency, Context, DiskMachine, DiskResult,
-    Error, MAX_VALUE_BYTES, Machine, OnDisk, Since, StateHash, block_on,
+    AnyMachine, Before, BlockingClient, BlockingWatch, Change, ChangeKind, Client, Consistency,
+    Context, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine, OnDisk, Since, StateHash,
+    Watch, block_on,
 };
 pub use jangada_raft::{MachineName, ServerId};
 pub use jangada_storage::DataDir;

@@ -125,8 +125,8 @@ impl<M: AnyMachine> Node<M> {
         self.control.http_address()
     }
 
-    /// A client that goes through this node: to its own machine if it leads, and otherwise to the
-    /// leader. It follows a change of leader, and each command is still applied once.
+    /// A client that goes through this node. Its commands go to the leader, and each is applied once,
+    /// also if the leader changes. Its queries are answered [by this node](Client::with_reads_at).
     ///
     /// It shares the fate of this node, and its [`Error`](crate::Error) says whether a command may
     /// have been applied:

@@ -4,6 +4,7 @@
 
 mod panics;
 mod upgrades;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -4,10 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_net::{Consistency, Request, Response};
+use jangada_net::{CallError, Consistency, Request, Response};
 use jangada_raft::ServerId;
+use tokio::time::Instant;
 
-use super::{Attempts, NotDone, RequestError, Requester};
+use super::{Attempt, Attempts, NotDone, RequestError, Requester, Timeout};
 
 /// Sends opaque commands and queries to the leader, for a state machine of your own. Clones share
 /// the timeout, and stay on their thread.
@@ -76,5 +77,39 @@ impl StateMachineClient {
         let attempts = Attempts { pinned, timeout: Some(timeout), ..Attempts::UNLIMITED };
         let outcome = self.0.call(request, attempts, None).await;
         (outcome.answered, outcome.maybe_applied)
+    }
+
+    /// Sends a request to one server, once. That does not affect where other requests go.
+    #[doc(hidden)]
+    pub async fn ask_once(
+        &self,
+        server: ServerId,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, NotDone> {
+        if let Some(stranger) = self.0.transport.stranger(server, self.0.machine) {
+            return Err(stranger);
+        }
+        let attempts =
+            Attempts { pinned: Some(server), per_server: timeout, ..Attempts::UNLIMITED };
+        let attempt = Attempt { target: server, known: None, attempts, permit: None };
+        let mut limit = Timeout { from: Instant::now(), length: timeout };
+        self.0.call_server(attempt, request, &mut limit).await.map_err(|error| match error {
+            CallError::Refused(refusal) => NotDone::Refused { server, refusal },
+            CallError::Unreachable => NotDone::Down(server),
+            CallError::Unknown => NotDone::Timeout(timeout),
+        })
+    }
+
+    /// Returns the servers that it can ask.
+    #[doc(hidden)]
+    pub fn servers(&self) -> Vec<ServerId> {
+        self.0.transport.servers()
+    }
+
+    /// Returns who leads, if it runs beside a server that knows.
+    #[doc(hidden)]
+    pub fn leader(&self) -> Option<ServerId> {
+        self.0.known_leader()
     }
 }

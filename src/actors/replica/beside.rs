@@ -1,5 +1,8 @@
 //! Runs code of other threads on the thread of a server.
 
+use std::sync::{Arc, OnceLock};
+use std::thread::ThreadId;
+
 use actix::prelude::{Context, Handler, Message};
 
 use super::ReplicaHandle;
@@ -24,6 +27,12 @@ impl ReplicaHandle {
     #[doc(hidden)]
     pub fn run_beside(&self, function: impl FnOnce() + Send + 'static) {
         self.0.server.do_send(Run(Box::new(function)));
+    }
+
+    /// Returns the thread of the state machine, which is set if that has one of its own.
+    #[doc(hidden)]
+    pub fn machine_thread(&self) -> Arc<OnceLock<ThreadId>> {
+        self.0.machine_thread.clone()
     }
 
     /// Whether the server has ended.

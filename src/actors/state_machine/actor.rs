@@ -6,6 +6,7 @@ mod apply;
 mod disk;
 mod locks;
 mod multiparts;
+mod polls;
 mod queries;
 mod snapshots;
 
@@ -88,6 +89,7 @@ pub struct StateMachineActor {
     measured: u32,
     locks: locks::Locks,
     alarm: alarm::Alarm,
+    polls: polls::Polls,
     /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
     next_sweep: Time,
     disk: disk::Disk,
@@ -148,6 +150,7 @@ impl StateMachineActor {
             id,
             disk: disk::Disk::new(machine.opener(), server.cluster),
             alarm: alarm::Alarm::new(machine.controls()),
+            polls: polls::Polls::new(machine.controls().is_some()),
             machine,
             server,
             shared,

@@ -4,14 +4,23 @@ use std::fmt;
 use std::time::Duration;
 
 use jangada_actors::{Consistency, block_on};
+use jangada_raft::ServerId;
 
-use super::Client;
+use super::driver::Kind;
+use super::watch::{ChangeOf, is_last};
+use super::{Client, Watch};
 use crate::error::Error;
 use crate::machine::AnyMachine;
 
 /// A [`Client`] whose calls block their thread; from [`Client::blocking`]. It works inside a
 /// runtime, too, whose other tasks on that thread then wait.
 pub struct BlockingClient<M: AnyMachine>(pub(super) Client<M>);
+
+/// A [`Watch`] whose calls block their thread; from [`BlockingClient::watch`].
+///
+/// It is also an [`Iterator`], which ends after any error but [`Error::ResultLost`].
+#[must_use = "a watch does nothing until it is asked for a change"]
+pub struct BlockingWatch<M: AnyMachine>(Watch<M>);
 
 impl<M: AnyMachine> BlockingClient<M> {
     /// As [`Client::propose`].
@@ -42,6 +51,62 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query_with(query, consistency))
     }
 
+    /// As [`Client::query_with_index`].
+    ///
+    /// # Errors
+    /// As [`Error`] says.
+    pub fn query_with_index(
+        &self,
+        query: M::Query,
+        consistency: Consistency,
+    ) -> Result<(M::Answer, u64), Error> {
+        self.wait(self.0.query_with_index(query, consistency))
+    }
+
+    /// As [`Client::wait_for`].
+    ///
+    /// # Errors
+    /// As for [`Client::wait_for`].
+    pub fn wait_for(
+        &self,
+        query: M::Query,
+        is_wanted: impl FnMut(&M::Answer) -> bool,
+    ) -> Result<M::Answer, Error> {
+        self.wait(self.0.wait_for(query, is_wanted))
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but returns `None` when the timeout is over.
+    ///
+    /// # Errors
+    /// As for [`Client::wait_for`].
+    pub fn wait_for_timeout(
+        &self,
+        query: M::Query,
+        timeout: Duration,
+        is_wanted: impl FnMut(&M::Answer) -> bool,
+    ) -> Result<Option<M::Answer>, Error> {
+        self.wait_at_most(timeout, self.0.wait_for(query, is_wanted))
+    }
+
+    /// As [`Client::watch`].
+    pub fn watch(&self, from: u64) -> BlockingWatch<M> {
+        BlockingWatch(self.0.watch(from))
+    }
+
+    /// As [`Client::watch_from_now`].
+    ///
+    /// # Errors
+    /// As [`Error`] says.
+    pub fn watch_from_now(&self) -> Result<BlockingWatch<M>, Error> {
+        self.wait(self.0.watch_from_now()).map(BlockingWatch)
+    }
+
+    /// As [`Client::with_reads_at`].
+    #[must_use]
+    pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
+        Self(self.0.with_reads_at(node))
+    }
+
     /// As [`Client::with_timeout`].
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
@@ -49,10 +114,59 @@ impl<M: AnyMachine> BlockingClient<M> {
     }
 
     fn wait<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        if self.0.driver.is_on_this_thread() {
+        if self.0.driver.needs_this_thread() {
             return Err(Error::WouldDeadlock);
         }
         block_on(call)
+    }
+
+    fn wait_at_most<T>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        let timer = self.0.with_timeout(timeout);
+        self.wait(async {
+            tokio::select! {
+                biased;
+                done = call => done.map(Some),
+                slept = timer.send(Vec::new(), |_| Ok(()), Kind::Sleep) => slept.map(|_| None),
+            }
+        })
+    }
+}
+
+impl<M: AnyMachine> BlockingWatch<M> {
+    /// As [`Watch::recv`].
+    ///
+    /// # Errors
+    /// As for [`Watch::recv`].
+    pub fn recv(&mut self) -> Result<ChangeOf<M>, Error> {
+        self.0.client.blocking().wait(self.0.recv())
+    }
+
+    /// Like [`recv`](Self::recv), but returns `None` when the timeout is over. No change is lost then.
+    ///
+    /// # Errors
+    /// As for [`Watch::recv`].
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<ChangeOf<M>>, Error> {
+        self.0.client.blocking().wait_at_most(timeout, self.0.recv())
+    }
+}
+
+impl<M: AnyMachine> Iterator for BlockingWatch<M> {
+    type Item = Result<ChangeOf<M>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let received = (!self.0.has_ended).then(|| self.recv())?;
+        self.0.has_ended = is_last(&received);
+        Some(received)
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for BlockingWatch<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("BlockingWatch").field(&M::NAME).finish()
     }
 }
 

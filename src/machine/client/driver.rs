@@ -12,12 +12,14 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, NotDone};
+use jangada_actors::{Consistency, NotDone, Response};
+use jangada_raft::{Index, ServerId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::{Done, SessionClient};
+use super::waiters::{Topic, Waiters};
 use crate::error::Error;
 
 /// The most calls that wait for the driver. Further callers wait for space, in their order.
@@ -39,20 +41,35 @@ const PRECISION: Duration = Duration::from_millis(25);
 /// An instant cannot be arbitrarily far away.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 
-/// A command, or a query if it has a consistency.
+/// What a call asks for. A read may name the server that is to answer.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Write,
+    Read(Consistency, Option<ServerId>),
+    /// A read of a later state than the one with this index.
+    Wait(Topic, Option<ServerId>, Option<Index>),
+    /// An empty answer with the index of a linearizable read.
+    Now,
+    /// An empty answer when the timeout is over, for a thread that has no timers.
+    Sleep,
+}
+
+/// What a caller hands to the driver.
 pub(super) struct Call {
     pub(super) value: Vec<u8>,
     /// Tells whether it is the fault of its type if the server cannot read the value.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
-    pub(super) read: Option<Consistency>,
+    pub(super) kind: Kind,
     pub(super) timeout: Duration,
-    pub(super) result: oneshot::Sender<Result<Bytes, Error>>,
+    pub(super) result: oneshot::Sender<Result<Response, Error>>,
 }
 
 /// The callers' end of a driver, which ends when this is dropped.
 pub(super) struct Handle {
     pub(super) calls: mpsc::Sender<Call>,
     thread: Arc<OnceLock<ThreadId>>,
+    /// The thread of the server's machine, if that has one.
+    machine_thread: Arc<OnceLock<ThreadId>>,
 }
 
 /// The driver's end.
@@ -63,20 +80,25 @@ pub(super) struct Inbox {
 
 struct Driver {
     client: SessionClient,
+    waiters: Rc<Waiters>,
     /// Commands that wait for an entry, with their deadlines.
     unsent: RefCell<VecDeque<(Instant, Call)>>,
     entries: Cell<usize>,
     held_bytes: Cell<usize>,
 }
 
-pub(super) fn channel() -> (Handle, Inbox) {
+pub(super) fn channel(machine_thread: Arc<OnceLock<ThreadId>>) -> (Handle, Inbox) {
     let ((sender, receiver), thread) = (mpsc::channel(MAX_QUEUED), Arc::<OnceLock<_>>::default());
-    (Handle { calls: sender, thread: thread.clone() }, Inbox { calls: receiver, thread })
+    (
+        Handle { calls: sender, thread: thread.clone(), machine_thread },
+        Inbox { calls: receiver, thread },
+    )
 }
 
 impl Handle {
-    pub(super) fn is_on_this_thread(&self) -> bool {
-        self.thread.get() == Some(&thread::current().id())
+    /// Whether a call may need this thread to go on.
+    pub(super) fn needs_this_thread(&self) -> bool {
+        [self.thread.get(), self.machine_thread.get()].contains(&Some(&thread::current().id()))
     }
 }
 
@@ -85,12 +107,22 @@ impl Call {
         CALL_BYTES + self.value.len()
     }
 
-    fn finish(self, mut result: Result<Bytes, Error>) {
+    pub(super) fn finish(self, mut result: Result<Response, Error>) {
         if matches!(result, Err(Error::NotUnderstood)) {
             result = (self.check)(&self.value).and(result);
         }
         // The caller may have given up.
         let _ = self.result.send(result);
+    }
+
+    async fn sleep(mut self) {
+        tokio::select! {
+            biased;
+            () = self.result.closed() => {}
+            () = sleep(self.timeout.min(MAX_TIMEOUT)) => {
+                self.finish(Ok(Response { index: Index(0), answer: Bytes::new() }));
+            }
+        }
     }
 }
 
@@ -100,11 +132,12 @@ impl Inbox {
     pub(super) fn drive(
         mut self,
         client: SessionClient,
-        has_ended: impl Fn() -> bool,
+        has_ended: impl Fn() -> bool + 'static,
     ) -> impl Future<Output = ()> {
         self.thread.get_or_init(|| thread::current().id());
         let (unsent, entries, held_bytes) = Default::default();
-        let driver = Rc::new(Driver { client, unsent, entries, held_bytes });
+        let waiters = Waiters::new(client.clone(), Box::new(has_ended));
+        let driver = Rc::new(Driver { client, waiters, unsent, entries, held_bytes });
         async move {
             let (mut calls, mut next_look) = (Vec::new(), Instant::now());
             loop {
@@ -123,7 +156,7 @@ impl Inbox {
                         count = received, if has_space => count > 0,
                     }
                 };
-                if !is_open || has_ended() {
+                if !is_open || driver.waiters.has_ended() {
                     break;
                 }
                 driver.take(&mut calls);
@@ -140,10 +173,17 @@ impl Driver {
     fn take(self: &Rc<Self>, calls: &mut Vec<Call>) {
         let now = Instant::now();
         for call in calls.drain(..) {
-            self.held_bytes.update(|held| held + call.bytes());
-            match call.read {
-                Some(consistency) => drop(spawn_local(self.clone().read(call, consistency))),
-                None => {
+            match call.kind {
+                // Waiters do not count as held: they would keep out the command that they wait for.
+                Kind::Wait(topic, server, seen) => self.waiters.add(call, topic, server, seen),
+                Kind::Sleep => drop(spawn_local(call.sleep())),
+                Kind::Now => drop(spawn_local(self.clone().read_index(call))),
+                Kind::Read(consistency, server) => {
+                    self.held_bytes.update(|held| held + call.bytes());
+                    spawn_local(self.clone().read(call, consistency, server));
+                }
+                Kind::Write => {
+                    self.held_bytes.update(|held| held + call.bytes());
                     let deadline = now + call.timeout.min(MAX_TIMEOUT);
                     self.unsent.borrow_mut().push_back((deadline, call));
                 }
@@ -157,10 +197,15 @@ impl Driver {
         }
     }
 
-    async fn read(self: Rc<Self>, call: Call, consistency: Consistency) {
-        let done = self.client.read(Some(&call.value), consistency, call.timeout).await;
+    async fn read(self: Rc<Self>, call: Call, consistency: Consistency, server: Option<ServerId>) {
+        let done = self.client.read(Some(&call.value), consistency, server, call.timeout).await;
         self.held_bytes.update(|held| held - call.bytes());
-        call.finish(done.and_then(Done::only_result).map(|response| response.answer));
+        call.finish(done.and_then(Done::only_result));
+    }
+
+    async fn read_index(self: Rc<Self>, call: Call) {
+        let done = self.client.read(None, Consistency::Linearizable, None, call.timeout).await;
+        call.finish(done.map(|done| Response { index: done.index, answer: Bytes::new() }));
     }
 
     /// Proposes this batch, and then others for as long as commands wait.

@@ -2,23 +2,32 @@
 
 mod blocking;
 mod driver;
+mod reads;
 mod session;
+#[cfg(test)]
+mod tests;
+mod waiters;
+mod watch;
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::thread::ThreadId;
 use std::time::Duration;
 
-use jangada_actors::{Consistency, Sandbox};
+use jangada_actors::{Consistency, Response, Sandbox};
+use jangada_raft::ServerId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-pub use blocking::BlockingClient;
-use driver::{Call, Handle, Inbox};
+pub use blocking::{BlockingClient, BlockingWatch};
+use driver::{Call, Handle, Inbox, Kind};
 pub use session::SessionClient;
+use waiters::Topic;
+pub use watch::{Change, ChangeKind, Watch};
 
 use crate::error::Error;
 use crate::machine::AnyMachine;
@@ -37,22 +46,34 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keep a client, and clone it: any number of tasks can share it, and the commands that they
 /// propose together become one entry of the log. A client and its clones have up to 16 sessions. A
 /// cluster keeps the 4,096 that were used last, and the client replaces one that has expired.
+///
+/// The client of a node has its queries answered [by that node](Self::with_reads_at). It can also
+/// [wait for](Self::wait_for) an answer, and [follow](Self::watch) the changes of the machine.
 pub struct Client<M: AnyMachine> {
     driver: Arc<Handle>,
     timeout: Duration,
+    reads_at: Option<ServerId>,
     machine: PhantomData<fn() -> M>,
 }
 
 impl<M: AnyMachine> Client<M> {
-    fn new() -> (Self, Inbox) {
-        let (driver, inbox) = driver::channel();
-        (Self { driver: Arc::new(driver), timeout: DEFAULT_TIMEOUT, machine: PhantomData }, inbox)
+    fn new(reads_at: Option<ServerId>, machine_thread: Arc<OnceLock<ThreadId>>) -> (Self, Inbox) {
+        let (driver, inbox) = driver::channel(machine_thread);
+        (
+            Self {
+                driver: Arc::new(driver),
+                timeout: DEFAULT_TIMEOUT,
+                reads_at,
+                machine: PhantomData,
+            },
+            inbox,
+        )
     }
 
     /// Returns a client of a sandbox. Other threads can use it, too, if the clock is real.
     /// Call this where the sandbox runs: outside its `LocalSet`, it counts as ended.
     pub fn of_sandbox(sandbox: &Sandbox) -> Self {
-        let (client, inbox) = Self::new();
+        let (client, inbox) = Self::new(None, Arc::default());
         let session = SessionClient::new(sandbox.state_machine_client(), M::NAME);
         if jangada_actors::has_local_set() {
             spawn_local(inbox.drive(session, sandbox.end_probe()));
@@ -63,7 +84,8 @@ impl<M: AnyMachine> Client<M> {
     /// Returns a client that works through this server, until it ends. Any thread can call this.
     #[cfg(feature = "tcp")]
     pub fn of_replica(replica: &jangada_actors::ReplicaHandle) -> Self {
-        let ((client, inbox), handle) = (Self::new(), replica.clone());
+        let (client, inbox) = Self::new(Some(replica.id()), replica.machine_thread());
+        let handle = replica.clone();
         replica.run_beside(move || {
             let session = SessionClient::new(handle.client_for(M::NAME), M::NAME);
             spawn_local(inbox.drive(session, move || handle.has_ended()));
@@ -81,7 +103,7 @@ impl<M: AnyMachine> Client<M> {
         use jangada_actors::{ClockKind, Connection, run};
 
         let machine = jangada_raft::MachineName::new(M::NAME).map_err(std::io::Error::other)?;
-        let (client, inbox) = Self::new();
+        let (client, inbox) = Self::new(None, Arc::default());
         config.listen = None;
         let drive = async move || {
             // Only listening can fail.
@@ -100,7 +122,7 @@ impl<M: AnyMachine> Client<M> {
     /// # Errors
     /// As [`Error`] says. If the machine refuses the command, that is a reply.
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
-        self.call(command, None).await
+        self.call(command, Kind::Write).await.map(|(reply, _)| reply)
     }
 
     /// Returns the answer to a query. It sees every command whose reply arrived before it began.
@@ -120,7 +142,108 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         consistency: Consistency,
     ) -> Result<M::Answer, Error> {
-        self.call(query, Some(consistency)).await
+        self.query_with_index(query, consistency).await.map(|(answer, _)| answer)
+    }
+
+    /// Like [`query_with`](Self::query_with), and also returns the index of the last entry that the
+    /// state had applied. A [watch](Self::watch) from the next index has exactly the later changes.
+    ///
+    /// # Errors
+    /// As [`Error`] says, but never [`Error::Unknown`].
+    pub async fn query_with_index(
+        &self,
+        query: M::Query,
+        consistency: Consistency,
+    ) -> Result<(M::Answer, u64), Error> {
+        self.call(query, Kind::Read(consistency, self.reads_at)).await
+    }
+
+    /// Returns the first answer to a query that `is_wanted`. It asks at once, and again whenever an
+    /// entry has been applied since the last answer; each time as [`query`](Self::query) does. So it
+    /// misses no state that lasts, but may miss one that the next entry has already undone.
+    ///
+    /// It waits without a time limit, also while the cluster has no leader: wrap it in a timeout, or
+    /// drop it. All waiters of a client and its clones share one long poll, and those with equal queries
+    /// share their reads.
+    ///
+    /// ```
+    /// # use jangada_machine::{Client, Error, Machine};
+    /// # use std::time::Duration;
+    /// # async fn f<M: Machine<Query = (), Answer = u64>>(sum: Client<M>) -> Result<(), Error> {
+    /// let reached = sum.wait_for((), |sum| *sum >= 100);
+    /// match tokio::time::timeout(Duration::from_secs(20), reached).await {
+    ///     Ok(sum) => println!("the sum is {}", sum?),
+    ///     Err(_) => println!("the sum is still below 100"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node of the client stops, and those errors of a query that would
+    /// recur, such as [`Error::Panicked`].
+    pub async fn wait_for(
+        &self,
+        query: M::Query,
+        mut is_wanted: impl FnMut(&M::Answer) -> bool,
+    ) -> Result<M::Answer, Error> {
+        let (value, mut seen) = (encode_request(&query)?, None);
+        drop(query);
+        loop {
+            let kind = Kind::Wait(Topic::State, self.reads_at, seen);
+            let response = self.send(value.clone(), check_readable::<M::Query>, kind).await?;
+            let answer = read_result(&response)?;
+            if is_wanted(&answer) {
+                return Ok(answer);
+            }
+            seen = Some(response.index);
+        }
+    }
+
+    /// Follows the changes of the machine, from the entry with this index on: each command that was
+    /// applied, with its reply, each call of `wake`, and each raise of the version. A command that was
+    /// retried appears once, and one that never reached the machine does not appear.
+    ///
+    /// The watch goes on after a change of leader, and at another server if one is lost. Each server
+    /// keeps its last 8 MiB of commands and replies, but none from before a snapshot that it has
+    /// restored. If no server has the next change, the watch fails with [`Error::Behind`].
+    ///
+    /// ```
+    /// # use jangada_machine::{ChangeKind, Client, Consistency, Error, Machine};
+    /// # async fn f<M>(sum: Client<M>) -> Result<(), Error>
+    /// # where M: Machine<Command = u64, Query = (), Answer = u64> {
+    /// let (mut copy, index) = sum.query_with_index((), Consistency::Linearizable).await?;
+    /// let mut changes = sum.watch(index + 1);
+    /// loop {
+    ///     if let ChangeKind::Command { command: amount, .. } = changes.recv().await?.kind {
+    ///         copy += amount;
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn watch(&self, from: u64) -> Watch<M> {
+        Watch::new(self.clone(), from)
+    }
+
+    /// Like [`watch`](Self::watch), from the present on: it has no command whose reply arrived before
+    /// this was called, and every one that is proposed after this has returned.
+    ///
+    /// # Errors
+    /// As [`Error`] says, but never [`Error::Unknown`].
+    pub async fn watch_from_now(&self) -> Result<Watch<M>, Error> {
+        let now = self.send(Vec::new(), |_| Ok(()), Kind::Now).await?;
+        Ok(self.watch(now.index.0 + 1))
+    }
+
+    /// Returns a clone whose queries are answered by this node. The client of a node begins with that
+    /// node, and any other client with whichever server it has reached last.
+    ///
+    /// A [stale](Consistency::Stale) query goes to no other node, and is retried there until its
+    /// timeout. For any other query, the node learns from the leader which entry it must have applied.
+    /// If it refuses, is down, or has not answered within 1 s, the leader or another node answers.
+    #[must_use]
+    pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
+        Self { reads_at: Some(node.into()), ..self.clone() }
     }
 
     /// Returns a clone whose calls keep trying for this long.
@@ -137,13 +260,24 @@ impl<M: AnyMachine> Client<M> {
     async fn call<R: Serialize + DeserializeOwned, T: DeserializeOwned>(
         &self,
         request: R,
-        read: Option<Consistency>,
-    ) -> Result<T, Error> {
-        let (value, check) = (encode_request(&request)?, check_readable::<R>);
+        kind: Kind,
+    ) -> Result<(T, u64), Error> {
+        let value = encode_request(&request)?;
         drop(request);
+        let response = self.send(value, check_readable::<R>, kind).await?;
+        Ok((read_result(&response)?, response.index.0))
+    }
+
+    async fn send(
+        &self,
+        value: Vec<u8>,
+        check: fn(&[u8]) -> Result<(), Error>,
+        kind: Kind,
+    ) -> Result<Response, Error> {
+        let is_write = matches!(kind, Kind::Write);
         let (result, received) = oneshot::channel();
         let calls = &self.driver.calls;
-        match calls.try_send(Call { value, check, read, timeout: self.timeout, result }) {
+        match calls.try_send(Call { value, check, kind, timeout: self.timeout, result }) {
             Ok(()) => {}
             Err(TrySendError::Full(call)) => {
                 // Boxed, because it is rare, and most of the size of this future.
@@ -152,10 +286,13 @@ impl<M: AnyMachine> Client<M> {
             Err(TrySendError::Closed(_)) => return Err(Error::Stopped),
         }
         // The driver was dropped with its thread, perhaps after it had sent the command.
-        let dropped = move |_| if read.is_some() { Error::Stopped } else { Error::Unknown };
-        decode(&received.await.map_err(dropped)??)
-            .map_err(|reason| Error::ResultLost(format!("this program cannot read it: {reason}")))
+        received.await.map_err(|_| if is_write { Error::Unknown } else { Error::Stopped })?
     }
+}
+
+fn read_result<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
+    decode(&response.answer)
+        .map_err(|reason| Error::ResultLost(format!("this program cannot read it: {reason}")))
 }
 
 impl<M: AnyMachine> Clone for Client<M> {

@@ -11,6 +11,7 @@ use jangada_raft::{Index, ServerId};
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
+use super::reads::Reader;
 use crate::error::Error;
 use crate::value::{MAX_VALUE_BYTES, check_size};
 use crate::wire::{self, Item, Items, Outcome};
@@ -27,6 +28,7 @@ pub struct SessionClient {
 
 struct Shared {
     servers: StateMachineClient,
+    reader: Reader,
     machine: &'static str,
     timeout: Cell<Duration>,
     idle: RefCell<Vec<Session>>,
@@ -41,7 +43,7 @@ struct Session {
 
 /// What a request has done.
 pub(super) struct Done {
-    index: Index,
+    pub(super) index: Index,
     outcome: Bytes,
 }
 
@@ -51,7 +53,8 @@ impl SessionClient {
     /// Returns a client of the machine with this name.
     pub fn new(servers: StateMachineClient, machine: &'static str) -> Self {
         let (timeout, idle) = (Cell::new(DEFAULT_TIMEOUT), RefCell::default());
-        Self { shared: Rc::new(Shared { servers, machine, timeout, idle }), pinned: None }
+        let reader = Reader::new(servers.clone());
+        Self { shared: Rc::new(Shared { servers, reader, machine, timeout, idle }), pinned: None }
     }
 
     /// Returns a clone that asks only this server, and only once.
@@ -77,7 +80,7 @@ impl SessionClient {
     /// Returns the answer to a query, and an index up to which the state was applied, at least.
     pub async fn query(&self, query: Bytes, consistency: Consistency) -> Result<Response, Error> {
         check_size(&query)?;
-        self.read(Some(&query), consistency, self.shared.timeout.get()).await?.only_result()
+        self.read(Some(&query), consistency, None, self.shared.timeout.get()).await?.only_result()
     }
 
     /// Commits one entry that has no command, and returns its index.
@@ -92,7 +95,7 @@ impl SessionClient {
 
     /// Makes a read that has no query, and returns its index.
     pub async fn check_readable(&self, consistency: Consistency) -> Result<Index, Error> {
-        Ok(self.read(None, consistency, self.shared.timeout.get()).await?.index)
+        Ok(self.read(None, consistency, None, self.shared.timeout.get()).await?.index)
     }
 
     /// Proposes commands as one entry. Those without a result were not applied.
@@ -140,15 +143,24 @@ impl SessionClient {
         }
     }
 
+    /// Sends a query, to the `chosen` server if there is one.
     pub(super) async fn read(
         &self,
         query: Option<&[u8]>,
         consistency: Consistency,
+        chosen: Option<ServerId>,
         timeout: Duration,
     ) -> Result<Done, Error> {
-        let request = Request::Read(wire::query(self.shared.machine, query), consistency);
-        let Response { index, answer } = self.call(request, timeout).await?;
-        Ok(Done { index, outcome: answer })
+        let query = wire::query(self.shared.machine, query);
+        if self.pinned.is_some() {
+            return self.call(Request::Read(query, consistency), timeout).await;
+        }
+        let answered = self.reader().read(query, consistency, chosen, timeout).await;
+        self.done(answered.map_err(Error::NotDone)?)
+    }
+
+    pub(super) fn reader(&self) -> &Reader {
+        &self.shared.reader
     }
 
     /// Opens a session. Doing so twice is harmless, because an unused one expires.
@@ -159,11 +171,15 @@ impl SessionClient {
     }
 
     /// Sends what changes nothing of the machine.
-    async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
+    async fn call(&self, request: Request, timeout: Duration) -> Result<Done, Error> {
         let (answered, _) = self.shared.servers.repeat(request, self.pinned, timeout).await;
-        let response = answered.map_err(Error::NotDone)?;
-        match Outcome::parse(&response.answer) {
-            Some(Outcome::Done { .. }) => Ok(response),
+        self.done(answered.map_err(Error::NotDone)?)
+    }
+
+    /// Fails unless a server has done what it was asked for.
+    pub(super) fn done(&self, Response { index, answer }: Response) -> Result<Done, Error> {
+        match Outcome::parse(&answer) {
+            Some(Outcome::Done { .. }) => Ok(Done { index, outcome: answer }),
             other => Err(self.refusal(other)),
         }
     }
@@ -187,9 +203,11 @@ impl Done {
     }
 
     /// Returns the replies, or the answer.
-    pub(super) fn results(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
+    pub(super) fn results(&self) -> impl Iterator<Item = Result<Response, Error>> {
         self.items().map(|result| match result {
-            Item::Value(value) => Ok(self.outcome.slice_ref(value)),
+            Item::Value(value) => {
+                Ok(Response { index: self.index, answer: self.outcome.slice_ref(value) })
+            }
             Item::Unreadable => Err(Error::NotUnderstood),
             Item::TooLarge => {
                 Err(Error::ResultLost(format!("it has more than {MAX_VALUE_BYTES} bytes")))
@@ -203,7 +221,6 @@ impl Done {
         if let (Some(Item::Unwritable), Some(Item::Value(text))) = (items.next(), items.next()) {
             return Err(Error::Panicked(String::from_utf8_lossy(text).into_owned()));
         }
-        let answer = self.results().next().unwrap_or(Err(Error::NotUnderstood))?;
-        Ok(Response { index: self.index, answer })
+        self.results().next().unwrap_or(Err(Error::NotUnderstood))
     }
 }

@@ -127,6 +127,7 @@ impl<D: DiskMachine> Open<D> {
             return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
         }
         self.checkpoint = Checkpoint { index: Index(index), fingerprint };
+        self.instance.history.begin_after(Index(index));
         self.observe();
         Ok(())
     }
@@ -235,6 +236,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         self.save(checkpoint)?;
         self.checkpoint = checkpoint;
         if import.is_some() {
+            self.instance.history.begin_after(checkpoint.index);
             self.observe();
         }
         let marked = self.directory.mark_complete();

@@ -136,6 +136,7 @@ impl StateMachineActor {
         self.report_size();
         self.tend_locks(ctx);
         self.tend_alarm(ctx);
+        self.tend_polls();
         self.answer_waiting(ctx);
         if done < count {
             let first = Index(batch.first.0 + done as u64);

@@ -21,6 +21,9 @@ impl Handler<Query> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, mut query: Query, ctx: &mut Context<Self>) {
+        if let Some(after) = self.polls.parse(&query.query) {
+            return self.take_poll(query, after, ctx);
+        }
         query.index = query.index.max(self.lost_at);
         let mut applied = query.index <= self.shared.applied();
         if enabled(Bug::ReadsUnappliedState) {

@@ -173,6 +173,7 @@ impl StateMachineActor {
         self.note_restored_locks();
         self.tend_locks(ctx);
         self.tend_alarm(ctx);
+        self.tend_polls();
         if self.recorder.has_monitor() {
             let (server, digest) = (self.id, self.digest(index));
             self.recorder.report(&Fact::Restored { server, index, digest });

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::rc::Weak;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread::ThreadId;
 
 use actix::Recipient;
 use uuid::Uuid;
@@ -16,8 +17,9 @@ use crate::panic::last_panic_message;
 /// Where the machine of a server is.
 #[derive(Debug)]
 pub(crate) enum MachineHome {
-    /// In this directory. The worker's thread has a clone for as long as it uses it.
-    Directory(Arc<Path>),
+    /// In this directory. The worker's thread has a clone for as long as it uses it, and tells
+    /// which thread it is.
+    Directory(Arc<Path>, Arc<OnceLock<ThreadId>>),
     Sandbox(Weak<SandboxHome>),
 }
 
@@ -48,10 +50,11 @@ impl MachineHome {
         actor: Recipient<Report>,
     ) -> Result<(Runner, Vec<Report>), String> {
         match self {
-            Self::Directory(directory) => {
+            Self::Directory(directory, thread) => {
                 let (sender, jobs) = mpsc::channel();
-                let directory = Arc::clone(directory);
+                let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
                 let work = move || {
+                    thread.get_or_init(|| std::thread::current().id());
                     let work = || serve(&*opener, &directory, cluster, &jobs, &actor);
                     match catch_unwind(AssertUnwindSafe(work)) {
                         Ok(Ok(())) => {}
@@ -72,7 +75,7 @@ impl MachineHome {
 
     /// Whether a thread still has the machine open.
     pub(crate) fn is_in_use(&self) -> bool {
-        matches!(self, Self::Directory(directory) if Arc::strong_count(directory) > 1)
+        matches!(self, Self::Directory(directory, _) if Arc::strong_count(directory) > 1)
     }
 }
 

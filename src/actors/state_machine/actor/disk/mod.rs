@@ -304,6 +304,7 @@ impl StateMachineActor {
                 self.disk.is_idle = true;
                 self.finish_batch(ctx);
                 self.tend_alarm(ctx);
+                self.tend_polls();
             }
             Report::Failed(reason) => self.fail_machine(reason),
             Report::Panicked(message) => panic!("{message}"),

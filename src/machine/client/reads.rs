@@ -1,0 +1,136 @@
+//! Chooses the server that answers a read.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, NotDone, Response, StateMachineClient};
+use jangada_net::Request;
+use jangada_raft::{Refusal, ServerId};
+use tokio::time::{Instant, sleep};
+
+/// How long a read that another server could answer waits for the chosen one.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// When a server has let a read wait that long, only one read in this time tries it, until it answers.
+const AVOID_FOR: Duration = Duration::from_secs(2);
+/// The pause before a server is asked again.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
+
+pub(super) struct Reader {
+    servers: StateMachineClient,
+    /// The servers that were too slow, and when a read last tried each.
+    slow: RefCell<BTreeMap<ServerId, Instant>>,
+}
+
+/// Whether asking again cannot help.
+pub(super) fn is_final(reason: NotDone) -> bool {
+    matches!(
+        reason,
+        NotDone::OtherMachine { .. }
+            | NotDone::OtherCluster { .. }
+            | NotDone::Refused { refusal: Refusal::TooLarge, .. }
+    )
+}
+
+impl Reader {
+    pub(super) fn new(servers: StateMachineClient) -> Self {
+        Self { servers, slow: RefCell::default() }
+    }
+
+    /// Has a read answered by the `chosen` server. Unless it is stale, any other may stand in.
+    pub(super) async fn read(
+        &self,
+        query: Bytes,
+        consistency: Consistency,
+        chosen: Option<ServerId>,
+        mut timeout: Duration,
+    ) -> Result<Response, NotDone> {
+        let request = Request::Read(query, consistency);
+        match chosen {
+            Some(server) if consistency == Consistency::Stale => {
+                return self.insist(server, &request, timeout).await;
+            }
+            // The leader is asked first anyway, and waited for as long as it leads.
+            Some(server) if self.servers.leader() != Some(server) && self.may_try(server) => {
+                let began = Instant::now();
+                match self.try_once(server, &request, PATIENCE.min(timeout / 2)).await {
+                    Ok(response) => return Ok(response),
+                    Err(_) => timeout = timeout.saturating_sub(began.elapsed()),
+                }
+            }
+            _ => {}
+        }
+        self.servers.repeat(request, None, timeout).await.0
+    }
+
+    /// Asks every server for a linearizable read, until one gives an answer that `is_wanted`. Those
+    /// that do not answer are asked again until the timeout. Returns all answers, in their order.
+    pub(super) async fn canvass(
+        &self,
+        query: Bytes,
+        timeout: Duration,
+        is_wanted: impl Fn(&Response) -> bool,
+    ) -> Vec<Response> {
+        let (request, began) = (Request::Read(query, Consistency::Linearizable), Instant::now());
+        let (mut silent, mut answers) = (self.servers.servers(), Vec::new());
+        loop {
+            for server in std::mem::take(&mut silent) {
+                match self.servers.ask_once(server, &request, PATIENCE).await {
+                    Ok(response) => answers.push(response),
+                    Err(_) => silent.push(server),
+                }
+                if answers.last().is_some_and(&is_wanted) {
+                    return answers;
+                }
+            }
+            if silent.is_empty() || began.elapsed() >= timeout {
+                return answers;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Asks one server until it answers, or the time is over.
+    async fn insist(
+        &self,
+        server: ServerId,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, NotDone> {
+        let began = Instant::now();
+        let left = || timeout.saturating_sub(began.elapsed());
+        loop {
+            match self.servers.ask_once(server, request, left()).await {
+                Err(reason) if !is_final(reason) && left() > RETRY_DELAY => {}
+                Err(NotDone::Timeout(_)) => return Err(NotDone::Timeout(began.elapsed())),
+                answered => return answered,
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    fn may_try(&self, server: ServerId) -> bool {
+        let slow = &mut *self.slow.borrow_mut();
+        let Some(tried) = slow.get_mut(&server) else { return true };
+        let is_due = tried.elapsed() >= AVOID_FOR;
+        if is_due {
+            *tried = Instant::now();
+        }
+        is_due
+    }
+
+    async fn try_once(
+        &self,
+        server: ServerId,
+        request: &Request,
+        patience: Duration,
+    ) -> Result<Response, NotDone> {
+        let answered = self.servers.ask_once(server, request, patience).await;
+        match answered {
+            Err(NotDone::Timeout(_)) => self.slow.borrow_mut().insert(server, Instant::now()),
+            _ => self.slow.borrow_mut().remove(&server),
+        };
+        answered
+    }
+}

@@ -1,0 +1,182 @@
+//! Follows the changes of a machine, a page of the history at a time.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_core::Stream;
+use jangada_actors::Response;
+use jangada_raft::Index;
+
+use super::Client;
+use super::driver::Kind;
+use super::waiters::Topic;
+use crate::error::Error;
+use crate::instance::history::{self, Content, Cursor, Page, Piece};
+use crate::machine::AnyMachine;
+use crate::value::decode;
+
+/// Something that has been applied to a machine whose commands are `C`, and whose replies are `R`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Change<C, R> {
+    /// The index of its entry in the log. An entry can have several changes, or none.
+    pub index: u64,
+    /// Whether no other change has this index. To go on after a restart, store the index of such a
+    /// change together with all that was done up to it, and watch from the next index.
+    pub is_last_of_entry: bool,
+    /// The [time](crate::Context::time) at which it was applied, if the machine uses time.
+    pub time: Option<Duration>,
+    /// What it is.
+    pub kind: ChangeKind<C, R>,
+}
+
+/// What a [`Change`] is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ChangeKind<C, R> {
+    /// A command was applied. If the machine has refused it, the reply says so.
+    #[non_exhaustive]
+    Command {
+        /// The command.
+        command: C,
+        /// What the machine has replied.
+        reply: R,
+        /// Its [place](crate::Context::place) in its entry.
+        place: usize,
+    },
+    /// The machine was [woken](crate::Machine::wake).
+    Wake,
+    /// The version in force has risen, and the state was [migrated](crate::Machine::migrate).
+    #[non_exhaustive]
+    Raise {
+        /// The version that is in force from here on.
+        version: u32,
+    },
+}
+
+pub(super) type ChangeOf<M> = Change<<M as AnyMachine>::Command, <M as AnyMachine>::Reply>;
+type Fetch = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send + Sync>>;
+
+/// The changes of a machine, each once and in the order of the log; from [`Client::watch`].
+///
+/// It is also a [`Stream`], which ends after any error but [`Error::ResultLost`].
+#[must_use = "a watch does nothing until it is asked for a change"]
+pub struct Watch<M: AnyMachine> {
+    pub(super) client: Client<M>,
+    /// The first piece that has not been fetched.
+    next: Cursor,
+    /// The index of the last page's state, unless that state had more pieces.
+    seen: Option<Index>,
+    fetch: Option<Fetch>,
+    pieces: VecDeque<Piece>,
+    /// The command whose reply is the next piece, and its place.
+    command: (Bytes, usize),
+    pub(super) has_ended: bool,
+}
+
+impl<M: AnyMachine> Watch<M> {
+    pub(super) fn new(client: Client<M>, from: u64) -> Self {
+        let (seen, fetch, pieces, command, has_ended) = Default::default();
+        let next = Cursor { index: from.max(1), piece: 0 };
+        Self { client, next, seen, fetch, pieces, command, has_ended }
+    }
+
+    /// Returns the next change. It waits without a time limit, also while the cluster has no leader.
+    /// If the future is dropped, no change is lost.
+    ///
+    /// # Errors
+    /// - [`Error::Behind`] if no server that answers has the next change any more.
+    /// - [`Error::NotUnderstood`] if all servers that answer are of release 0.1.0.
+    /// - [`Error::Stopped`] if the node of the client has stopped.
+    /// - [`Error::ResultLost`] in place of a command that this program cannot read, or whose reply is
+    ///   lost. Only after this error does the next call go on to the change that follows.
+    pub async fn recv(&mut self) -> Result<ChangeOf<M>, Error> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ChangeOf<M>, Error>> {
+        loop {
+            while let Some(piece) = self.pieces.pop_front() {
+                if let Some(change) = self.change(piece).transpose() {
+                    return Poll::Ready(change);
+                }
+            }
+            let fetch = self.fetch.get_or_insert_with(|| {
+                let (client, query) = (self.client.clone(), history::page_from(M::NAME, self.next));
+                let kind = Kind::Wait(Topic::History, client.reads_at, self.seen);
+                Box::pin(async move { client.send(query.into(), |_| Ok(()), kind).await })
+            });
+            let page = ready!(fetch.as_mut().poll(context));
+            self.fetch = None;
+            self.take_page(&page?)?;
+        }
+    }
+
+    fn take_page(&mut self, Response { index, answer }: &Response) -> Result<(), Error> {
+        let (pieces, is_complete) = match decode(answer).map_err(|_| Error::NotUnderstood)? {
+            Page::Pieces { pieces, is_complete } => (pieces, is_complete),
+            Page::Behind { oldest } => return Err(Error::Behind { next: self.next.index, oldest }),
+        };
+        let after = match pieces.last() {
+            Some(Piece { at, .. }) if !is_complete => Cursor { piece: at.piece + 1, ..*at },
+            _ => Cursor { index: index.0 + 1, piece: 0 },
+        };
+        (self.next, self.seen) = (self.next.max(after), is_complete.then_some(*index));
+        self.pieces = pieces.into();
+        Ok(())
+    }
+
+    /// Returns the change that a piece completes.
+    fn change(&mut self, piece: Piece) -> Result<Option<ChangeOf<M>>, Error> {
+        let Piece { at: Cursor { index, .. }, time, is_last_of_entry, content } = piece;
+        let kind = match content {
+            Content::Wake => ChangeKind::Wake,
+            Content::Raise(version) => ChangeKind::Raise { version },
+            Content::Command { place, command } => {
+                self.command = (command, place);
+                return Ok(None);
+            }
+            Content::Reply(reply) => {
+                let (command, place) = std::mem::take(&mut self.command);
+                let lost =
+                    |why| Error::ResultLost(format!("command {place} of entry {index}: {why}"));
+                let unreadable = |why| lost(format!("this program cannot read it: {why}"));
+                let unwritten = || lost("its reply is too large, or cannot be written".to_owned());
+                let command = decode(&command).map_err(unreadable)?;
+                let reply = decode(&reply.ok_or_else(unwritten)?).map_err(unreadable)?;
+                ChangeKind::Command { command, reply, place }
+            }
+        };
+        let time = (time > 0).then(|| Duration::from_millis(time));
+        Ok(Some(Change { index, is_last_of_entry, time, kind }))
+    }
+}
+
+/// Whether a stream or an iterator ends after this item, because the error would recur.
+pub(super) fn is_last<T>(received: &Result<T, Error>) -> bool {
+    !matches!(received, Ok(_) | Err(Error::ResultLost(_)))
+}
+
+impl<M: AnyMachine> Stream for Watch<M> {
+    type Item = Result<ChangeOf<M>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let received = ready!(self.poll_recv(context));
+        self.has_ended = is_last(&received);
+        Poll::Ready(Some(received))
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for Watch<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Watch").field(&M::NAME).finish()
+    }
+}
