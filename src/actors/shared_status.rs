@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use jangada_files::FeatureLevel;
-use jangada_raft::{Index, RoleKind, Term};
+use jangada_raft::{Index, RoleKind, ServerId, Term};
 
 use super::level::RecordedLevel;
 use super::server::SnapshotPace;
@@ -99,6 +99,11 @@ impl SharedStatus {
     #[inline]
     pub(crate) fn closed_gate(&self) -> Option<&dyn Gate> {
         self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
+    }
+
+    /// Whether this server is wrong if its state differs from that of this leader, whatever others have.
+    pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
+        self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
 
     pub(crate) fn set_gate(&self, gate: Arc<dyn Gate>) {

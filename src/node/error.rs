@@ -2,6 +2,7 @@
 
 use jangada_daemon::config::ConfigError;
 use jangada_daemon::{Missed, ServerError};
+use jangada_storage::StorageError;
 
 /// Why a node does not start, has ended, cannot be reached, or has not changed its cluster.
 /// Commands and queries fail with an [`Error`](crate::Error).
@@ -53,6 +54,14 @@ impl NodeError {
 fn reason(error: ServerError) -> String {
     match error {
         ServerError::Assertion(why) => why,
+        ServerError::Storage { error: ref cause, .. }
+            if matches!(**cause, StorageError::Diverged(_)) =>
+        {
+            format!(
+                "{error}. If the nodes run different programs, one has changed a rule without a version: \
+                 start the earlier one, and follow the new rule only where `Context::version` says so"
+            )
+        }
         error => error.to_string(),
     }
 }

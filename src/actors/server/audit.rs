@@ -147,6 +147,7 @@ impl Server {
                 self.on_position(from, index, hash);
             }
             Audit::State { index, hash, vote } => match self.shared.state_hash_at(index) {
+                Some(own) if own != hash && self.shared.yields_to(from) => self.diverged(index),
                 Some(own) if own != hash => {
                     let (first, hashes) = self.shared.state_hashes_up_to(index);
                     self.network.audit(self.id, from, Audit::Differs(first, hashes));

@@ -40,6 +40,10 @@ pub trait Gate: Send + Sync {
     /// Answers a query that is not for the machine, while it is closed.
     fn answer(&self, query: &Bytes) -> Option<Bytes>;
 
+    /// Whether the server is wrong if its state differs from that of this leader, whatever the majority
+    /// has. This is asked while the gate is open.
+    fn yields_to(&self, leader: ServerId) -> bool;
+
     /// Takes the hash that the state of another server has had after an entry, while it is closed.
     fn hear(&self, from: ServerId, index: Index, hash: u64);
 }

@@ -36,6 +36,7 @@ pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
+        spawn_local(know_the_leader(proof.clone(), own.clone()));
         spawn_local(async move {
             prove(&proof, &own).await;
             loop {
@@ -88,6 +89,31 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
             sleep(PROVOKE_EVERY).await;
         }
         sleep(ASK_EVERY).await;
+    }
+}
+
+/// Keeps track of whether the leader runs the program that this node has replaced.
+async fn know_the_leader(proof: Arc<Proof>, handle: ReplicaHandle) {
+    let mut known = None;
+    loop {
+        let leader = handle.cluster_view().leader.filter(|id| *id != handle.id());
+        // An elder is asked again and again, because it is about to be replaced.
+        if leader != known || lock(&proof.elder).is_some() {
+            let answer = match leader {
+                Some(id) => ask(&handle, id, Question::Version).await,
+                None => None,
+            };
+            known = leader.filter(|_| answer.is_some());
+            let predecessor = proof.predecessor.get().and_then(Option::as_ref);
+            *lock(&proof.elder) = leader.filter(|_| match &answer {
+                Some(Answer::Testimony(it)) => {
+                    predecessor.is_some() && it.fingerprint.as_ref() == predecessor
+                }
+                Some(Answer::Old(_)) => true,
+                None => false,
+            });
+        }
+        sleep(COMPLETE_EVERY).await;
     }
 }
 

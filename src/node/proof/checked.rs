@@ -92,12 +92,17 @@ impl<M: AnyMachine> Opener<M> {
             version: M::VERSION,
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
+            fingerprint: fingerprint::<M>(),
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),
         };
-        let before = program.as_ref().and_then(|it| it.fingerprint.as_ref());
-        lock(&proof.inquiry).begin(own, before.is_some() && before == fingerprint::<M>().as_ref());
+        let is_same = |it: &Program| it.fingerprint.is_some() && it.fingerprint == own.fingerprint;
+        let is_same_program = program.as_ref().is_some_and(is_same);
+        let predecessor =
+            |it: &Program| if is_same_program { &it.predecessor } else { &it.fingerprint }.clone();
+        proof.predecessor.get_or_init(|| program.as_ref().and_then(predecessor));
+        lock(&proof.inquiry).begin(own, is_same_program);
         Ok(Records {
             controls: controls.clone(),
             proof: proof.clone(),
@@ -223,7 +228,7 @@ impl<M: AnyMachine> Checked<M> {
     }
 
     fn testify(&self, question: Question) -> Testimony {
-        let Records { controls, types, at, .. } = &self.records;
+        let Records { controls, program, types, at, .. } = &self.records;
         let mark = || Mark {
             index: *at,
             running: self.inner.state_hash(),
@@ -233,6 +238,7 @@ impl<M: AnyMachine> Checked<M> {
             version: M::VERSION,
             in_force: controls.version(),
             is_proven: true,
+            fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
             marks: (question == Question::State).then(mark).into_iter().collect(),
             types: types.clone(),
             skips: controls.skips.all(),
@@ -298,7 +304,9 @@ impl<M: AnyMachine> Records<M> {
     fn write_program(&mut self, in_force: u32) {
         let earlier = self.types.take().filter(|it| it.are_earlier::<M>(in_force));
         let types = earlier.unwrap_or_else(|| Types::of::<M>(in_force));
-        let program = Program { fingerprint: fingerprint::<M>(), types: types.clone() };
+        let predecessor = self.proof.predecessor.get().cloned().flatten();
+        let program =
+            Program { fingerprint: fingerprint::<M>(), predecessor, types: types.clone() };
         if self.program.as_ref() != Some(&program)
             && let Err(error) = program.write(&self.proof.folder())
         {

@@ -152,7 +152,8 @@ mod tests {
     fn testimony(index: u64, is_proven: bool) -> Testimony {
         let types = Some(Types { in_force: 1, version: 1, shapes: Shapes::of::<Bank>(1) });
         let marks = vec![Mark { index, running: 0, whole: None }];
-        Testimony { version: 1, in_force: 1, is_proven, marks, types, skips: Vec::new() }
+        let (fingerprint, skips) = Default::default();
+        Testimony { version: 1, in_force: 1, is_proven, fingerprint, marks, types, skips }
     }
 
     /// Returns the inquiry of S1, whose journal ends at entry 9.

@@ -11,6 +11,10 @@
 //! - the ends of the journals of all other voters, if none is proven;
 //! - that it leads, and its log has no such command.
 //!
+//! A changed rule that no replayed command has met shows later, when servers compare their states. There
+//! the majority wins, unless the leader runs the program that a follower has replaced: that leader has
+//! acknowledged its results, so the follower stops, however many others do the same.
+//!
 //! Nodes of release 0.1.0 keep no journal. A leader of that release is evidence by the hashes that it
 //! sends anyway, and a leader without a journal waits only briefly for voters that are down.
 //!
@@ -35,7 +39,7 @@ mod testimony;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -53,6 +57,7 @@ pub(crate) use testimony::{Answer, Question, ask};
 const FOLDER: &str = "applied";
 
 /// What the threads of a node share about its proof.
+#[derive(Default)]
 pub(crate) struct Proof {
     data: PathBuf,
     is_open: AtomicBool,
@@ -61,6 +66,9 @@ pub(crate) struct Proof {
     is_unsynced: AtomicBool,
     is_incomplete: AtomicBool,
     inquiry: Mutex<Inquiry>,
+    /// The fingerprint of the program that this one has replaced, and the leader, if it runs that.
+    predecessor: OnceLock<Option<String>>,
+    elder: Mutex<Option<ServerId>>,
     /// Set when the directory has been read: to why the program is refused, if it is.
     loaded: watch::Sender<Option<Result<(), String>>>,
 }
@@ -71,9 +79,7 @@ impl Proof {
         data: &Path,
         arguments: Arguments<M::State>,
     ) -> (Arc<Self>, impl Fn() -> Box<dyn StateMachine> + Send + use<M>) {
-        let (is_open, is_unsynced, is_incomplete, inquiry, loaded) = Default::default();
-        let data = data.to_owned();
-        let proof = Arc::new(Self { data, is_open, is_unsynced, is_incomplete, inquiry, loaded });
+        let proof = Arc::new(Self { data: data.to_owned(), ..Self::default() });
         let recipe = Recipe::<M>::new(arguments);
         let controls = recipe.controls.clone();
         let opener = Arc::new(checked::Opener::new(recipe, proof.clone()));
@@ -125,6 +131,10 @@ impl Gate for Proof {
     fn answer(&self, query: &Bytes) -> Option<Bytes> {
         Question::parse(query)?;
         lock(&self.inquiry).own.as_ref().map(testimony::Testimony::encode)
+    }
+
+    fn yields_to(&self, leader: ServerId) -> bool {
+        *lock(&self.elder) == Some(leader)
     }
 
     fn hear(&self, from: ServerId, index: Index, hash: u64) {

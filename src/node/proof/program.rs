@@ -17,6 +17,8 @@ const FILE: &str = "program-1.json";
 pub(super) struct Program {
     /// Tells its executable and its machine from all others, if it could be read.
     pub(super) fingerprint: Option<String>,
+    /// The fingerprint of the program before it.
+    pub(super) predecessor: Option<String>,
     pub(super) types: Types,
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct Testimony {
     pub(crate) in_force: u32,
     /// If not, all else is from its directory, as the last proven program has left it.
     pub(crate) is_proven: bool,
+    pub(super) fingerprint: Option<String>,
     pub(super) marks: Vec<Mark>,
     pub(super) types: Option<Types>,
     pub(super) skips: Vec<Skip>,

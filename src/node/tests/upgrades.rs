@@ -180,6 +180,58 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
     assert_has(&failed.to_string(), &["(99)", "that S1 had acknowledged"]);
 }
 
+#[test]
+fn a_majority_of_new_programs_does_not_outvote_what_the_old_leader_has_acknowledged() {
+    let mut trio = Trio::new();
+    let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&one).propose(1), Ok(true));
+    [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
+    wait(one.transfer_leadership(1)).unwrap();
+    let new = [two, three].map(|old| {
+        old.stop_blocking().unwrap();
+        let new = trio.start::<Jobs<5>>(old.id().0);
+        catch_up(&new, &one);
+        new
+    });
+    assert_eq!(patient(&one).propose(99), Ok(true));
+    let first = wait(async {
+        tokio::select! { it = new[0].failed() => it, it = new[1].failed() => it }
+    });
+    assert_has(&first.to_string(), &["has changed a rule without a version"]);
+    new.iter().for_each(|node| drop(failure(node)));
+    let _back = [2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&one).query(()), Ok(100));
+}
+
+/// Directories outlive the program, so `JANGADA_BLESS=1` creates these files, but never changes them.
+#[test]
+fn format_1_of_the_folder_applied_is_as_in_its_golden_files() {
+    let site = Site::new();
+    let node = site.alone::<First>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(FirstCommand::Add(7)), Ok(7));
+    node.stop_blocking().unwrap();
+    let program = journal(&site, 1).with_file_name("program-1.json");
+    let mut described: serde_json::Value =
+        serde_json::from_slice(&fs::read(&program).unwrap()).unwrap();
+    described["fingerprint"] = "another".into();
+    let hashes = fs::read(journal(&site, 1)).unwrap();
+    for (path, bytes) in
+        [(program, described.to_string().as_bytes()), (journal(&site, 1), &hashes[..128])]
+    {
+        let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/machine");
+        let golden = folder.join(path.file_name().unwrap());
+        if std::env::var_os("JANGADA_BLESS").is_some() && !golden.exists() {
+            fs::write(&golden, bytes).unwrap();
+        }
+        assert!(fs::read(&golden).unwrap() == bytes, "{}", bytes.escape_ascii());
+        fs::copy(golden, path).unwrap();
+    }
+    assert_eq!(
+        patient(&site.alone::<Second>().start_blocking().unwrap()).query(()).unwrap(),
+        "7 1"
+    );
+}
+
 macro_rules! counts {
     ($name:ident { $($field:ident),* }) => {
         #[derive(Default, Serialize, Deserialize)]
