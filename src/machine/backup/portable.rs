@@ -255,6 +255,8 @@ impl<R: Replaceable> Portable<R> {
         let instance = self.machine.get_mut().insert(machine).instance();
         let setting = Setting { time: theirs.time.max(instance.setting().time), ..theirs };
         instance.resume(setting, instance.sessions.save_all())?;
+        // No command leads from the old state to this one, so no watch may pass this entry.
+        instance.history.begin_after(index);
         instance.recipe.observe(&instance.state);
         Ok(())
     }

@@ -267,8 +267,23 @@ for_both_kinds!(
     only_an_unused_machine_is_replaced_unasked,
     a_backup_is_migrated_and_no_version_is_lowered,
     a_state_that_cannot_be_built_stops_no_server,
-    an_import_outlasts_crashes_and_snapshots
+    an_import_outlasts_crashes_and_snapshots,
+    an_import_wakes_a_waiter_and_no_watch_passes_it
 );
+
+fn an_import_wakes_a_waiter_and_no_watch_passes_it<Old: Words, New: Words>() {
+    let backup = backup_of::<Old>("sea");
+    with_cluster::<New, _>(1, async |cluster| {
+        let mut watch = cluster.client.watch_from_now().await.unwrap();
+        let waiter = cluster.client.wait_for((), |words| words.contains("sea"));
+        let (woken, imported) =
+            tokio::join!(timeout(MINUTE, waiter), cluster.import(&backup, true));
+        woken.unwrap().unwrap();
+        cluster.add("wind").await;
+        let (stopped, after) = (watch.recv().await, imported.unwrap().index + 1);
+        assert!(matches!(stopped, Err(crate::Error::Behind { oldest, .. }) if oldest == after));
+    });
+}
 
 fn only_an_unused_machine_is_replaced_unasked<Old: Words, New: Words>() {
     let backup = backup_of::<Old>("sea sail");

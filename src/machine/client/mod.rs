@@ -205,8 +205,9 @@ impl<M: AnyMachine> Client<M> {
     /// retried appears once, and one that never reached the machine does not appear.
     ///
     /// The watch goes on after a change of leader, and at another server if one is lost. Each server
-    /// keeps its last 8 MiB of commands and replies, but none from before a snapshot that it has
-    /// restored. If no server has the next change, the watch fails with [`Error::Behind`].
+    /// keeps at least its last 8 MiB of commands and replies, but none from before the state that it has
+    /// started with, restored from a snapshot, or imported. If no server has the next change, the watch
+    /// fails with [`Error::Behind`].
     ///
     /// ```
     /// # use jangada_machine::{ChangeKind, Client, Consistency, Error, Machine};
@@ -241,6 +242,8 @@ impl<M: AnyMachine> Client<M> {
     /// A [stale](Consistency::Stale) query goes to no other node, and is retried there until its
     /// timeout. For any other query, the node learns from the leader which entry it must have applied.
     /// If it refuses, is down, or has not answered within 1 s, the leader or another node answers.
+    /// A [lease](Consistency::Lease) saves time only if the client knows that node to lead, as that of
+    /// a node does; otherwise the read is linearizable.
     #[must_use]
     pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
         Self { reads_at: Some(node.into()), ..self.clone() }

@@ -46,13 +46,15 @@ impl Reader {
         chosen: Option<ServerId>,
         mut timeout: Duration,
     ) -> Result<Response, NotDone> {
-        let request = Request::Read(query, consistency);
         match chosen {
             Some(server) if consistency == Consistency::Stale => {
-                return self.insist(server, &request, timeout).await;
+                return self.insist(server, &Request::Read(query, consistency), timeout).await;
             }
             // The leader is asked first anyway, and waited for as long as it leads.
             Some(server) if self.servers.leader() != Some(server) && self.may_try(server) => {
+                // Not by lease: a follower would wait for the next heartbeat to learn that the last
+                // entry is committed. For a linearizable read, the leader sends one at once.
+                let request = Request::Read(query.clone(), Consistency::Linearizable);
                 let began = Instant::now();
                 match self.try_once(server, &request, PATIENCE.min(timeout / 2)).await {
                     Ok(response) => return Ok(response),
@@ -61,7 +63,7 @@ impl Reader {
             }
             _ => {}
         }
-        self.servers.repeat(request, None, timeout).await.0
+        self.servers.repeat(Request::Read(query, consistency), None, timeout).await.0
     }
 
     /// Asks every server for a linearizable read, until one gives an answer that `is_wanted`. Those

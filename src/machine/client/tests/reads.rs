@@ -23,6 +23,22 @@ fn a_stale_query_waits_for_its_server_and_asks_no_other() {
 }
 
 #[test]
+fn a_follower_answers_after_a_write_without_waiting_for_a_heartbeat() {
+    with_both(async |sandbox, client| {
+        sandbox.order(Order::ElectionTimeout { min: 20 * SECOND, max: 30 * SECOND }).await.unwrap();
+        sandbox.order(Order::Heartbeat(5 * SECOND)).await.unwrap();
+        sleep(SECOND).await;
+        let there = client.with_reads_at(sandbox.followers()[0]);
+        for (count, consistency) in (1..).zip([Linearizable, Lease, Lease]) {
+            client.propose(Command::Note(1)).await.unwrap();
+            let lines = timeout(SECOND / 2, there.query_with(0, consistency)).await;
+            assert_eq!(lines.map(|it| it.unwrap().len()), Ok(count), "{consistency:?}");
+            assert_eq!(there.query_with(0, Stale).await.unwrap().len(), count);
+        }
+    });
+}
+
+#[test]
 fn another_server_stands_in_for_one_that_lags_is_cut_off_or_is_gone() {
     let isolate = |it| Order::Cut { from: Servers::All, to: it };
     for fault in [Order::ApplyStall, isolate, Order::Crash, Order::Pause, Order::Remove] {

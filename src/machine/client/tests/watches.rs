@@ -6,8 +6,10 @@ use std::pin::Pin;
 use futures_core::Stream;
 
 use super::*;
-use crate::MAX_VALUE_BYTES;
-use crate::wire::Item;
+use crate::instance::Instance;
+use crate::instance::history::{Content, Cursor, Page, page_from};
+use crate::wire::{Item, Outcome};
+use crate::{MAX_VALUE_BYTES, Skip};
 
 #[test]
 fn a_watch_has_what_reached_the_machine_after_the_state_that_was_read() {
@@ -36,6 +38,39 @@ fn a_watch_has_what_reached_the_machine_after_the_state_that_was_read() {
             assert_eq!(changes.iter().map(line_of).collect::<Vec<_>>(), lines);
             assert!(changes.iter().map(|it| it.is_last_of_entry).eq([false, true, true]));
             assert!(matches!(changes[1].kind, ChangeKind::Command { reply: (2, _), .. }));
+        }
+    });
+}
+
+#[test]
+fn a_skipped_command_is_no_change() {
+    let commands = [1, 2].map(|number| encode(&Command::Note(number)).unwrap());
+    let request = wire::request(1, 1, commands.iter().map(|it| Item::Value(it)));
+    let recipe = Recipe::<Diary>::default();
+    recipe.controls.skips.add(Skip::new(Index(2), 1, &request));
+    let mut instance = Instance::new(Diary::default(), recipe);
+    for (index, entry) in [(1, wire::open("diary")), (2, request)] {
+        assert!(instance.apply(Index(index), &entry).is_ok());
+    }
+    let outcome = instance.query(&page_from("diary", Cursor { index: 1, piece: 0 })).unwrap();
+    let Some(Outcome::Done { mut results, .. }) = Outcome::parse(&outcome) else { panic!() };
+    let Some(Item::Value(page)) = results.next() else { panic!("no page") };
+    let Ok(Page::Pieces { pieces, .. }) = decode(page) else { panic!("no pieces") };
+    let contents: Vec<_> = pieces.into_iter().map(|piece| piece.content).collect();
+    assert!(matches!(contents[..], [Content::Command { place: 1, .. }, Content::Reply(Some(_))]));
+}
+
+#[test]
+fn a_watch_finds_the_one_server_that_is_not_of_the_last_release() {
+    let built = Cell::new(0);
+    let machine = move || match built.replace(built.get() + 1) % 3 {
+        0 => fresh::<Diary>(),
+        _ => Box::new(Released(fresh::<Diary>())),
+    };
+    with_options(options(machine), async |_, client| {
+        client.propose(Command::Note(1)).await.unwrap();
+        for server in 1..=3 {
+            assert_eq!(next_number(&mut client.with_reads_at(server).watch(0)).await, Ok(1));
         }
     });
 }
