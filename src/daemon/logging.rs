@@ -187,9 +187,9 @@ mod tests {
 
     #[test]
     fn values_do_not_control_the_terminal() {
-        let mut pairs = Pairs(String::new());
-        pairs.visit_pair("address".into(), "\u{1b}[2J".into()).unwrap();
-        assert_eq!(pairs.0, " address=\"\\u{1b}[2J\"");
+        let pairs = [("address", "\u{1b}[2J")];
+        let record = log::Record::builder().key_values(&pairs).build();
+        assert_eq!(log::pairs_as_text(&record), " address=\"\\u{1b}[2J\"");
     }
 
     #[test]
