@@ -152,7 +152,10 @@ impl StateMachineActor {
     fn next_job(&mut self, ctx: &mut Context<Self>) -> Option<Job> {
         let job = self.restore_job();
         if self.disk.snapshots.is_restoring() {
-            return job;
+            // The gate that holds a snapshot back moves only when the machine is tended.
+            let disk = &mut self.disk;
+            let tends = disk.snapshots.is_held() && std::mem::take(&mut disk.is_tending_due);
+            return if tends { Some(Job::Tend) } else { job };
         }
         self.pass_applied();
         if std::mem::take(&mut self.disk.is_commit_due) {

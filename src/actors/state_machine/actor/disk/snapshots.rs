@@ -39,6 +39,11 @@ impl Snapshots {
     pub(super) fn is_restoring(&self) -> bool {
         self.restore.is_some()
     }
+
+    /// Whether a snapshot is to be restored, and that has not begun.
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.restore, Some(Restore::Requested(..)))
+    }
 }
 
 impl StateMachineActor {
