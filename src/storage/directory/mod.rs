@@ -8,12 +8,17 @@
 //! | `log/00000001.pack` ... | the chunks of the snapshots |
 //! | `log/*.new` | the reserve, and unused files, which are removed when the directory is opened |
 //! | `blackbox/00000001.box` ... | a recording of what entered the core (`blackbox/`) |
+//! | `machine/`, `addresses` | only of a node: the files of a machine on disk, and where the others are |
+//! | `applied/hashes-1` | only of a node: the hashes that its state has had after the latest commands |
+//! | `applied/program-1.json` | only of a node: the program that has served last, and the shapes of its types |
+//! | `skip` | only of a node: the commands that an operator has left out |
 //! | `damaged-1` ... | logs that [`DataDir::reformat_joining`] moved aside |
 //! | `log.new` | a log that is being created |
 //!
 //! The directory and its files are created for their owner alone (modes 0700 and 0600). A platform
 //! that mounts the directory may own it and set other modes. `docs/storage.md` shows every byte.
 
+mod carried;
 mod disk;
 mod error;
 mod identity_file;
@@ -155,7 +160,8 @@ impl DataDir {
 
     /// Creates a data directory with everything that is in the one at `old`: for the same server,
     /// but as the only member of `cluster`. This is for a server whose cluster has permanently lost
-    /// its majority. It can still start from the old directory.
+    /// its majority. It can still start from the old directory. Of a node's own files, the new one has
+    /// `skip` and `applied/program-1.json`.
     ///
     /// The old log may be damaged, as long as its latest vote, its latest snapshot and the entries
     /// after that are intact.
@@ -200,10 +206,16 @@ impl DataDir {
             create_log(path, &identity, &salvaged_state(&storage), FILE_OPTIONS)?;
             let folder = path.join(NEW_LOG);
             let copied = copy_log(&folder, &storage, &old_identity, cluster, mend);
-            copied.map_err(|error| {
+            let failed = |error: SalvageError| DataDirError::SalvageFailed {
+                path: old.to_owned(),
+                error: error.to_string(),
+            };
+            let copied =
+                copied.map_err(failed).and_then(|it| carried::copy(old, path).map(|()| it));
+            copied.inspect_err(|_| {
                 // An incomplete copy takes up space.
+                carried::remove(path);
                 let _ = fs::remove_dir_all(&folder);
-                DataDirError::SalvageFailed { path: old.to_owned(), error: error.to_string() }
             })
         })
     }
@@ -553,7 +565,7 @@ fn ensure_unused(path: &Path) -> Result<(), DataDirError> {
             Some(LOCK | NEW_LOG | identity_file::NEW_IDENTITY_FILE)
             // A new volume of ext4, NetApp or ZFS has these.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
-            Some(identity_file::IDENTITY_FILE) => cut_short,
+            Some(identity_file::IDENTITY_FILE | carried::SKIP | carried::APPLIED) => cut_short,
             _ => false,
         };
         if !harmless {
