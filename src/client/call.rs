@@ -450,7 +450,8 @@ impl Client {
                 continue;
             }
             let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
-                || (request.wants_hash && Instant::now() < deadline);
+                || (request.is_slow && state.sent() > 0)
+                || ((request.wants_hash || request.is_slow) && Instant::now() < deadline);
             let answers = is_busy && probe::answers(endpoint, silence).await;
             // On a slow link, the probe waits behind the content.
             if !answers && state.last_activity() == activity {

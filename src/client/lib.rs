@@ -71,6 +71,7 @@ mod level;
 mod limits;
 mod list;
 mod locks;
+mod machine;
 mod pool;
 mod probe;
 mod proxy;
@@ -81,9 +82,11 @@ mod uploads;
 mod watch;
 
 pub use backup::{
-    Archive, Backup, BackupEntry, BackupSource, FailedFile, LeftOut, Loss, RestoreReport,
-    RestoreSummary, Verification,
+    Archive, Backup, BackupEntry, BackupSource, FailedFile, LeftOut, Loss, MachineBackup,
+    MachineSource, RestoreReport, RestoreSummary, Verification,
 };
+#[doc(hidden)]
+pub use backup::{FrameReader, FrameWriter};
 pub use call::{Client, Options};
 pub use concurrent::for_each;
 #[doc(hidden)]
@@ -104,8 +107,8 @@ pub use api::{AccessKey, KeyRequest};
 #[doc(inline)]
 pub use api::{
     Appended, ChangeEvent as Change, ChangeMembers, ClusterLevel, Deleted, File as FileInfo,
-    Holder, Member, MemberLevel, Membership, NewLimits, NewMember, Part, Priority, Progress,
-    Renamed, Stat as FileDetails, Status, StoreLimits, Upload,
+    Holder, MachineVersions, Member, MemberLevel, MemberVersion, Membership, NewLimits, NewMember,
+    Part, Priority, Progress, Renamed, Restored, Stat as FileDetails, Status, StoreLimits, Upload,
 };
 use jangada_actors::{Background, ClockKind, is_in_runtime};
 

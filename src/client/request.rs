@@ -32,6 +32,8 @@ pub(super) struct Request {
     pub(super) wanted: Media,
     /// The server may have to read all of the content before it answers.
     pub(super) wants_hash: bool,
+    /// The server may work for long before it answers.
+    pub(super) is_slow: bool,
     /// Its content waits for `100 Continue`.
     asks_first: AtomicBool,
 }
@@ -81,6 +83,7 @@ impl Request {
             waits_until: None,
             wanted: Media::Json,
             wants_hash: false,
+            is_slow: false,
             asks_first: AtomicBool::new(false),
         }
     }
@@ -97,6 +100,11 @@ impl Request {
     /// Asks for the hash of the bytes in the response.
     pub(super) fn with_hash(self) -> Self {
         Self { wants_hash: true, ..self }
+    }
+
+    /// Lets a server that answers probes take the whole timeout, and any time once it has a content.
+    pub(super) fn slow(self) -> Self {
+        Self { is_slow: true, ..self }
     }
 
     /// Sets whether this continues a response that has `begun`.

@@ -1,5 +1,6 @@
 //! Implements the administration interface of the HTTP API.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_actors::{
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::health::HealthMonitor;
+use super::hosted::MachineAdmin;
 use super::jobs::{Job, run_job};
 use super::metrics::encode;
 use super::relay::{self, Declined, Relay};
@@ -29,6 +31,8 @@ pub(super) struct AdminService {
     pub(super) handle: ReplicaHandle,
     /// The name of the state machine, unless it is the file store.
     pub(super) machine: Option<MachineName>,
+    /// Has the versions and the backups of such a machine.
+    pub(super) machine_admin: Option<Arc<dyn MachineAdmin>>,
     /// Takes the orders for such a machine to the leader.
     pub(super) relay: Option<Relay>,
     pub(super) links: Links,
@@ -218,6 +222,10 @@ impl Admin for AdminService {
         })
     }
 
+    fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
+        Some((self.machine_admin.as_deref()?, &self.handle))
+    }
+
     fn founding(&self) -> Option<Uuid> {
         self.links.peers.founding().id()
     }
@@ -397,6 +405,7 @@ mod tests {
                 cluster,
                 handle: server.handle(),
                 machine: None,
+                machine_admin: None,
                 relay: None,
                 links: Links { peers, http: String::new(), peer: String::new() },
                 health: HealthMonitor::default(),

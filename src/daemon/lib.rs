@@ -51,7 +51,7 @@ pub use server::Server;
 // For `jangada-node`: hidden, and not promised to programs.
 pub use control::Control;
 pub use goal::{Goal, Missed};
-pub use hosted::Hosted;
+pub use hosted::{Hosted, MachineAdmin};
 pub use peers::address as parse_address;
 pub use server::spawn;
 

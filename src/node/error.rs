@@ -25,7 +25,7 @@ pub enum NodeError {
     /// The node was stopped. A change that it had asked for may still be made.
     #[error("the node was stopped")]
     Stopped,
-    /// The members, the leader or the version were not changed.
+    /// The members, the leader, the version or the state were not changed, or no backup was written.
     #[error("not done: {0}")]
     Refused(String),
     /// The change has begun, or may have, and may still be completed. It is safe to ask again.

@@ -52,9 +52,11 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod builder;
 mod error;
 mod node;
+mod operator;
 mod proof;
 mod remote;
 mod settings;
@@ -66,6 +68,8 @@ pub use builder::Builder;
 pub use error::NodeError;
 #[doc(inline)]
 pub use jangada_client::api::{Member, Membership, Status};
+#[doc(inline)]
+pub use jangada_client::{MachineBackup, Restored};
 pub use jangada_machine::{
     AnyMachine, Before, BlockingClient, BlockingWatch, Change, ChangeKind, Client, Consistency,
     Context, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine, OnDisk, Since, StateHash,

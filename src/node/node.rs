@@ -7,16 +7,17 @@ use std::sync::{Arc, Mutex};
 
 use jangada_actors::ReplicaHandle;
 use jangada_client::api::{Member, Status};
-use jangada_daemon::{Control, Goal, Hosted, ServerError};
+use jangada_daemon::{Control, Goal, Hosted, MachineAdmin, ServerError};
 use jangada_machine::{AnyMachine, Arguments, Client, block_on};
 use jangada_net::lock;
 use jangada_raft::ServerId;
 use jangada_storage::StorageError;
 use tokio::sync::{oneshot, watch};
 
+use crate::operator::{Operator, beside};
 use crate::proof::{Proof, attend};
 use crate::settings::{Wishes, check_address, check_id, check_loopback, check_name, is_any_port};
-use crate::{Builder, NodeError, Versions, versions};
+use crate::{Builder, NodeError, Versions};
 
 /// One member of a cluster that replicates the machine `M`, with its disk, its connections and its
 /// admin port, on threads of its own.
@@ -27,6 +28,7 @@ use crate::{Builder, NodeError, Versions, versions};
 pub struct Node<M: AnyMachine> {
     control: Control,
     client: Client<M>,
+    pub(crate) operator: Arc<Operator>,
     /// Closed when the node has ended.
     leader: watch::Receiver<Option<ServerId>>,
     end: End,
@@ -68,7 +70,8 @@ impl<M: AnyMachine> Node<M> {
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
         let (proof, make) = Proof::new::<M>(&config.settings.data, arguments);
-        let machine = Hosted::new(name, make);
+        let operator = Operator::new(M::NAME);
+        let machine = Hosted::new(name, make).with_admin(operator.clone());
 
         let (leads, leader) = watch::channel(None);
         let on_role = move |_, _, leader| _ = leads.send_replace(leader);
@@ -103,9 +106,11 @@ impl<M: AnyMachine> Node<M> {
             return Err(loaded.err().map_or(error, NodeError::Start));
         };
         attend(proof, control.handle());
+        operator.attend(control.handle());
 
         let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
-        let node = Self { control, client, leader, end, stop, only_loopback, founds_alone };
+        let node =
+            Self { control, client, operator, leader, end, stop, only_loopback, founds_alone };
         node.warn_if_grown();
         Ok(node)
     }
@@ -251,7 +256,8 @@ impl<M: AnyMachine> Node<M> {
     /// # Errors
     /// If the node has ended.
     pub async fn versions(&self) -> Result<Versions, NodeError> {
-        self.beside(async |handle| Versions::of(&handle).await).await
+        let versions = beside(self.server(), async |server| Versions::of(&server).await);
+        self.unless_ended(versions.await.ok()).await
     }
 
     /// Puts the [`VERSION`](crate::Machine::VERSION) of this node's program in force, at one place in
@@ -263,7 +269,8 @@ impl<M: AnyMachine> Node<M> {
     /// # Errors
     /// If a member runs an earlier version, or does not serve within 10 s.
     pub async fn raise_version(&self) -> Result<(), NodeError> {
-        self.beside(async |handle| versions::raise(&handle, M::NAME, M::VERSION).await).await?
+        let raised = self.operator.raise(self.server(), M::VERSION);
+        Ok(self.unless_ended(raised.await.ok()).await??)
     }
 
     /// Waits until the node has ended, and returns why: [`Failed`](NodeError::Failed) with the
@@ -296,20 +303,12 @@ impl<M: AnyMachine> Node<M> {
         Ok(self.unless_ended(self.control.reach(goal).await).await??)
     }
 
-    /// Does work on the server's thread.
-    async fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>(
-        &self,
-        work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
-    ) -> Result<T, NodeError> {
-        let ((done, result), handle) = (oneshot::channel(), self.control.handle().clone());
-        self.control.handle().run_beside(move || {
-            tokio::task::spawn_local(async move { drop(done.send(work(handle).await)) });
-        });
-        self.unless_ended(result.await.ok().flatten()).await
+    pub(crate) fn server(&self) -> &ReplicaHandle {
+        self.control.handle()
     }
 
     /// Returns the answer of the node's thread, or why there is none.
-    async fn unless_ended<T>(&self, answer: Option<T>) -> Result<T, NodeError> {
+    pub(crate) async fn unless_ended<T>(&self, answer: Option<T>) -> Result<T, NodeError> {
         match answer {
             Some(answer) => Ok(answer),
             None => Err(self.end.error().await),

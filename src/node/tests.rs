@@ -2,6 +2,7 @@
 //!
 //! tests/daemon/nodes.rs has the commands of the admin port, and TLS.
 
+mod backups;
 mod panics;
 mod upgrades;
 mod watches;

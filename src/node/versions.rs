@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
+use jangada_daemon::Missed;
 use jangada_machine::wire::{self, Outcome};
 use jangada_net::Request;
 use jangada_raft::ServerId;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use crate::NodeError;
 use crate::proof::{Answer, Question, ask};
 
 /// How long a raise waits for a member that is starting, and then for its entry to be applied.
@@ -67,7 +67,7 @@ pub(crate) async fn raise(
     handle: &ReplicaHandle,
     machine: &str,
     version: u32,
-) -> Option<Result<(), NodeError>> {
+) -> Option<Result<(), Missed>> {
     let (deadline, mut versions) = (Instant::now() + PATIENCE, Versions::of(handle).await?);
     let is_starting = |it: &Versions| {
         it.members.values().any(Option::is_none)
@@ -83,7 +83,7 @@ pub(crate) async fn raise(
     }
     if !obstacles.is_empty() || versions.members.is_empty() {
         let obstacles = if obstacles.is_empty() { "this node is not a member" } else { &obstacles };
-        return Some(Err(NodeError::Refused(format!(
+        return Some(Err(Missed::Refused(format!(
             "the cluster stays at version {in_force} of `{machine}`: {obstacles}. Every member must run \
              a program of version {version}; upgrade, start or remove these"
         ))));
@@ -93,10 +93,8 @@ pub(crate) async fn raise(
         (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
             Ok(())
         }
-        (Ok(_), _) => {
-            Err(NodeError::Refused(format!("the leader does not know version {version}")))
-        }
-        (Err(why), true) => Err(NodeError::Unfinished(why.to_string())),
-        (Err(why), false) => Err(NodeError::Refused(why.to_string())),
+        (Ok(_), _) => Err(Missed::Refused(format!("the leader does not know version {version}"))),
+        (Err(why), true) => Err(Missed::Unfinished(why.to_string())),
+        (Err(why), false) => Err(Missed::Refused(why.to_string())),
     })
 }

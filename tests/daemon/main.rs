@@ -28,6 +28,7 @@ mod local_cluster;
 mod machines;
 mod manual;
 mod monitoring;
+mod node_backups;
 mod nodes;
 mod platforms;
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::process::{PATIENCE, request, run, until};
 use crate::web::Web;
 
-const ANY: &str = "127.0.0.1:0";
+pub(crate) const ANY: &str = "127.0.0.1:0";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Bank(u64);
@@ -58,7 +58,7 @@ fn send(node: &Node<Bank>, method: &str, path: &str) -> (u16, String) {
 }
 
 /// Runs a command until it succeeds, and returns its output.
-fn good(arguments: &[&str]) -> String {
+pub(crate) fn good(arguments: &[&str]) -> String {
     until(&arguments.join(" "), || Some(run(arguments)).filter(|it| it.0 == 0)).1
 }
 
@@ -127,7 +127,9 @@ fn nothing_of_the_file_store_reaches_a_bank() {
 
     let document: Value = serde_json::from_str(&send(&node, "GET", "/openapi.json").1).unwrap();
     let mut answered = Vec::new();
-    for (path, methods) in document["paths"].as_object().unwrap() {
+    // A backup is no text.
+    let paths = document["paths"].as_object().unwrap().iter();
+    for (path, methods) in paths.filter(|(path, _)| *path != "/v1/machine/backup") {
         let target = path.replace("{name}", "a").replace("{id}", &uuid::Uuid::nil().to_string());
         for method in methods.as_object().unwrap().keys().filter(|it| *it != "head") {
             if !send(&node, &method.to_uppercase(), &target).1.contains(r#""code":"other_machine""#)
@@ -137,18 +139,17 @@ fn nothing_of_the_file_store_reaches_a_bank() {
         }
     }
     answered.sort_unstable();
-    let own =
-        "chaos cluster cluster/level cluster/members cluster/snapshot cluster/transfer cluster/why";
+    let own = "chaos cluster cluster/level cluster/members cluster/snapshot cluster/transfer \
+               cluster/why machine machine/restore machine/upgrade";
     assert_eq!(answered.join(" "), own);
 
-    let (note, backup) = (folder.path().join("note"), folder.path().join("backup"));
+    let note = folder.path().join("note");
     fs::write(&note, "sea and sail").unwrap();
     for command in [
         &["put", note.to_str().unwrap(), "note"][..],
         &["cat", "note"],
         &["ls"],
         &["watch"],
-        &["backup", backup.to_str().unwrap()],
         &["lock", "a", "--", "true"],
     ] {
         let (code, _, error) =

@@ -1,5 +1,6 @@
 //! `jangada backup` and `jangada restore`.
 
+mod machine;
 mod report;
 
 use std::fs::{File, OpenOptions, Permissions};
@@ -10,27 +11,33 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use jangada::client::{self, BackupSource, Client, Error, Verification};
-use serde_json::json;
+use jangada::actors::Consistency;
+use jangada::client::{self, BackupSource, Client, Content, Error, Verification};
+use jangada_client::{MachineBackup, MachineSource};
+use serde_json::{Value, json};
 
+use self::machine::Input;
 use super::options::ConsistencyArguments;
 use super::transfer::{is_standard_output, is_stream};
-use super::{ClientCommand, Failure, Screen};
+use super::{ClientCommand, Failure, Screen, print_error};
 use crate::cli::bootstrap::file;
 
 #[derive(Args)]
 pub(crate) struct Backup {
-    /// A new or empty folder, or that of an interrupted backup; `-` writes a tar archive to
-    /// standard output
+    /// A new or empty folder, or that of an interrupted backup; `-` writes a tar archive, or the
+    /// backup of a node's state machine, to standard output
     #[arg(value_parser = file())]
     dir: PathBuf,
-    /// Save nothing, but check the backup in this folder or tar archive, or with `-` on standard
+    /// Save nothing, but check the backup in this folder or file, or with `-` on standard
     /// input; no server is asked
     #[arg(long)]
     verify: bool,
     /// What `--verify` has found in an archive.
     #[arg(skip)]
     verified: Option<Verification>,
+    /// What it has found in the backup of a state machine.
+    #[arg(skip)]
+    verified_machine: Option<MachineBackup>,
     /// Where the archive goes, and its name in messages.
     #[arg(skip)]
     archive: Option<(File, String)>,
@@ -40,35 +47,91 @@ pub(crate) struct Backup {
 
 #[derive(Args)]
 pub(crate) struct Restore {
-    /// The folder of a backup, or its tar archive; `-` reads that from standard input
+    /// The folder of a backup, or its file; `-` reads that from standard input
     #[arg(value_parser = file())]
     dir: PathBuf,
     #[arg(skip)]
     archive: Option<BackupSource>,
-    /// Replace existing files that have other contents or attributes
+    #[arg(skip)]
+    machine: Option<MachineSource>,
+    /// Replace existing files that have other contents or attributes; or the state of a node's
+    /// machine, although it has been given commands
     #[arg(long)]
     replace: bool,
 }
 
+/// The code with which a node refuses a request about files.
+const OTHER_MACHINE: &str = "other_machine";
+
 impl Backup {
     async fn write(&self, client: &Client, bar: &ProgressBar) -> Result<client::Backup, Error> {
         let (consistency, progress) = (self.reads.consistency(), progress_on(bar));
-        let Some((file, what)) = &self.archive else {
-            return client.backup(&self.dir, consistency, progress).await;
-        };
-        let failed = |error| Error::Local { what: what.clone(), error };
-        let there = file.metadata().map_err(failed)?;
-        if there.is_file() {
-            // A shell has created it for everybody to read. It may not be ours to change.
-            let _ = file.set_permissions(Permissions::from_mode(there.mode() & 0o700));
+        match &self.archive {
+            None => client.backup(&self.dir, consistency, progress).await,
+            Some((file, what)) => {
+                write_to(file, what, async |to| {
+                    client.backup_to_archive(to, what, consistency, progress).await
+                })
+                .await
+            }
         }
-        let to = file.try_clone().map_err(failed)?;
-        let backup = client.backup_to_archive(to, what, consistency, progress).await?;
-        if there.is_file() {
-            file.sync_all().map_err(failed)?;
-        }
-        Ok(backup)
     }
+
+    async fn run_for_machine(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let (consistency, bar) = (self.reads.consistency(), screen.bytes("backup", 0));
+        // The size is not known before the end.
+        let progress = |bytes| {
+            bar.set_length(bytes);
+            bar.set_position(bytes);
+        };
+        let done = match &self.archive {
+            None => client.backup_machine(&self.dir, consistency, progress).await,
+            Some((file, what)) => {
+                write_to(file, what, async |to| {
+                    client.backup_machine_to(to, what, consistency, progress).await
+                })
+                .await
+            }
+        };
+        bar.finish_and_clear();
+        let backup = done?;
+        if consistency == Consistency::Stale {
+            print_error(
+                &"jangada: a stale backup has what one node has applied, and may lack acknowledged writes",
+            );
+        }
+        let place =
+            if self.archive.is_some() { "the backup".into() } else { self.dir.to_string_lossy() };
+        self.show(screen, &json!(backup), format!("{place} has {}", machine::contents(&backup)))
+    }
+
+    /// Says what was saved, but not on standard output if the backup is there.
+    fn show(&self, screen: &Screen, summary: &Value, message: String) -> Result<(), Failure> {
+        match is_standard_output(&self.dir) {
+            true if screen.is_json() => screen.say(summary),
+            _ => screen.show(summary, message)?,
+        }
+        Ok(())
+    }
+}
+
+/// Writes a backup to a stream. If that is a file, makes it private and durable.
+async fn write_to<T>(
+    file: &File,
+    what: &str,
+    write: impl AsyncFnOnce(File) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let failed = |error| Error::Local { what: what.to_owned(), error };
+    let there = file.metadata().map_err(failed)?;
+    if there.is_file() {
+        // A shell has created it for everybody to read. It may not be ours to change.
+        let _ = file.set_permissions(Permissions::from_mode(there.mode() & 0o700));
+    }
+    let backup = write(file.try_clone().map_err(failed)?).await?;
+    if there.is_file() {
+        file.sync_all().map_err(failed)?;
+    }
+    Ok(backup)
 }
 
 impl ClientCommand for Backup {
@@ -78,8 +141,12 @@ impl ClientCommand for Backup {
 
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.verify {
-            if let Some((file, what)) = open_archive(&self.dir)? {
-                self.verified = Some(Verification::of_archive(file, &what)?);
+            let Some(input) = open_input(&self.dir)? else { return Ok(()) };
+            match (input.is_of_machine, input.into_reader()) {
+                (true, (all, what)) => {
+                    self.verified_machine = Some(MachineBackup::verify(all, &what)?)
+                }
+                (false, (all, what)) => self.verified = Some(Verification::of_archive(all, &what)?),
             }
             return Ok(());
         }
@@ -97,6 +164,9 @@ impl ClientCommand for Backup {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if self.verify {
             let what = jangada_text::name(&self.dir);
+            if let Some(backup) = &self.verified_machine {
+                return machine::report_sound(screen, &what, backup);
+            }
             return match &self.verified {
                 Some(archive) => report::verification(screen, &what, archive),
                 None => {
@@ -107,17 +177,19 @@ impl ClientCommand for Backup {
         let bar = screen.files("backup");
         let done = self.write(client, &bar).await;
         bar.finish_and_clear();
-        let backup = done?;
+        let backup = match done {
+            Err(error) if error.code() == OTHER_MACHINE => {
+                return self.run_for_machine(client, screen).await;
+            }
+            done => done?,
+        };
         let (count, index) = (backup.files.len(), backup.index);
         let dir =
             if self.archive.is_some() { "the archive".into() } else { self.dir.to_string_lossy() };
         let bytes: u64 = backup.files.iter().map(|file| file.size).sum();
         let summary = json!({ "index": index, "files": count, "bytes": bytes });
         let message = format!("{dir} has {} as of index {index}: {bytes} bytes", files(count));
-        match is_standard_output(&self.dir) {
-            true if screen.is_json() => screen.say(summary),
-            _ => screen.show(&summary, message)?,
-        }
+        self.show(screen, &summary, message)?;
         let Some(why) = backup.incomplete else { return Ok(()) };
         let reason = format!(
             "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server has \
@@ -133,13 +205,24 @@ impl ClientCommand for Restore {
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
-        if let Some((file, what)) = open_archive(&self.dir)? {
-            self.archive = Some(BackupSource::archive(file, &what)?);
+        match open_input(&self.dir)? {
+            None => {}
+            Some(Input { is_of_machine: false, consumed, file, what }) => {
+                self.archive = Some(BackupSource::archive_after(&consumed, file, &what)?);
+            }
+            Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
+                let (all, what) = pipe.into_reader();
+                self.machine = Some(MachineSource::new(Content::from_reader(all, what)?)?);
+            }
+            Some(_) => self.machine = Some(MachineSource::open(&self.dir)?),
         }
         Ok(())
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        if let Some(source) = &self.machine {
+            return machine::restore(client, screen, source, self.replace).await;
+        }
         let source = match &self.archive {
             Some(archive) => archive,
             None => &BackupSource::folder(&self.dir).await?,
@@ -147,22 +230,29 @@ impl ClientCommand for Restore {
         let bar = screen.files("restore");
         let done = client.restore_from(source, self.replace, progress_on(&bar)).await;
         bar.finish_and_clear();
-        report::restore(screen, &done?)
+        match done {
+            Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
+                let what = jangada_text::name(&self.dir);
+                refusal.detail =
+                    format!("{what} is a backup of the file store, but {}", refusal.detail);
+                Err(Error::Refused(refusal).into())
+            }
+            done => report::restore(screen, &done?),
+        }
     }
 }
 
-/// Opens the archive that a path names, and returns its name for messages, too. Returns `None` if
-/// the path is to be a folder.
-fn open_archive(path: &Path) -> Result<Option<(File, String)>, Failure> {
+/// Opens the backup that a path names. Returns `None` if the path is to be a folder of the file store.
+fn open_input(path: &Path) -> Result<Option<Input>, Failure> {
     let file = if jangada_text::is_standard(path) {
         io::stdin().as_fd().try_clone_to_owned().map(File::from)
     } else if path.metadata().is_ok_and(|there| !there.is_dir()) {
         File::open(path)
     } else {
-        return Ok(None);
+        return Ok(Input::in_folder(path)?);
     };
     let what = jangada_text::name(path).into_owned();
-    Ok(Some((no_terminal(file, &what)?, what)))
+    Ok(Some(Input::new(no_terminal(file, &what)?, what)?))
 }
 
 fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {

@@ -111,13 +111,13 @@ pub(crate) enum Remote {
     Transfer(WithOptions<cluster::Transfer>),
     /// Make the servers take snapshots.
     Snapshot(WithOptions<cluster::Snapshot>),
-    /// Show the feature level and what each member understands, or raise it after an upgrade.
+    /// Show the feature level or a machine's version, and those of the members; or raise it.
     Upgrade(WithOptions<upgrade::Upgrade>),
     /// Show the limits of the store and what is used of them, or change them.
     Limits(WithOptions<limits::Limits>),
-    /// Save all files in a folder or a tar archive, as they were at one moment.
+    /// Save all files, or the state of a node's machine, as they were at one moment.
     Backup(WithOptions<backup::Backup>),
-    /// Restore all files of a backup.
+    /// Restore all files of a backup, or the state of a node's machine.
     Restore(Fenced<backup::Restore>),
 }
 

@@ -3,6 +3,7 @@
 use clap::{Args, value_parser};
 use jangada::client::{Client, ClusterLevel, MemberLevel};
 use jangada::files::FeatureLevel;
+use jangada_client::{MachineVersions, MemberVersion};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -10,10 +11,10 @@ use super::{ClientCommand, Screen};
 
 #[derive(Args)]
 pub(crate) struct Upgrade {
-    /// Raise the level for good: servers that do not understand it can no longer be used
+    /// Raise the level, or the version of a node's state machine, for good: servers that do not understand it can no longer be used
     #[arg(long)]
     raise: bool,
-    /// The level to raise it to [default: the newest]
+    /// The level or version to raise it to [default: the newest]
     #[arg(long, value_name = "LEVEL", requires = "raise", value_parser = value_parser!(u32).range(1..))]
     to: Option<u32>,
 }
@@ -21,6 +22,15 @@ pub(crate) struct Upgrade {
 impl ClientCommand for Upgrade {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let cluster = client.level().await?;
+        if cluster.machine.is_some() {
+            match client.machine_versions().await {
+                // The nodes of release 0.1.0 have only their feature level to show.
+                Err(error) if error.code() == "needs_upgrade" && !self.raise => {}
+                versions => {
+                    return self.run_for_machine(client, screen, &cluster, &versions?).await;
+                }
+            }
+        }
         let newest = cluster.understands.max(FeatureLevel::NEWEST.get());
         if self.raise {
             let level = self.to.unwrap_or(newest);
@@ -35,6 +45,49 @@ impl ClientCommand for Upgrade {
         let rows = cluster.members.iter().map(row).collect();
         screen.print_table(&["SERVER", "UNDERSTANDS", "CONNECTED"], rows)?;
         screen.say(summary(&cluster, newest));
+        Ok(())
+    }
+}
+
+impl Upgrade {
+    async fn run_for_machine(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        cluster: &ClusterLevel,
+        versions: &MachineVersions,
+    ) -> Result<(), Failure> {
+        let MachineVersions { machine, in_force, members, .. } = versions;
+        let newest = members.iter().filter_map(|it| it.version).fold(*in_force, u32::max);
+        if self.raise {
+            let version = self.to.unwrap_or(newest);
+            client.raise_machine_version(version).await?;
+            let version = version.max(*in_force);
+            let message = format!("version {version} of `{machine}` is in force");
+            return Ok(screen.show(&json!({ "machine": machine, "in_force": version }), message)?);
+        }
+        if screen.is_json() {
+            let mut all = json!(cluster);
+            all["versions"] = json!(versions);
+            return Ok(screen.print_json(&all)?);
+        }
+        let row = |it: &MemberVersion| {
+            vec![
+                format!("S{}", it.id),
+                it.version.map_or_else(|| "-".to_owned(), |it| it.to_string()),
+            ]
+        };
+        screen.print_table(&["NODE", "VERSION"], members.iter().map(row).collect())?;
+        let obstacle = |MemberVersion { id, version, .. }: &MemberVersion| match version {
+            None => Some(format!("S{id} does not serve")),
+            Some(own) => (*own < newest).then(|| format!("S{id} runs version {own}")),
+        };
+        let outlook = match members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ") {
+            _ if *in_force == newest => ", the newest that a member is known to run".to_owned(),
+            none if none.is_empty() => format!("; `jangada upgrade --raise` takes it to {newest}"),
+            obstacles => format!(", and cannot rise to {newest} yet: {obstacles}"),
+        };
+        screen.say(format!("version {in_force} of `{machine}` is in force{outlook}"));
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ mod keys;
 mod level;
 mod limits;
 mod locks;
+mod machine;
 mod uploads;
 
 pub use cluster::{ChangeMembers, Member, Membership, NewMember, Priority, Progress, Status};
@@ -20,4 +21,8 @@ pub use keys::{AccessKey, AccessKeys, KEYS, KeyRequest};
 pub use level::{ClusterLevel, MemberLevel, NewLevel};
 pub use limits::{LIMITS, NewLimits, StoreLimits};
 pub use locks::{Holder, IF_LOCK, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW};
+pub use machine::{
+    MACHINE, MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE, MachineVersions, MemberVersion,
+    NewVersion, Restored,
+};
 pub use uploads::{BEGIN, Mark, Part, Parts, UPLOAD, UPLOADS, Upload, UploadPage};

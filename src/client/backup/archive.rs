@@ -174,6 +174,12 @@ impl BackupSource {
     /// # Errors
     /// If it is no such archive, or is cut short.
     pub fn archive(file: File, what: &str) -> Result<Self, Error> {
+        Self::archive_after(&[], file, what)
+    }
+
+    /// Does the same for a pipe from which these bytes have been `consumed`.
+    #[doc(hidden)]
+    pub fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
         let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
             let start = (&file).stream_position().map_err(failed)?;
@@ -181,7 +187,7 @@ impl BackupSource {
             (file, start, found)
         } else {
             let copy = tempfile::tempfile().map_err(temporary)?;
-            let found = check(Tee { from: &file, to: &copy }, what);
+            let found = check(Tee { from: consumed.chain(&file), to: &copy }, what);
             (copy, 0, found)
         };
         let (manifest, mut contents) = found?;
@@ -329,7 +335,7 @@ impl<R: Read> Read for Counted<R> {
 
 /// Writes what is read to a temporary file, too.
 struct Tee<'a> {
-    from: &'a File,
+    from: io::Chain<&'a [u8], &'a File>,
     to: &'a File,
 }
 

@@ -25,7 +25,7 @@ use crate::error::Error;
 struct Contents<'a>(&'a Path);
 
 /// The manifest until the backup is finished. It is locked by the process that writes the backup.
-const UNFINISHED_MANIFEST: &str = "manifest.new";
+pub(super) const UNFINISHED_MANIFEST: &str = "manifest.new";
 /// A new volume of ext4, NetApp or ZFS has these, and is empty all the same.
 const OF_A_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 /// How much of a local file is hashed before anything else may run, such as the handling of Ctrl+C.
@@ -161,7 +161,7 @@ fn create_private(directory: &Path) -> io::Result<()> {
 }
 
 /// Opens and locks the manifest of a new backup, or of an unfinished one.
-fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
+pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
     let local = |error: io::Error| Error::local(folder, error);
     let shown = folder.display();
     let not_empty = || {

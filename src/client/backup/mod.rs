@@ -7,11 +7,16 @@
 //!
 //! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or an
 //! [`archive`]. [`source`] checks what was saved, and [`restore`] stores it in a cluster again.
+//!
+//! The backup of a program's own state machine is one [file](machine_file), which a node
+//! [writes and reads](machine).
 
 mod archive;
 mod folder;
 mod gather;
 mod left_out;
+mod machine;
+mod machine_file;
 mod manifest;
 mod mirror;
 mod one_piece;
@@ -20,6 +25,7 @@ mod source;
 
 pub use archive::Archive;
 pub use left_out::LeftOut;
+pub use machine_file::{FrameReader, FrameWriter, MachineBackup, MachineSource};
 use manifest::Manifest;
 pub use manifest::{Backup, BackupEntry};
 pub use restore::{Loss, RestoreReport, RestoreSummary};

@@ -2,11 +2,13 @@
 
 use std::pin::Pin;
 
+use jangada_actors::ReplicaHandle;
 use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::problem::Problem;
+use crate::hosted::MachineAdmin;
 
 pub(crate) type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
 
@@ -40,6 +42,11 @@ pub(crate) trait Admin: Send + Sync + 'static {
 
     /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
     fn why(&self, question: String) -> AdminFuture<'_, String>;
+
+    /// What administers a program's own state machine, and its server; `None` for the file store.
+    fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
+        None
+    }
 
     /// The id of the cluster's founding, once the server knows it. A cluster that an older release
     /// has founded has none.

@@ -34,6 +34,7 @@ mod idempotency;
 mod keys;
 mod limits;
 mod locks;
+mod machine;
 mod metrics;
 mod openapi;
 mod parameters;

@@ -284,7 +284,8 @@ impl Problem {
     pub(super) fn other_machine(name: &str) -> Self {
         let detail = format!(
             "this cluster replicates the state machine `{name}`, and has no files, locks or access \
-             keys: its port answers `jangada status`, `member`, `transfer` and `snapshot`"
+             keys: its port answers `jangada status`, `member`, `transfer`, `snapshot`, `upgrade`, \
+             `backup` and `restore`"
         );
         Self::new(Code::OtherMachine, detail)
     }

@@ -3,7 +3,8 @@
 use actix_web::http::Method;
 use actix_web::http::header::ALLOW;
 use jangada_client::api::{
-    ATTRIBUTES, BEGIN, COPY, DELETE, FILES, KEYS, LIMITS, LOCKS, RELEASE, RENEW, UPLOAD, UPLOADS,
+    ATTRIBUTES, BEGIN, COPY, DELETE, FILES, KEYS, LIMITS, LOCKS, MACHINE, MACHINE_BACKUP,
+    MACHINE_RESTORE, MACHINE_UPGRADE, RELEASE, RENEW, UPLOAD, UPLOADS,
 };
 use jangada_files::{FileName, Multipart, NameError};
 
@@ -43,6 +44,10 @@ pub(crate) enum Route {
     Snapshot,
     Level,
     Upgrade,
+    Machine,
+    UpgradeMachine,
+    BackupMachine,
+    RestoreMachine,
     Keys,
     CreateKey,
     RevokeKey(String),
@@ -105,6 +110,10 @@ impl Route {
             "/v1/cluster/level" => (Route::Level, Method::GET),
             "/v1/cluster/upgrade" => (Route::Upgrade, Method::POST),
             "/v1/cluster/why" => (Route::Why, Method::GET),
+            MACHINE => (Route::Machine, Method::GET),
+            MACHINE_UPGRADE => (Route::UpgradeMachine, Method::POST),
+            MACHINE_BACKUP => (Route::BackupMachine, Method::GET),
+            MACHINE_RESTORE => (Route::RestoreMachine, Method::POST),
             "/v1/chaos" => (Route::Chaos, Method::POST),
             "/livez" => (Route::Live, Method::GET),
             "/readyz" => (Route::Ready, Method::GET),
@@ -191,6 +200,8 @@ impl Route {
             | Route::Watch
             | Route::Cluster
             | Route::Level
+            | Route::Machine
+            | Route::BackupMachine
             | Route::Why => Some(Role::Read),
             Route::Metrics => Some(Role::Metrics),
             Route::Put(_)
@@ -214,6 +225,8 @@ impl Route {
             | Route::Members
             | Route::Transfer
             | Route::Snapshot
+            | Route::UpgradeMachine
+            | Route::RestoreMachine
             | Route::Upgrade => Some(Role::Admin),
             Route::Chaos => Some(Role::Chaos),
         }
@@ -233,8 +246,10 @@ impl Route {
 
     /// Whether it works without the file store. All other routes send its commands and queries.
     pub(super) fn suits_any_machine(&self) -> bool {
+        use Route::{BackupMachine, Machine, RestoreMachine, UpgradeMachine};
         use Route::{Chaos, Cluster, Home, Level, Members, OpenApi, Snapshot, Transfer, Why};
         matches!(self, Cluster | Members | Transfer | Snapshot | Level | Why | Chaos)
+            || matches!(self, Machine | UpgradeMachine | BackupMachine | RestoreMachine)
             || matches!(self, OpenApi | Home)
             || self.is_monitoring()
     }
@@ -276,6 +291,10 @@ impl Route {
             Route::Snapshot => "snapshot",
             Route::Level => "level",
             Route::Upgrade => "upgrade",
+            Route::Machine => "machine",
+            Route::UpgradeMachine => "upgrade_machine",
+            Route::BackupMachine => "backup_machine",
+            Route::RestoreMachine => "restore_machine",
             Route::Keys => "keys",
             Route::CreateKey => "create_key",
             Route::RevokeKey(_) => "revoke_key",

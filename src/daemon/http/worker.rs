@@ -144,6 +144,11 @@ impl Worker {
             Route::Snapshot => self.snapshot(request).await,
             Route::Level => self.level(request).await,
             Route::Upgrade => self.upgrade(request, payload).await,
+            Route::Machine => self.machine_versions(request).await,
+            Route::UpgradeMachine => self.raise_machine(request, payload).await,
+            Route::BackupMachine => self.backup_machine(request).await,
+            // Boxed, because it is rare, and would enlarge the future of every request.
+            Route::RestoreMachine => Box::pin(self.restore_machine(request, payload)).await,
             Route::Keys => self.keys(request).await,
             Route::CreateKey => self.create_key(request, payload, auth).await,
             Route::RevokeKey(id) => self.revoke_key(request, auth, id).await,

@@ -72,7 +72,7 @@ impl Process {
         let settings = config.settings.clone();
         let began = Instant::now();
         let seed = Uuid::new_v4().as_u64_pair().0;
-        let own_machine = machine.own_name();
+        let (own_machine, machine_admin) = (machine.own_name(), machine.admin.clone());
         if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
             let why = format!("`s3` serves files, which `{name}` does not have: remove it");
             return Err(ConfigError(why).into());
@@ -147,6 +147,7 @@ impl Process {
             cluster,
             handle: server.handle(),
             machine: own_machine,
+            machine_admin,
             relay,
             registry,
             links,

@@ -6,8 +6,8 @@ use actix_web::http::{Method, StatusCode};
 use jangada_client::api::attributes::AttributeFields;
 use jangada_client::api::{
     AccessKey, AccessKeys, Appended, ChangeEvent, ChangeMembers, ClusterLevel, Deleted, File,
-    FilePart, Holder, KeyRequest, Names, NewLevel, NewLimits, Page, Parts, Renamed, Status,
-    StoreLimits, UploadPage,
+    FilePart, Holder, KeyRequest, MachineVersions, Names, NewLevel, NewLimits, NewVersion, Page,
+    Parts, Renamed, Restored, Status, StoreLimits, UploadPage,
 };
 use jangada_raft::ServerId;
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
@@ -91,6 +91,9 @@ pub(super) fn document() -> String {
     add::<HandOver>(&mut schemas);
     add::<ClusterLevel>(&mut schemas);
     add::<NewLevel>(&mut schemas);
+    add::<MachineVersions>(&mut schemas);
+    add::<NewVersion>(&mut schemas);
+    add::<Restored>(&mut schemas);
     add::<KeyRequest>(&mut schemas);
     add::<AccessKey>(&mut schemas);
     add::<AccessKeys>(&mut schemas);
@@ -308,7 +311,7 @@ impl Operation {
             if changes && of_file { CHANGES } else { none },
             if route.takes_lock() { FENCES } else { none },
             if self.body.is_some() { BODIES } else { none },
-            if matches!(self.body, Some(Media::Bytes)) { UPLOADS } else { none },
+            if of_file && matches!(self.body, Some(Media::Bytes)) { UPLOADS } else { none },
             if route.role().is_some() { AUTHORIZATION } else { none },
             if route.is_monitoring() { none } else { ALWAYS },
             if matches!(route, Route::Live | Route::Ready) {

@@ -1,6 +1,9 @@
 //! The table of the operations.
 
-use jangada_client::api::{DELETE, KEYS, LIMITS, RELEASE, RENEW, UPLOADS};
+use jangada_client::api::{
+    DELETE, KEYS, LIMITS, MACHINE, MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE, RELEASE,
+    RENEW, UPLOADS,
+};
 use utoipa::openapi::HttpMethod;
 
 use super::parameters::*;
@@ -21,7 +24,7 @@ pub(super) struct Operation {
 /// The type of a body.
 #[derive(Clone, Copy)]
 pub(super) enum Media {
-    /// The bytes of a file.
+    /// The bytes of a file or a backup.
     Bytes,
     Text,
     Metrics,
@@ -375,6 +378,39 @@ pub(super) const OPERATIONS: &[Operation] = &[
         body: Some(Media::Json("NewLevel")),
         answers: &[("202", "The level is in force, and other servers are learning it", None)],
         codes: LEADING,
+    },
+    Operation {
+        path: MACHINE,
+        summary: "Returns the version of a node's state machine that is in force, and those of the members",
+        answers: &[("200", "The versions", Some(Media::Json("MachineVersions")))],
+        codes: &[Code::Refused, Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: MACHINE_UPGRADE,
+        summary: "Raises the version of a node's state machine for good, if every member knows it",
+        body: Some(Media::Json("NewVersion")),
+        answers: &[("204", "The version is in force", None)],
+        codes: &[Code::Refused, Code::OutcomeUnknown],
+        ..DEFAULT
+    },
+    Operation {
+        path: MACHINE_BACKUP,
+        summary: "Returns a backup of a node's state machine",
+        parameters: &[&CONSISTENCY],
+        answers: &[("200", "The backup", Some(Media::Bytes))],
+        codes: &[Code::Refused, Code::Unavailable],
+        ..DEFAULT
+    },
+    Operation {
+        method: HttpMethod::Post,
+        path: MACHINE_RESTORE,
+        summary: "Makes a backup the state of a node's state machine, at one place in the log",
+        parameters: &[&REPLACE_STATE],
+        body: Some(Media::Bytes),
+        answers: &[("200", "The backup has taken effect", Some(Media::Json("Restored")))],
+        codes: &[Code::Refused, Code::OutcomeUnknown],
     },
     Operation {
         path: KEYS,

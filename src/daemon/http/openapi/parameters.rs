@@ -129,6 +129,11 @@ pub(super) const REPLACE: Parameter = query(
     "Whether an existing file of this name is replaced; true by default.",
     Kind::Flag,
 );
+pub(super) const REPLACE_STATE: Parameter = query(
+    "replace",
+    "Whether a machine that has been given commands is replaced; false by default.",
+    Kind::Flag,
+);
 pub(super) const AT: Parameter =
     query("at", "The file as it was after the log entry with this index.", Kind::Number);
 pub(super) const CONSISTENCY: Parameter = query(

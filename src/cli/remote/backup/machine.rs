@@ -1,0 +1,87 @@
+//! `backup` and `restore` for a program's own state machine.
+
+use std::fs::File;
+use std::io::{Cursor, Read, Seek};
+use std::path::Path;
+
+use jangada::client::{Client, Error};
+use jangada_client::{MachineBackup, MachineSource};
+use serde_json::json;
+
+use super::super::{Failure, Screen};
+
+/// A file or a pipe that has a backup of either kind.
+pub(super) struct Input {
+    /// What was read from a pipe, to see which kind it is.
+    pub(super) consumed: Vec<u8>,
+    pub(super) file: File,
+    /// Its name in messages.
+    pub(super) what: String,
+    pub(super) is_of_machine: bool,
+}
+
+impl Input {
+    pub(super) fn new(mut file: File, what: String) -> Result<Self, Error> {
+        let (mut consumed, length) = (Vec::new(), MachineBackup::BEGINNING.len());
+        let failed = |error| Error::Local { what: what.clone(), error };
+        (&file).take(length as u64).read_to_end(&mut consumed).map_err(failed)?;
+        let is_of_machine = consumed == MachineBackup::BEGINNING;
+        if file.metadata().map_err(failed)?.is_file() {
+            file.seek_relative(-(std::mem::take(&mut consumed).len() as i64)).map_err(failed)?;
+        }
+        Ok(Self { consumed, file, what, is_of_machine })
+    }
+
+    /// Opens the backup of a machine in a folder, if that has one.
+    pub(super) fn in_folder(folder: &Path) -> Result<Option<Self>, Error> {
+        let path = MachineBackup::file_at(folder);
+        if !path.is_file() {
+            return Ok(None);
+        }
+        let what = path.display().to_string();
+        let file = File::open(path).map_err(|error| Error::Local { what: what.clone(), error })?;
+        Ok(Some(Self { consumed: Vec::new(), file, what, is_of_machine: true }))
+    }
+
+    /// Returns all of its bytes, and its name.
+    pub(super) fn into_reader(self) -> (impl Read, String) {
+        (Cursor::new(self.consumed).chain(self.file), self.what)
+    }
+}
+
+/// Says what a backup has.
+pub(super) fn contents(backup: &MachineBackup) -> String {
+    let MachineBackup { machine, index, version, bytes, .. } = backup;
+    let machine = machine.escape_debug();
+    format!("the state of `{machine}` at version {version}, as of index {index}: {bytes} bytes")
+}
+
+pub(super) fn report_sound(
+    screen: &Screen,
+    what: &str,
+    backup: &MachineBackup,
+) -> Result<(), Failure> {
+    let mut summary = json!(backup);
+    summary["sound"] = true.into();
+    Ok(screen.show(&summary, format!("{what} is sound, and has {}", contents(backup)))?)
+}
+
+pub(super) async fn restore(
+    client: &Client,
+    screen: &Screen,
+    source: &MachineSource,
+    replace: bool,
+) -> Result<(), Failure> {
+    let MachineBackup { machine, version, bytes, .. } = source.backup();
+    let bar = screen.bytes("restore", *bytes);
+    let done = client.restore_machine(source, replace, |sent| bar.set_position(sent)).await;
+    bar.finish_and_clear();
+    let restored = done?;
+    let (index, in_force) = (restored.index, restored.version);
+    let origin =
+        if *version < in_force { format!(", migrated from {version}") } else { String::new() };
+    let message = format!(
+        "`{machine}` was restored at index {index}; version {in_force} is in force{origin}"
+    );
+    Ok(screen.show(&restored, message)?)
+}

@@ -1,0 +1,77 @@
+//! The versions and the backups of a program's own state machine, as the API has them.
+
+use serde::{Deserialize, Serialize};
+
+/// The path of the versions.
+pub const MACHINE: &str = "/v1/machine";
+/// The path that raises the version in force.
+pub const MACHINE_UPGRADE: &str = "/v1/machine/upgrade";
+/// The path of a backup.
+pub const MACHINE_BACKUP: &str = "/v1/machine/backup";
+/// The path that restores one.
+pub const MACHINE_RESTORE: &str = "/v1/machine/restore";
+
+/// The version of a state machine that is in force, and those that the members know.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MachineVersions {
+    /// The name of the machine.
+    pub machine: String,
+    /// The highest version that a member has seen in force.
+    pub in_force: u32,
+    /// The members, sorted by number.
+    pub members: Vec<MemberVersion>,
+}
+
+/// The version that the program of a member has.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MemberVersion {
+    /// The number of the node.
+    pub id: u64,
+    /// The newest version that it knows; none if it does not answer, or does not serve yet.
+    pub version: Option<u32>,
+}
+
+/// The version that is to be in force.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewVersion {
+    /// Every member must serve, and know it.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1))]
+    pub version: u32,
+}
+
+/// A backup of a state machine that has taken effect in a cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Restored {
+    /// The log entry at which it has.
+    pub index: u64,
+    /// The version of the machine that is in force from there on.
+    pub version: u32,
+}
+
+impl MachineVersions {
+    #[doc(hidden)]
+    pub fn new(
+        machine: &str,
+        in_force: u32,
+        members: impl Iterator<Item = (u64, Option<u32>)>,
+    ) -> Self {
+        let members = members.map(|(id, version)| MemberVersion { id, version }).collect();
+        Self { machine: machine.to_owned(), in_force, members }
+    }
+}
+
+impl Restored {
+    #[doc(hidden)]
+    pub fn new(index: u64, version: u32) -> Self {
+        Self { index, version }
+    }
+}

@@ -1,0 +1,97 @@
+//! Saves and restores a program's own state machine, at the admin port of a node.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::{fs, iter, thread};
+
+use jangada_actors::Consistency;
+use tokio::sync::{mpsc, oneshot};
+
+use super::folder::{UNFINISHED_MANIFEST, open_manifest};
+use super::machine_file::FILE;
+use super::{CONTENTS, MachineBackup, MachineSource};
+use crate::api::{MACHINE_BACKUP, MACHINE_RESTORE, Restored};
+use crate::body::Meter;
+use crate::call::{Client, Media, Request};
+use crate::error::Error;
+use crate::files::{consistency_parameter, with_query};
+
+impl Client {
+    /// Saves the state of a cluster of nodes, as it was at one log index, in a folder that is new or
+    /// empty. `progress` is called with the bytes so far.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if the cluster is a file store. An interrupted backup can be repeated.
+    pub async fn backup_machine(
+        &self,
+        folder: &Path,
+        consistency: Consistency,
+        progress: impl Fn(u64),
+    ) -> Result<MachineBackup, Error> {
+        let failed = |error| Error::local(folder, error);
+        let file = open_manifest(folder)?;
+        let to = file.set_len(0).and_then(|()| file.try_clone()).map_err(failed)?;
+        let backup =
+            self.backup_machine_to(to, &folder.to_string_lossy(), consistency, progress).await?;
+        // It is left, and empty, if a backup of files was tried first.
+        let _ = fs::remove_dir(folder.join(CONTENTS));
+        file.sync_all().map_err(failed)?;
+        fs::rename(folder.join(UNFINISHED_MANIFEST), folder.join(FILE)).map_err(failed)?;
+        fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
+        Ok(backup)
+    }
+
+    /// Does the same, but writes the backup to `to`, on a thread of its own. `what` names that in errors.
+    ///
+    /// # Errors
+    /// As for [`backup_machine`](Self::backup_machine). What has been written then is no backup.
+    pub async fn backup_machine_to(
+        &self,
+        to: impl Write + Send + 'static,
+        what: &str,
+        consistency: Consistency,
+        progress: impl Fn(u64),
+    ) -> Result<MachineBackup, Error> {
+        let target = with_query(MACHINE_BACKUP, &[consistency_parameter(consistency)]);
+        let mut answer = self.call_node(|| Request::read(Media::Content, &target)).await?;
+        let ((pieces, mut queue), (done, written)) = (mpsc::channel(4), oneshot::channel());
+        let (name, failed) =
+            (what.to_owned(), |error| Error::Local { what: what.to_owned(), error });
+        let write = move || {
+            // Nobody listens if the download has failed.
+            let _ =
+                done.send(MachineBackup::copy(iter::from_fn(|| queue.blocking_recv()), to, &name));
+        };
+        thread::Builder::new().name("jangada-backup".to_owned()).spawn(write).map_err(failed)?;
+        let (endpoint, mut bytes) = (answer.endpoint.clone(), 0);
+        let broken =
+            |why| Error::Unavailable(format!("{endpoint} broke off the backup ({why}): repeat it"));
+        while let Some(piece) = answer.chunk(self.timeout).await.map_err(broken)? {
+            bytes += piece.len() as u64;
+            progress(bytes);
+            if pieces.send(Ok(piece)).await.is_err() {
+                break;
+            }
+        }
+        drop(pieces);
+        written.await.unwrap_or_else(|panicked| Err(failed(io::Error::other(panicked))))
+    }
+
+    /// Makes a backup the state of a cluster of nodes, at one place in its log. Unless it is to
+    /// `replace` the state, the machine must never have been given a command. `progress` is called with
+    /// the bytes that were sent.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused, with the reason, unless every member runs and can read the backup.
+    pub async fn restore_machine(
+        &self,
+        source: &MachineSource,
+        replace: bool,
+        progress: impl Fn(u64),
+    ) -> Result<Restored, Error> {
+        let target = with_query(MACHINE_RESTORE, &[("replace", Some(replace.to_string()))]);
+        let meter = Meter::default();
+        let call = self.call_node(|| Request::unkeyed(&target).content(&source.content, &meter));
+        meter.report(progress, call).await?.json()
+    }
+}

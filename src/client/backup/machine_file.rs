@@ -1,0 +1,290 @@
+//! The backup of a program's own state machine, which is one file.
+//!
+//! ```text
+//! backup = "jangada-machine-backup-1\n", frame(description), frame(part of the state)*, frame()
+//! frame  = length, bytes, check
+//! ```
+//!
+//! A length has four bytes, with the lowest first, and is 1 MiB at most. A check is the BLAKE3 hash of
+//! the whole file before it, so each frame can be trusted before the next is read. The description is
+//! JSON. Only a node understands the shapes in it, and the state.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::iter;
+use std::path::{Path, PathBuf};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use crate::content::Content;
+use crate::error::Error;
+
+/// Its name in the folder of a backup.
+pub(super) const FILE: &str = "machine.backup";
+const FIRST_LINE: &[u8] = b"jangada-machine-backup-1\n";
+const MAX_FRAME_BYTES: usize = 1 << 20;
+const LENGTH_BYTES: usize = size_of::<u32>();
+/// How much of a file is read at a time.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// What a backup of a program's own state machine has.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MachineBackup {
+    /// The name of the machine.
+    pub machine: String,
+    /// The last log entry that the state includes.
+    pub index: u64,
+    /// The version of the machine that was in force.
+    pub version: u32,
+    /// The size of the backup.
+    #[serde(default)]
+    pub bytes: u64,
+}
+
+/// A backup of a state machine, all of which has been read and found sound.
+#[derive(Debug)]
+pub struct MachineSource {
+    pub(super) content: Content,
+    backup: MachineBackup,
+}
+
+/// Makes the frames of a backup.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct FrameWriter(blake3::Hasher);
+
+/// Takes a backup in pieces of any size, and returns its frames once they are checked. An error says what
+/// is wrong with "it".
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct FrameReader {
+    unread: BytesMut,
+    /// Of all before `unread`.
+    hasher: blake3::Hasher,
+    backup: Option<MachineBackup>,
+    has_ended: bool,
+}
+
+impl FrameWriter {
+    /// Returns the next frame, and before the first one the first line. An empty frame is the last.
+    pub fn frame(&mut self, bytes: &[u8]) -> Bytes {
+        let mut frame = Vec::with_capacity(bytes.len() + 64);
+        if self.0.count() == 0 {
+            frame.put_slice(FIRST_LINE);
+        }
+        frame.put_u32_le(bytes.len() as u32);
+        frame.put_slice(bytes);
+        let check = self.0.update(&frame).finalize();
+        self.0.update(check.as_bytes());
+        frame.put_slice(check.as_bytes());
+        frame.into()
+    }
+}
+
+impl FrameReader {
+    pub fn feed(&mut self, piece: &[u8]) {
+        self.unread.put_slice(piece);
+    }
+
+    /// Returns the description, then the parts of the state; `None` if it needs more bytes or has ended.
+    pub fn next_frame(&mut self) -> Result<Option<Bytes>, String> {
+        if self.has_ended && !self.unread.is_empty() {
+            return Err("it is damaged: something follows its end".to_owned());
+        }
+        if self.hasher.count() == 0 {
+            let Some(line) = self.unread.get(..FIRST_LINE.len()) else { return Ok(None) };
+            check_first_line(line)?;
+            self.hasher.update(&self.unread.split_to(FIRST_LINE.len()));
+        }
+        let at = self.hasher.count();
+        let damaged = || format!("it is damaged in the part that begins at its byte {at}");
+        let Some((length, rest)) = self.unread.split_first_chunk() else { return Ok(None) };
+        let length = u32::from_le_bytes(*length) as usize;
+        if length > MAX_FRAME_BYTES {
+            return Err(damaged());
+        }
+        if rest.len() < length + blake3::OUT_LEN {
+            return Ok(None);
+        }
+        let mut frame = self.unread.split_to(LENGTH_BYTES + length).freeze();
+        let check = self.unread.split_to(blake3::OUT_LEN);
+        if self.hasher.update(&frame).finalize() != check[..] {
+            return Err(damaged());
+        }
+        self.hasher.update(&check);
+        frame.advance(LENGTH_BYTES);
+        if self.backup.is_none() {
+            let parsed = serde_json::from_slice(&frame);
+            self.backup =
+                Some(parsed.map_err(|why| format!("its description is malformed: {why}"))?);
+        }
+        self.has_ended = frame.is_empty();
+        if self.has_ended { self.next_frame() } else { Ok(Some(frame)) }
+    }
+
+    /// Checks that the backup was complete. Call it when there are no more bytes and no more frames.
+    pub fn finish(&self) -> Result<MachineBackup, String> {
+        let bytes = self.hasher.count() + self.unread.len() as u64;
+        let backup = self.backup.clone().filter(|_| self.has_ended);
+        let cut_short =
+            || format!("it is cut short or damaged: it ends too early, after {bytes} bytes");
+        backup.map(|backup| MachineBackup { bytes, ..backup }).ok_or_else(cut_short)
+    }
+}
+
+fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
+    match line {
+        FIRST_LINE => Ok(()),
+        _ if line.starts_with(MachineBackup::BEGINNING) => {
+            Err("it is damaged, or has the format of a later release of jangada")
+        }
+        // The first entry of its archive.
+        _ if line.starts_with(b"format\0") => Err(OF_FILES),
+        _ => Err("it is no backup of a state machine; if it is compressed, decompress it"),
+    }
+}
+
+const OF_FILES: &str = "it is a backup of the file store, not of a state machine";
+
+impl MachineBackup {
+    /// How such a backup begins, in any format.
+    #[doc(hidden)]
+    pub const BEGINNING: &[u8] = b"jangada-machine-backup-";
+
+    /// Reads a backup to its end and checks it, without a cluster. Blocks until that is done. `what`
+    /// names the input in errors.
+    ///
+    /// # Errors
+    /// If it cannot be read, is damaged, or is cut short.
+    pub fn verify(mut input: impl Read, what: &str) -> Result<Self, Error> {
+        let pieces = iter::from_fn(|| {
+            let mut piece = Vec::with_capacity(PIECE_BYTES);
+            match input.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece) {
+                Ok(length) => (length > 0).then(|| Ok(piece.into())),
+                Err(error) => Some(Err(Error::Local { what: what.to_owned(), error })),
+            }
+        });
+        Self::copy(pieces, io::sink(), what)
+    }
+
+    /// Writes the pieces of a backup, and checks them on their way. It blocks.
+    pub(super) fn copy(
+        pieces: impl Iterator<Item = Result<Bytes, Error>>,
+        mut to: impl Write,
+        what: &str,
+    ) -> Result<Self, Error> {
+        let failed = |error| Error::Local { what: what.to_owned(), error };
+        let damaged = |why| Error::Damaged(format!("{what}: {why}"));
+        let mut reader = FrameReader::default();
+        for piece in pieces {
+            let piece = piece?;
+            reader.feed(&piece);
+            while reader.next_frame().map_err(damaged)?.is_some() {}
+            to.write_all(&piece).map_err(failed)?;
+        }
+        to.flush().map_err(failed)?;
+        reader.finish().map_err(damaged)
+    }
+
+    /// Returns the file that a path stands for: itself, or the backup in that folder.
+    #[doc(hidden)]
+    pub fn file_at(path: &Path) -> PathBuf {
+        if path.is_dir() { path.join(FILE) } else { path.to_owned() }
+    }
+
+    /// Writes the pieces of a backup to a file, which is replaced only by a whole one. It blocks.
+    #[doc(hidden)]
+    pub fn save(
+        pieces: impl Iterator<Item = Result<Bytes, Error>>,
+        path: &Path,
+    ) -> Result<Self, Error> {
+        let path = &Self::file_at(path);
+        let failed = |error| Error::local(path, error);
+        if path.metadata().is_ok_and(|there| !there.is_file()) {
+            return Err(failed(io::Error::other("it is not a regular file")));
+        }
+        let folder = path.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+        // Its mode is 0600.
+        let file = NamedTempFile::new_in(folder).map_err(failed)?;
+        let backup = Self::copy(pieces, file.as_file(), &path.display().to_string())?;
+        file.as_file().sync_all().map_err(failed)?;
+        file.persist(path).map_err(|error| failed(error.error))?;
+        File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
+        Ok(backup)
+    }
+}
+
+impl MachineSource {
+    /// Reads and checks the backup in a file, or in a folder of `jangada backup`. Blocks until that is
+    /// done.
+    ///
+    /// # Errors
+    /// As for [`MachineBackup::verify`].
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        if path.join(super::MANIFEST).exists() && !path.join(FILE).exists() {
+            return Err(Error::Damaged(format!("{}: {OF_FILES}", path.display())));
+        }
+        Self::new(Content::from_file(&MachineBackup::file_at(path))?)
+    }
+
+    /// Does the same for any content.
+    ///
+    /// # Errors
+    /// As for [`MachineBackup::verify`].
+    pub fn new(content: Content) -> Result<Self, Error> {
+        let backup = MachineBackup::copy(pieces_of(&content), io::sink(), content.what())?;
+        Ok(Self { content, backup })
+    }
+
+    /// What it has.
+    pub fn backup(&self) -> &MachineBackup {
+        &self.backup
+    }
+
+    /// Reads it again. Each piece blocks.
+    #[doc(hidden)]
+    pub fn pieces(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
+        pieces_of(&self.content)
+    }
+}
+
+fn pieces_of(content: &Content) -> impl Iterator<Item = Result<Bytes, Error>> {
+    let failed = |error| Error::Local { what: content.what().to_owned(), error };
+    (0..content.size())
+        .step_by(PIECE_BYTES)
+        .map(move |at| content.read(at, PIECE_BYTES).map_err(failed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frames() -> Vec<Bytes> {
+        let (mut writer, description) =
+            (FrameWriter::default(), r#"{"machine":"a","index":7,"version":2}"#);
+        [description, "sea", "air", ""].map(|it| writer.frame(it.as_bytes())).into()
+    }
+
+    fn verify(bytes: &[u8]) -> Result<MachineBackup, Error> {
+        MachineBackup::copy(bytes.chunks(5).map(|it| Ok(it.to_vec().into())), io::sink(), "it")
+    }
+
+    #[test]
+    fn every_change_to_a_backup_is_noticed() {
+        let (frames, whole) = (frames(), frames().concat());
+        let found = verify(&whole).unwrap();
+        assert_eq!((found.index, found.version, found.bytes), (7, 2, whole.len() as u64));
+        for at in 0..whole.len() {
+            let mut flipped = whole.clone();
+            flipped[at] ^= 1;
+            assert!(verify(&flipped).is_err() && verify(&whole[..at]).is_err(), "{at}");
+        }
+        for order in [&[0, 2, 1, 3][..], &[0, 1, 3], &[0, 1, 2, 3, 3]] {
+            let changed: Vec<u8> = order.iter().flat_map(|at| frames[*at].to_vec()).collect();
+            assert!(verify(&changed).is_err(), "{order:?}");
+        }
+    }
+}

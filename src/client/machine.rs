@@ -1,0 +1,39 @@
+//! The versions of a program's own state machine, at the admin port of a node.
+
+use super::answer::Answer;
+use super::api::{MACHINE, MACHINE_UPGRADE, MachineVersions, NewVersion};
+use super::call::{Client, Request};
+use super::error::{Error, Refusal};
+
+impl Client {
+    /// The version of the machine that is in force in a cluster of nodes, and those of its members.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused if the cluster is a file store, and with `needs_upgrade` if no node is new
+    /// enough to know versions.
+    pub async fn machine_versions(&self) -> Result<MachineVersions, Error> {
+        self.call_node(|| Request::get(MACHINE)).await?.json()
+    }
+
+    /// Puts a version of the machine in force for good. It can be repeated.
+    ///
+    /// # Errors
+    /// See [`Error`]. Refused, with their names, while members are down or run an earlier version.
+    pub async fn raise_machine_version(&self, version: u32) -> Result<(), Error> {
+        let request = || Request::idempotent(MACHINE_UPGRADE).json(&NewVersion { version });
+        self.call_node(request).await?.without_content()
+    }
+
+    /// Sends a request to the first server that knows its path.
+    pub(super) async fn call_node(&self, request: impl Fn() -> Request) -> Result<Answer, Error> {
+        for _ in self.endpoints() {
+            match self.call(request().slow()).await {
+                Err(error) if error.code() == "no_such_route" => self.skip_server(),
+                answer => return answer,
+            }
+        }
+        let detail = "the servers that answer are of jangada 0.1.0, which has neither backups nor \
+                      versions of a program's own state machine: upgrade them first";
+        Err(Refusal::foreseen(409, "needs_upgrade", detail))
+    }
+}

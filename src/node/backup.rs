@@ -1,0 +1,115 @@
+//! The methods of a node for snapshots, exports and imports.
+
+use std::path::{Path, PathBuf};
+use std::{iter, thread};
+
+use jangada_actors::Consistency;
+use jangada_client::{Error, MachineSource};
+use jangada_daemon::MachineAdmin;
+use jangada_machine::AnyMachine;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{MachineBackup, Node, NodeError, Restored};
+
+impl<M: AnyMachine> Node<M> {
+    /// Takes a snapshot that covers all that this node has applied, so that its log can be dropped.
+    /// Returns the index of its last entry when it is durable.
+    ///
+    /// Nodes take snapshots by themselves. This is for a moment of your choice, as before a restart.
+    ///
+    /// # Errors
+    /// If the node does not serve, or its disk is full, for 10 s.
+    pub async fn snapshot(&self) -> Result<u64, NodeError> {
+        Ok(self.unless_ended(self.operator.snapshot(self.server()).await.ok()).await??)
+    }
+
+    /// Writes a backup to a file, which replaces any other at this path when it is complete and durable.
+    ///
+    /// The backup has the state as of one log index, with every command that was acknowledged before
+    /// this call. It also has the version in force, the time and the alarm, but no sessions. Any node can
+    /// do this, while the cluster is in use, and needs no more memory for it than for a snapshot.
+    /// `jangada backup` writes the same from outside.
+    ///
+    /// ```no_run
+    /// # use jangada_node::{Machine, Node, NodeError};
+    /// # async fn copy<M: Machine>(old: Node<M>, new: Node<M>) -> Result<(), NodeError> {
+    /// let backup = old.export("bank.backup").await?;
+    /// println!("it has the state as of entry {}", backup.index);
+    /// new.import("bank.backup").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the file cannot be written, or the node reaches no leader for 10 s.
+    pub async fn export(&self, file: impl AsRef<Path>) -> Result<MachineBackup, NodeError> {
+        let (path, mut pieces) = (
+            file.as_ref().to_owned(),
+            self.operator.export(self.server(), Consistency::Linearizable),
+        );
+        let pieces =
+            iter::from_fn(move || pieces.blocking_recv()).map(|it| it.map_err(Error::Unavailable));
+        let saved = on_thread(move || MachineBackup::save(pieces, &path)).await;
+        self.unless_ended(Some(saved).filter(|it| it.is_ok() || !self.server().has_ended())).await?
+    }
+
+    /// Makes a backup the state of the cluster, if its machine has never been given a command or a
+    /// backup. The path is a file of [`export`](Self::export), or a folder of `jangada backup`.
+    ///
+    /// Any node can do this. The backup passes through the log, and every member builds the state beside
+    /// the one that it has; a [`DiskMachine`](crate::DiskMachine) is opened a second time for that, in
+    /// another directory. When all have succeeded, one entry puts the new state in force. So every member
+    /// must run, though any may restart meanwhile.
+    ///
+    /// A backup of an earlier version than the one in force is [migrated](crate::Machine::migrate) to
+    /// that; a new cluster is at the version of its program. A backup of a later version raises the
+    /// cluster to it. Neither the version nor the time ever goes back.
+    ///
+    /// # Errors
+    /// [`Refused`](NodeError::Refused), with the state as it was, if the file is damaged, is of another
+    /// machine, or has a version or types that a member cannot read, and if the import is interrupted.
+    /// [`Unfinished`](NodeError::Unfinished) if the answer to the last entry is lost. If the future is
+    /// dropped, the import may go on.
+    pub async fn import(&self, backup: impl AsRef<Path>) -> Result<Restored, NodeError> {
+        self.restore(backup.as_ref().to_owned(), false).await
+    }
+
+    /// Does what [`import`](Self::import) does, whatever state the cluster has. That state is lost, with
+    /// every command before the entry at which the backup takes effect.
+    ///
+    /// # Errors
+    /// As for [`import`](Self::import).
+    pub async fn import_replacing(&self, backup: impl AsRef<Path>) -> Result<Restored, NodeError> {
+        self.restore(backup.as_ref().to_owned(), true).await
+    }
+
+    async fn restore(&self, path: PathBuf, replace: bool) -> Result<Restored, NodeError> {
+        let source = on_thread(move || MachineSource::open(&path)).await?;
+        let (pieces, backup) = mpsc::channel(2);
+        let imported = self.operator.import(self.server(), backup, replace);
+        let read = on_thread(move || {
+            for piece in source.pieces() {
+                // The import stops listening when it is refused.
+                if pieces.blocking_send(piece?).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        read.await?;
+        Ok(self.unless_ended(imported.await.ok()).await??)
+    }
+}
+
+/// Does work on a file, which would block the caller's executor.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, NodeError> {
+    let (done, result) = oneshot::channel();
+    let thread = thread::Builder::new().name("jangada-backup".to_owned());
+    let refused =
+        |error| NodeError::Refused(format!("the operating system refuses a thread: {error}"));
+    thread.spawn(move || drop(done.send(work()))).map_err(refused)?;
+    let result = result.await.map_err(|_| NodeError::Refused("its thread panicked".to_owned()))?;
+    result.map_err(|error| NodeError::Refused(error.to_string()))
+}

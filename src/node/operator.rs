@@ -1,0 +1,218 @@
+//! Does what operators ask of a node's machine, through its admin port or the methods of its `Node`. The
+//! work is done on the server's thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, ReplicaHandle};
+use jangada_client::api::{MachineVersions, Restored};
+use jangada_client::{FrameReader, FrameWriter};
+use jangada_daemon::{MachineAdmin, Missed};
+use jangada_machine::{Export, ImportError, abandon_stalled_imports, wire};
+use jangada_raft::Index;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::{Versions, versions};
+
+/// How long it waits for a node that does not serve, has no leader, or has a full disk.
+const PATIENCE: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a snapshot waits for the entries that only other nodes have applied.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+
+type Pieces = mpsc::Sender<Result<Bytes, String>>;
+
+pub(crate) struct Operator {
+    machine: &'static str,
+    /// A node has one export and one import at a time, and the others wait.
+    exporting: Arc<Mutex<()>>,
+    importing: Arc<Mutex<()>>,
+}
+
+/// Does work on the server's thread. If the server ends first, the sender is dropped.
+pub(crate) fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>(
+    server: &ReplicaHandle,
+    work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let ((done, result), own) = (oneshot::channel(), server.clone());
+    server.run_beside(move || {
+        spawn_local(async move { work(own).await.map(|value| done.send(value)) });
+    });
+    result
+}
+
+impl Operator {
+    pub(crate) fn new(machine: &'static str) -> Arc<Self> {
+        Arc::new(Self { machine, exporting: Arc::default(), importing: Arc::default() })
+    }
+
+    /// Starts the task that clears up after imports whose sender has gone.
+    pub(crate) fn attend(&self, server: &ReplicaHandle) {
+        let (machine, own) = (self.machine, server.clone());
+        server.run_beside(move || {
+            let (servers, id) = (own.client_for(machine), own.id());
+            spawn_local(abandon_stalled_imports(servers, id, move || {
+                own.cluster_view().leader == Some(id)
+            }));
+        });
+    }
+
+    /// Returns the last entry of a durable snapshot that covers all that the server has applied.
+    pub(crate) fn snapshot(
+        &self,
+        server: &ReplicaHandle,
+    ) -> oneshot::Receiver<Result<u64, Missed>> {
+        let machine = self.machine;
+        beside(server, async move |server| {
+            let deadline = Instant::now() + PATIENCE;
+            // The leader may have answered the caller's last command before this node has applied it.
+            let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
+                .await;
+            let applied = server.observe().await?.applied;
+            loop {
+                let latest = server.observe().await?.raft.snapshot;
+                if latest >= applied {
+                    return Some(Ok(latest.0));
+                }
+                let is_full = || server.has_no_room().then(|| "the disk is full".to_owned());
+                if Instant::now() >= deadline
+                    && let Some(why) = server.closed_because().or_else(is_full)
+                {
+                    return Some(Err(Missed::Unfinished(format!(
+                        "there is no snapshot yet: {why}"
+                    ))));
+                }
+                // It is ignored while an earlier snapshot is being taken.
+                server.take_snapshot();
+                sleep(LOOK_EVERY).await;
+            }
+        })
+    }
+}
+
+impl MachineAdmin for Operator {
+    fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions> {
+        let machine = self.machine;
+        beside(server, async move |server| {
+            let Versions { in_force, members } = Versions::of(&server).await?;
+            Some(MachineVersions::new(
+                machine,
+                in_force,
+                members.into_iter().map(|(id, it)| (id.0, it)),
+            ))
+        })
+    }
+
+    fn raise(&self, server: &ReplicaHandle, version: u32) -> oneshot::Receiver<Result<(), Missed>> {
+        let machine = self.machine;
+        beside(server, async move |server| versions::raise(&server, machine, version).await)
+    }
+
+    fn export(
+        &self,
+        server: &ReplicaHandle,
+        consistency: Consistency,
+    ) -> mpsc::Receiver<Result<Bytes, String>> {
+        let ((pieces, backup), machine, turn) =
+            (mpsc::channel(1), self.machine, self.exporting.clone());
+        beside(server, async move |server| {
+            let _turn = tokio::select! { biased; () = pieces.closed() => return None, turn = turn.lock() => turn };
+            let export = Export::at(server.proposer(server.id()));
+            let began =
+                async { export.begin(catch_up(&server, machine, consistency).await?).await };
+            let sent = async { send_backup(&export, began.await?, &pieces).await }.await;
+            export.end().await;
+            pieces.send(Err(format!("{} cannot export: {}", server.id(), sent.err()?))).await.ok()
+        });
+        backup
+    }
+
+    fn import(
+        &self,
+        server: &ReplicaHandle,
+        backup: mpsc::Receiver<Bytes>,
+        replace: bool,
+    ) -> oneshot::Receiver<Result<Restored, Missed>> {
+        let (machine, turn) = (self.machine, self.importing.clone());
+        beside(server, async move |server| {
+            let _turn = turn.lock().await;
+            Some(import(&server, machine, backup, replace).await.map_err(|error| match error {
+                ImportError::Refused(why) => {
+                    Missed::Refused(format!("{why}. The state is as it was"))
+                }
+                ImportError::Unknown(why) => {
+                    Missed::Unfinished(format!("the import may have taken effect ({why})"))
+                }
+            }))
+        })
+    }
+}
+
+/// Waits until the server serves, and has applied what a read with this consistency sees. Returns the
+/// last of those entries.
+async fn catch_up(
+    server: &ReplicaHandle,
+    machine: &str,
+    consistency: Consistency,
+) -> Result<Index, String> {
+    let (own, deadline) = (server.proposer(server.id()), Instant::now() + PATIENCE);
+    loop {
+        let why =
+            match timeout_at(deadline, own.query(wire::query(machine, None), consistency)).await {
+                Ok(Ok(read)) if server.closed_because().is_none() => return Ok(read.index),
+                Ok(Err(error)) => error.to_string(),
+                _ => "it has not caught up with a leader".to_owned(),
+            };
+        if Instant::now() >= deadline {
+            return Err(server.closed_because().unwrap_or(why));
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Sends the frames of a backup, until nobody listens.
+async fn send_backup(export: &Export, description: Bytes, pieces: &Pieces) -> Result<(), String> {
+    let (mut writer, mut next) = (FrameWriter::default(), Some(description));
+    while pieces.send(Ok(writer.frame(next.as_deref().unwrap_or_default()))).await.is_ok()
+        && next.is_some()
+    {
+        next = export.next().await?;
+    }
+    Ok(())
+}
+
+async fn import(
+    server: &ReplicaHandle,
+    machine: &str,
+    mut backup: mpsc::Receiver<Bytes>,
+    replace: bool,
+) -> Result<Restored, ImportError> {
+    let mut reader = FrameReader::default();
+    let mut next = async || {
+        let unusable = |why| format!("the backup cannot be used: {why}");
+        loop {
+            if let Some(frame) = reader.next_frame().map_err(unusable)? {
+                return Ok(Some(frame));
+            }
+            match backup.recv().await {
+                Some(piece) => reader.feed(&piece),
+                None => return reader.finish().map(|_| None).map_err(unusable),
+            }
+        }
+    };
+    let description = next().await.map_err(ImportError::Refused)?.unwrap_or_default();
+    // A node that is behind may not know all members.
+    let caught_up = catch_up(server, machine, Consistency::Linearizable).await;
+    caught_up
+        .map_err(|why| ImportError::Refused(format!("{} cannot import now: {why}", server.id())))?;
+    let members = async || {
+        server.observe().await.map(|it| it.raft.configuration.members()).unwrap_or_default()
+    };
+    let servers = server.client_for(machine);
+    let done =
+        jangada_machine::import((&servers, machine), members, (description, replace), next).await?;
+    Ok(Restored::new(done.index, done.version))
+}
