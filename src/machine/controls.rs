@@ -93,7 +93,8 @@ impl Controls {
     fn strike(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
         let earlier = (self.version() < self.newest).then(|| lock(&self.earlier));
         let earlier = earlier.as_deref().and_then(Option::as_ref);
-        let earlier = earlier.filter(|(version, _)| *version == self.version());
+        // A leader that has not replayed its log yet knows only a lower version than is in force.
+        let earlier = earlier.filter(|(version, _)| self.version() <= *version);
         let is_known = |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
         let is_readable =
             |item| matches!(item, Item::Value(it) if (self.is_readable)(it) && is_known(it));
