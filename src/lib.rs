@@ -322,9 +322,9 @@ pub mod script {
 /// [`jangada_lab::sim`] has the introduction.
 pub mod sim {
     pub use jangada_lab::sim::{
-        Batch, Counterexample, FailedWorld, Fault, Outcome, PassesWithoutBug, Profile, Random,
-        Report, Shrunk, Simulation, Tally, Violation, World, WorldOptions, run, run_scenario,
-        shrink,
+        Batch, Counterexample, Coverage, Exchange, FailedWorld, Fault, Outcome, PassesWithoutBug,
+        Past, Profile, Random, Report, Shrunk, Simulation, Step, Tally, Violation, World,
+        WorldOptions, run, run_scenario, shrink,
     };
 }
 

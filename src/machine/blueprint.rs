@@ -10,6 +10,7 @@ use jangada_actors::{SandboxOptions, StateMachine};
 use crate::hash::StateHash;
 use crate::machine::AnyMachine;
 use crate::recipe::{Observer, Recipe};
+use crate::shape::Shapes;
 use crate::value::{decode, from_json, to_json};
 
 /// Builds copies of one machine, and translates its values from and to JSON. Errors in JSON are
@@ -20,13 +21,21 @@ pub struct Blueprint(Arc<Parts>);
 
 struct Parts {
     name: &'static str,
-    build: Box<dyn Fn() -> Box<dyn StateMachine> + Send + Sync>,
+    version: u32,
+    uses_time: bool,
+    shapes: fn(u32) -> Shapes,
+    /// The program that this one is an upgrade of, and its shapes.
+    earlier: Option<(Blueprint, Shapes)>,
+    build: Build,
     command: Codec,
     reply: Codec,
     query: Codec,
     answer: Codec,
     answer_hash: fn(&[u8]) -> Option<StateHash>,
 }
+
+/// Is given the earlier program if a cluster has begun with that.
+type Build = Box<dyn Fn(Option<&(Blueprint, Shapes)>) -> Box<dyn StateMachine> + Send + Sync>;
 
 struct Codec {
     from_json: fn(&str) -> Result<Bytes, String>,
@@ -41,22 +50,49 @@ impl Codec {
 
 impl Blueprint {
     pub fn of<M: AnyMachine>() -> Self {
-        Self::new::<M>(None)
+        Self::new::<M>(None, None)
     }
 
     /// Every copy shows its state to `after_apply` after each command, and when it is restored.
     pub fn observed<M: AnyMachine>(
         after_apply: impl Fn(&M::State) + Send + Sync + 'static,
     ) -> Self {
-        Self::new::<M>(Some(Arc::new(after_apply)))
+        Self::new::<M>(Some(Arc::new(after_apply)), None)
     }
 
-    fn new<M: AnyMachine>(observer: Option<Observer<M::State>>) -> Self {
+    /// As [`observed`](Self::observed), for an upgrade of an earlier program. Its copies show their
+    /// states only after entries that they apply while their own version is in force.
+    pub fn upgraded<M: AnyMachine>(
+        earlier: Self,
+        after_apply: impl Fn(&M::State) + Send + Sync + 'static,
+    ) -> Self {
+        Self::new::<M>(Some(Arc::new(after_apply)), Some(earlier))
+    }
+
+    fn new<M: AnyMachine>(observer: Option<Observer<M::State>>, earlier: Option<Self>) -> Self {
+        let is_upgrade = earlier.is_some();
+        let build: Build = Box::new(move |earlier| {
+            let mut recipe = Recipe::<M>::default();
+            if let Some((earlier, shapes)) = earlier {
+                recipe.controls.succeed(earlier.version(), shapes);
+            }
+            let controls = recipe.controls.clone();
+            recipe.observer = observer.clone().map(|observer| -> Observer<M::State> {
+                Arc::new(move |state| {
+                    if !is_upgrade || controls.version() == M::VERSION {
+                        observer(state);
+                    }
+                })
+            });
+            M::build(recipe)
+        });
         Self(Arc::new(Parts {
             name: M::NAME,
-            build: Box::new(move || {
-                M::build(Recipe { observer: observer.clone(), ..Recipe::default() })
-            }),
+            version: M::VERSION,
+            uses_time: M::USES_TIME,
+            shapes: Shapes::of::<M>,
+            earlier: earlier.map(|it| (it.clone(), (it.0.shapes)(it.version()))),
+            build,
             command: Codec::of::<M::Command>(),
             reply: Codec::of::<M::Reply>(),
             query: Codec::of::<M::Query>(),
@@ -69,6 +105,19 @@ impl Blueprint {
         self.0.name
     }
 
+    pub fn version(&self) -> u32 {
+        self.0.version
+    }
+
+    pub fn uses_time(&self) -> bool {
+        self.0.uses_time
+    }
+
+    /// Returns the program that this one is an upgrade of.
+    pub fn earlier(&self) -> Option<&Self> {
+        self.0.earlier.as_ref().map(|(earlier, _)| earlier)
+    }
+
     /// Makes a sandbox replicate this machine.
     pub fn install(&self, mut options: SandboxOptions) -> SandboxOptions {
         let blueprint = self.clone();
@@ -78,7 +127,12 @@ impl Blueprint {
 
     /// Returns an empty copy. It takes and gives what [`wire`](crate::wire) describes.
     pub fn fresh(&self) -> Box<dyn StateMachine> {
-        (self.0.build)()
+        (self.0.build)(None)
+    }
+
+    /// Returns an empty copy for a cluster that has begun with the earlier program.
+    pub fn successor(&self) -> Box<dyn StateMachine> {
+        (self.0.build)(self.0.earlier.as_ref())
     }
 
     pub fn command_from_json(&self, json: &str) -> Result<Bytes, String> {

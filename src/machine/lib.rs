@@ -64,6 +64,8 @@ mod replicated;
 mod shape;
 mod skips;
 mod snapshot;
+#[doc(hidden)]
+pub mod specimen;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use crate::hash::StateHash;
 use crate::recipe::Recipe;
 use crate::replicated::{self, Replicated};
 use crate::shape::Shape;
+use crate::specimen::Handling;
 use crate::{threaded, value};
 
 /// A state that is replicated: every server starts with the default, and applies the same commands.
@@ -149,6 +150,10 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn stored_shape() -> Shape;
 
+    /// Returns how a simulation makes and reads a state outside any server.
+    #[doc(hidden)]
+    fn handling() -> Handling<Self::State>;
+
     #[doc(hidden)]
     fn call_apply(
         state: &mut Self::State,
@@ -198,6 +203,10 @@ impl<M: Machine> AnyMachine for M {
         let empty = M::default();
         let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
         if is_by_postcard { Shape::of::<M>() } else { Shape::default() }
+    }
+
+    fn handling() -> Handling<M> {
+        Handling::in_memory()
     }
 
     #[inline]

@@ -263,6 +263,7 @@ impl Expectation {
             Self::RefusedOrder { because: Some(reason), order } => {
                 write!(f, "refused because {} {order}", Quoted(reason.as_bytes()))
             }
+            Self::Woken => f.write_str("woken"),
             Self::Linearizable => f.write_str("linearizable"),
             Self::Progress { within } => write!(f, "progress within {}", Time(*within)),
             Self::Refused { because: None, call } => write!(f, "refused {call}"),
@@ -405,6 +406,11 @@ impl Display for Statement {
             Self::TryCall { call, background: false } => write!(f, "try {call}"),
             Self::TryCall { call, background: true } => write!(f, "& try {call}"),
             Self::Machine(name) => write!(f, "machine {}", MaybeQuoted(name)),
+            Self::Install { program, servers } => {
+                let program = if *program == super::Program::Old { "old" } else { "new" };
+                write!(f, "install {program} {servers}")
+            }
+            Self::Raise => f.write_str("raise"),
             Self::Level(level) => write!(f, "level {level}"),
             Self::Stall(holder) => write!(f, "stall {}", MaybeQuoted(holder)),
             Self::Wake(holder) => write!(f, "wake {}", MaybeQuoted(holder)),

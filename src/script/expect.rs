@@ -223,6 +223,14 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         grammar: Grammar::Statement(|_| expected(Expectation::Linearizable)),
     },
     Keyword {
+        names: &["woken"],
+        usage: "expect woken",
+        help: "Within 5 s, no alarm of your own state machine is overdue by the leader's clock",
+        example: "expect woken",
+        arguments: "",
+        grammar: Grammar::Statement(|_| expected(Expectation::Woken)),
+    },
+    Keyword {
         names: &["stale"],
         usage: "expect stale read [within DURATION]",
         help: "A `cat`, `get` or `query` has missed a change that was acknowledged before it began",

@@ -250,6 +250,8 @@ const FILES: &[Keyword] = &[
     machine::PROPOSE,
     machine::QUERY,
     machine::MACHINE,
+    machine::INSTALL,
+    machine::RAISE,
 ];
 
 const INSPECTION: &[Keyword] = &[

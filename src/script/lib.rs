@@ -88,7 +88,7 @@ pub use remark::{Remark, check_guess, remarks};
 pub use scenario::MAX_BYTES;
 pub use statement::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
-    Load, OneServer, Role, Setting, Statement, TimeTravel, Value, Variables, Wait, WatchFiles,
-    Workload,
+    Load, OneServer, Program, Role, Setting, Statement, TimeTravel, Value, Variables, Wait,
+    WatchFiles, Workload,
 };
 pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};

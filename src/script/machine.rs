@@ -3,12 +3,14 @@
 #[cfg(test)]
 mod tests;
 
+use jangada_actors::Servers;
+
 use super::cursor::{Cursor, Result};
 use super::error::quoted;
 use super::keywords::{Grammar, Keyword};
 use super::{
-    Binding, ClusterState, Expectation, FileCommand, Json, ParseError, Statement, files, parse,
-    value,
+    Binding, ClusterState, Expectation, FileCommand, Json, ParseError, Program, Statement, files,
+    parse, value,
 };
 
 /// The name of the file store.
@@ -69,6 +71,29 @@ pub(crate) const MACHINE: Keyword = Keyword {
     }),
 };
 
+pub(crate) const INSTALL: Keyword = Keyword {
+    names: &["install"],
+    usage: "install old|new [SERVERS]",
+    help: "Restarts servers with the old or the new program of your own state machine",
+    example: "install new 2",
+    arguments: "old/new SERVERS",
+    grammar: Grammar::Statement(|c| {
+        let program = c.eat_one_of(&[("old", Program::Old), ("new", Program::New)]);
+        let program = program.ok_or_else(|| c.expected("old or new"))?;
+        let servers = if c.at_end() { Servers::All } else { value::servers(c)? };
+        Ok(Statement::Install { program, servers })
+    }),
+};
+
+pub(crate) const RAISE: Keyword = Keyword {
+    names: &["raise"],
+    usage: "raise",
+    help: "Puts the version of the new program in force, once all servers have that",
+    example: "raise",
+    arguments: "",
+    grammar: Grammar::Statement(|_| Ok(Statement::Raise)),
+};
+
 /// How JSON may be typed, for the help.
 pub(crate) const JSON_HELP: &str =
     "  JSON is as serde writes the type, or as in Rust: `Reset`, `Deposit(ada, 5)`,
@@ -100,6 +125,7 @@ enum Need<'a> {
     Nothing,
     Named(&'a str),
     Files,
+    OwnMachine,
     /// That it takes this call, and may give this reply.
     Call(&'a FileCommand, Option<&'a Json>),
 }
@@ -149,18 +175,23 @@ impl Statement {
                 "`propose` and `query` are for a state machine of your own, in {OWN_CONSOLE}; this \
                  cluster has the file store, with commands such as `write` and `cat`"
             )),
+            (Need::OwnMachine, None) => refuse(format!(
+                "this line is for a state machine of your own, in {OWN_CONSOLE}; this cluster has \
+                 the file store"
+            )),
             (Need::Files | Need::Call(..), Some(machine)) => refuse(format!(
                 "this line is for the file store, but this cluster has the state machine {}; use \
                  `propose` and `query`",
                 quoted(machine.name())
             )),
-            (Need::Nothing, _) | (Need::Files | Need::Call(..), None) => Ok(()),
+            (Need::Nothing | Need::OwnMachine, _) | (Need::Files | Need::Call(..), None) => Ok(()),
         }
     }
 
     fn need(&self) -> Need<'_> {
         match self {
             Self::Machine(name) => Need::Named(name),
+            Self::Install { .. } | Self::Raise => Need::OwnMachine,
             Self::File { call, .. }
             | Self::TryCall { call, .. }
             | Self::ExpectUnknownInBackground(call) => Need::Call(&call.command, None),
@@ -184,6 +215,7 @@ impl Expectation {
             Self::Not(expectation) => expectation.need(),
             Self::Refused { call, .. } | Self::Unknown(call) => Need::Call(&call.command, None),
             Self::Reply { reply, call } => Need::Call(&call.command, Some(reply)),
+            Self::Woken => Need::OwnMachine,
             Self::Content { .. } | Self::NoFile(_) => Need::Files,
             Self::State { state, .. } | Self::Lasting { state, .. } => state.need(),
             Self::RefusedOrder { .. } | Self::Linearizable | Self::Progress { .. } => Need::Nothing,

@@ -56,6 +56,13 @@ pub enum Statement {
     /// Names the state machine that a scenario is for. It is its first step, and not a setting,
     /// because a scenario cannot get another field.
     Machine(String),
+    /// Gives servers one of the two programs of an upgrade.
+    Install {
+        program: Program,
+        servers: Servers,
+    },
+    /// Raises the version of a user's own state machine to that of its program.
+    Raise,
     /// Pauses the holder of locks that has this name.
     Stall(String),
     Wake(String),
@@ -89,6 +96,14 @@ pub enum Statement {
     },
     Expect(Expectation),
     Setting(Setting),
+}
+
+/// One of the two programs of an upgrade.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Program {
+    Old,
+    New,
 }
 
 /// Clients with sessions of their own. Their commands are drawn from the seed; the answers are part
@@ -377,6 +392,8 @@ pub enum Expectation {
     Linearizable,
     /// A new command is committed and applied, and a linearizable read is answered.
     Progress { within: Duration },
+    /// No alarm of a user's own state machine is overdue, or none will be soon.
+    Woken,
     /// The command is refused, for a reason that contains this text.
     Refused { because: Option<String>, call: FileCall },
     /// Whether the command took effect is unknown to the client.

@@ -28,6 +28,7 @@ use super::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Server
 use super::panic::install_panic_hook;
 use super::random::{RngStream, seeded_rng};
 use super::record::Recorder;
+use super::state_machine::StateMachine;
 use super::status::{ClusterStatus, LogLine};
 use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, ServerOptions, Staging, Supervisor,
@@ -143,6 +144,19 @@ impl Sandbox {
     #[doc(hidden)]
     pub fn interventions(&self) -> Vec<Intervention> {
         self.staging.borrow().interventions().chain(self.network.interventions()).collect()
+    }
+
+    /// Lets each server that starts from now on have the state machine that `choose` makes for it.
+    #[doc(hidden)]
+    pub fn choose_machines(&self, choose: impl Fn(ServerId) -> Box<dyn StateMachine> + 'static) {
+        self.staging.borrow_mut().machines = Some(Rc::new(choose));
+    }
+
+    /// Returns the time since the Unix epoch that the clock of a server shows.
+    #[doc(hidden)]
+    pub fn date(&self, server: ServerId) -> Option<std::time::Duration> {
+        let date = self.staging.borrow().clocks.get(&server)?.date(self.clock.now());
+        Some(std::time::Duration::from_nanos(date.nanos().unsigned_abs()))
     }
 
     /// Returns the messages in flight between servers, oldest first. On a link without latency

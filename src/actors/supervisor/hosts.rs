@@ -52,6 +52,7 @@ impl Supervisor {
             ended: Condition::Stopped,
             failure: None,
         };
+        self.staging.borrow_mut().clocks.insert(id, host.clock.clone());
         self.hosts.insert(id, host);
         self.network.set_cluster(id, self.cluster);
         self.start_or_fail(id);
@@ -105,6 +106,7 @@ impl Supervisor {
             }
         };
         let incarnation = self.network.incarnation(id);
+        let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
         let running = launch(Launch {
             id,
             cluster: self.network.cluster(id),
@@ -117,7 +119,7 @@ impl Supervisor {
             clock: self.clock,
             local: host.clock.clone(),
             rng: seeded_rng(self.options.seed, &RngStream::Server { id, incarnation }),
-            machine: (self.options.machine)(),
+            machine: chosen.unwrap_or_else(|| (self.options.machine)()),
             apply_delay: host.apply_delay,
             black_box: None,
         });

@@ -1,17 +1,22 @@
 //! The orders that only a sandbox can carry out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::rc::Rc;
 
 use actix::prelude::{Context, Handler, Message as ActixMessage, ResponseFuture};
 use jangada_museum::Bug;
 use jangada_raft::{RoleKind, ServerId};
 
 use super::Supervisor;
+use crate::clock::LocalClock;
 use crate::messages::{BacksLease, ByHand};
 use crate::network::InFlight;
 use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
-use crate::{Recorder, TraceKind};
+use crate::{Recorder, StateMachine, TraceKind};
+
+/// Makes the state machine that a server starts with.
+type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
 
 /// What orders have changed in the servers, which outlasts their restarts.
 #[derive(Default)]
@@ -22,6 +27,9 @@ pub(crate) struct Staging {
     pub(super) held_timers: BTreeSet<ServerId>,
     /// Whether servers that are added later have held timers, too.
     pub(super) holds_new_timers: bool,
+    /// Takes the place of the one state machine of the sandbox's options.
+    pub(crate) machines: Option<ChooseMachine>,
+    pub(crate) clocks: BTreeMap<ServerId, LocalClock>,
 }
 
 impl Staging {

@@ -60,6 +60,7 @@ impl Move {
             Expectation::State { .. }
             | Expectation::Lasting { .. }
             | Expectation::Linearizable
+            | Expectation::Woken
             | Expectation::Content { .. }
             | Expectation::NoFile(_) => Self::Wait,
         }

@@ -16,13 +16,13 @@ mod replay;
 mod tests;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::Recorder;
 use jangada_machine::Blueprint;
-use jangada_machine::wire::{Item, Items, Message};
+use jangada_machine::wire::{self, Item, Items, Message};
 use jangada_raft::{Index, Payload, ServerId};
 use jangada_script::pluralize;
 
@@ -44,6 +44,8 @@ pub(crate) struct Witness {
     /// `None` for an entry that is not for the state machine.
     entries: Vec<Option<Bytes>>,
     bytes: usize,
+    /// The time of the machine after each entry, in milliseconds.
+    times: Vec<u64>,
     /// Why these are not all the entries.
     flaw: Option<String>,
 }
@@ -80,6 +82,8 @@ impl Witness {
             None => {
                 self.bytes += size_of::<Bytes>() + command.map_or(0, Bytes::len);
                 self.entries.push(command.cloned());
+                let time = command.and_then(|it| wire::time_of(it)).max(self.times.last().copied());
+                self.times.push(time.unwrap_or(0));
                 let too_long = || format!("the log has more than {} MiB", MAX_LOG_BYTES >> 20);
                 (self.bytes > MAX_LOG_BYTES).then(too_long)
             }
@@ -99,19 +103,25 @@ impl Witness {
         self.flaw.as_deref()
     }
 
-    /// Returns the commands of the log, without those that were retried. No machine is needed for
-    /// this, so it works if one of them panics, too.
-    pub(crate) fn commands(&self) -> Vec<(Index, &[u8])> {
-        let (mut requests, mut found) = (BTreeSet::new(), Vec::new());
-        for (index, entry) in self.entries() {
-            if let Some(Message::Request { session, serial, commands }) =
-                entry.and_then(|entry| Message::parse(entry))
-                && requests.insert((session, serial))
-            {
-                found.extend(values(commands).flatten().map(|command| (index, command)));
-            }
-        }
-        found
+    /// Returns the entries after this one that are for the machine.
+    pub(crate) fn log_after(&self, index: Index) -> Vec<(Index, Bytes)> {
+        let entries = self.entries().skip(index.0 as usize);
+        entries.filter_map(|(index, entry)| Some((index, entry?.clone()))).collect()
+    }
+
+    /// Returns the time of the machine after this entry, or after the last one.
+    pub(crate) fn time_at(&self, index: Index) -> Duration {
+        let known = index.min(self.last()).0 as usize;
+        Duration::from_millis(self.times[..known].last().copied().unwrap_or(0))
+    }
+
+    /// Returns the last entry up to this one that a leader has not logged for an alarm alone.
+    pub(crate) fn before_alarms(&self, index: Index) -> Index {
+        let is_alarm = |entry: &&Option<Bytes>| {
+            entry.as_ref().is_some_and(|it| Message::parse(it) == Some(Message::Tick))
+        };
+        let entries = self.entries.get(..index.0 as usize).unwrap_or_default();
+        Index(index.0 - entries.iter().rev().take_while(is_alarm).count() as u64)
     }
 
     /// Checks these calls, which are in the order in which they began, and the states of the

@@ -33,6 +33,8 @@ enum Seen<'a> {
 struct Reference<'a> {
     blueprint: &'a Blueprint,
     machine: Box<dyn StateMachine>,
+    /// A copy of the program that this one is an upgrade of, as long as servers may run that.
+    earlier: Option<Box<dyn StateMachine>>,
     /// The entry that it applies, or has applied last.
     index: Index,
     executions: Vec<Execution<'a>>,
@@ -47,7 +49,8 @@ pub(super) fn replay<'a>(
 ) -> Result<Vec<Execution<'a>>, String> {
     let mut seen = by_index(calls, states);
     let (machine, executions) = (blueprint.fresh(), Vec::new());
-    let mut reference = Reference { blueprint, machine, index: Index(0), executions };
+    let earlier = blueprint.earlier().map(Blueprint::fresh);
+    let mut reference = Reference { blueprint, machine, earlier, index: Index(0), executions };
     let mut compare = |reference: &Reference<'_>| {
         seen.remove(&reference.index).iter().flatten().try_for_each(|it| reference.compare(it))
     };
@@ -91,6 +94,7 @@ impl<'a> Reference<'a> {
     fn apply(&mut self, index: Index, entry: Option<&'a Bytes>) {
         self.index = index;
         let Some(entry) = entry else { return self.machine.skip(index) };
+        self.apply_to_earlier(index, entry);
         let outcome = self.machine.apply(index, entry);
         if let Some(request) = self.machine.last_executed()
             && let Some(Message::Request { commands, .. }) = Message::parse(entry)
@@ -101,6 +105,29 @@ impl<'a> Reference<'a> {
                 self.executions.extend(command.map(execution));
             }
         }
+    }
+
+    fn apply_to_earlier(&mut self, index: Index, entry: &Bytes) {
+        let Some((copy, program)) = self.earlier.as_mut().zip(self.blueprint.earlier()) else {
+            return;
+        };
+        match Message::parse(entry) {
+            Some(Message::Raise(version) | Message::Open { founds_at: Some(version), .. })
+                if version > program.version() =>
+            {
+                self.earlier = None;
+            }
+            _ => drop(copy.apply(index, entry)),
+        }
+    }
+
+    /// Whether an answer is right because an upgrade is under way: the old program gives it, or does
+    /// not know the query, which may then read what is not stored yet.
+    fn excuses(&self, query: &Bytes, got: &[u8]) -> bool {
+        self.earlier.as_ref().is_some_and(|earlier| {
+            let outcome = earlier.query(query);
+            results(&outcome).next().flatten().is_none_or(|it| self.blueprint.same_answer(it, got))
+        })
     }
 
     fn compare(&self, seen: &Seen<'_>) -> Result<(), String> {
@@ -127,10 +154,11 @@ impl<'a> Reference<'a> {
                 }
             }
             Seen::Answer(call, got) => {
-                let outcome =
-                    self.machine.query(&wire::query(blueprint.name(), Some(&call.request)));
+                let query = wire::query(blueprint.name(), Some(&call.request));
+                let outcome = self.machine.query(&query);
                 match results(&outcome).next().flatten() {
                     Some(own) if blueprint.same_answer(own, got) => Ok(()),
+                    _ if self.excuses(&query, got) => Ok(()),
                     own => differs(call, got, own, Blueprint::answer_to_json),
                 }
             }

@@ -1,6 +1,7 @@
 //! Histories that a correct cluster cannot produce, and their closest neighbours that it can.
 
 use jangada_actors::Consistency;
+use jangada_machine::specimen::{self, Input};
 use jangada_machine::{Machine, wire};
 use jangada_raft::Time;
 use serde::{Deserialize, Serialize};
@@ -151,7 +152,9 @@ fn panic_of_the_machine_is_reported() {
 #[test]
 fn log_that_is_split_or_has_a_gap_is_no_witness() {
     let mut witness = log(&[(1, 5), (1, 5), (2, 6)]);
-    assert_eq!(witness.commands(), [(Index(2), &[5][..]), (Index(4), &[6][..])]);
+    let entries = witness.log_after(Index(0));
+    let inputs = specimen::inputs(entries.iter().map(|(index, entry)| (*index, &entry[..])));
+    assert_eq!(inputs, [(Index(2), Input::Command(0, &[5])), (Index(4), Input::Command(0, &[6]))]);
     witness.see(Index(1), Some(&wire::open("sum")));
     assert_eq!(witness.flaw(), None);
     witness.see(Index(2), None);

@@ -66,6 +66,7 @@ impl<C: Cluster> Runner<C> {
                 self.refused_order(because.as_deref().unwrap_or_default(), order).await
             }
             Expectation::Linearizable => self.linearizable().await,
+            Expectation::Woken => self.own_machine().woken().await,
             Expectation::Progress { within } => {
                 Ok(self.progress(*within).await.map_err(|error| error.to_string()))
             }
@@ -192,7 +193,11 @@ impl<C: Cluster> Runner<C> {
             // Servers that are not members receive no entries.
             meant.retain(|id| status.membership(*id) != Membership::NonMember);
         }
-        let committed = Bound::at_least(leader.commit_index.0);
+        // Followers never catch up with a machine that keeps waking.
+        let witness = self.machine.as_ref().map(|machine| machine.witness().borrow());
+        let committed = leader.commit_index;
+        let committed =
+            Bound::at_least(witness.map_or(committed, |it| it.before_alarms(committed)).0);
         check_indexes(status, &meant, |it| it.applied_index, committed, "has applied")
     }
 

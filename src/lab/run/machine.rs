@@ -1,23 +1,30 @@
 //! `propose` and `query`: calls to a user's own state machine, and their history.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_actors::{Consistency, Sandbox};
-use jangada_machine::{Blueprint, SessionClient};
-use jangada_raft::{Index, Time};
-use jangada_script::{FileCommand, Json, LineError, Part, Scenario, Schema, Statement};
+use jangada_actors::{Consistency, Sandbox, Servers};
+use jangada_machine::{Blueprint, SessionClient, wire};
+use jangada_raft::{Index, ServerId, Time};
+use jangada_script::{FileCommand, Json, LineError, Part, Program, Scenario, Schema, Statement};
 
 use super::caller::Caller;
+use super::programs::Programs;
 use super::{Failure, Runner};
 use crate::machine::Witness;
 
 /// The most bytes of calls that are kept for `expect linearizable`.
 const MAX_HISTORY_BYTES: usize = 256 << 20;
+/// How often `raise` proposes its entry.
+const RAISE_ATTEMPTS: usize = 3;
+/// How long `expect woken` waits.
+const WOKEN_WITHIN: Duration = Duration::from_secs(5);
+/// How often it looks, and by how much an alarm may be overdue then.
+const WOKEN_POLL: Duration = Duration::from_millis(100);
 
 /// A `propose` or a `query`, as its client saw it.
 #[derive(Clone, Debug)]
@@ -48,6 +55,24 @@ pub(crate) enum MachineOutcome {
     },
 }
 
+/// A command that was applied, with its reply.
+#[derive(Clone)]
+pub(crate) struct Answered {
+    pub(crate) command: Bytes,
+    pub(crate) reply: Bytes,
+    pub(crate) index: Index,
+    pub(crate) time: Duration,
+}
+
+/// Decides what the calls of a scenario are when their lines are reached.
+pub(crate) trait Drawer {
+    /// Returns the call that a line stands for at this time of the machine.
+    fn draw(&self, line: &FileCommand, time: Duration) -> Option<FileCommand>;
+
+    /// Is told the reply to the command of a line.
+    fn note(&self, line: &FileCommand, answered: Answered);
+}
+
 /// A reply or an answer.
 pub(super) struct Reply {
     pub(super) json: String,
@@ -69,9 +94,22 @@ pub(super) trait OwnMachine {
     /// Checks the calls so far. Returns what was checked, or else what is wrong.
     fn linearizable(&self) -> Pending<'_, Result<String, String>>;
 
+    /// Waits until no alarm is overdue by the leader's clock. Returns what is wrong otherwise.
+    fn woken(&self) -> Pending<'_, Result<(), String>>;
+
+    fn install<'a>(&'a self, program: Program, servers: &'a Servers) -> Pending<'a, ()>;
+
+    /// Raises the version in force to that of the new program.
+    fn raise(&self) -> Pending<'_, ()>;
+
+    /// Whether the cluster has begun with the old program.
+    fn is_upgrade(&self) -> bool;
+
     fn history(&self) -> Vec<MachineCall>;
 
-    fn commands(&self) -> Vec<(Index, String)>;
+    fn witness(&self) -> &RefCell<Witness>;
+
+    fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>>;
 }
 
 /// The clients of a user's own state machine.
@@ -79,6 +117,8 @@ struct MachineClients {
     blueprint: Blueprint,
     sandbox: Rc<Sandbox>,
     witness: Rc<RefCell<Witness>>,
+    programs: Programs,
+    drawer: OnceCell<Rc<dyn Drawer>>,
     /// The clients that make no call now, with their numbers: those that send no request twice, and
     /// those that do. Calls that overlap have different clients.
     idle: [RefCell<Vec<(u64, SessionClient)>>; 2],
@@ -98,6 +138,8 @@ impl Runner {
             blueprint,
             sandbox: self.cluster.clone(),
             witness: Witness::of(self.cluster.events()),
+            programs: Programs::default(),
+            drawer: OnceCell::new(),
             idle: Default::default(),
             created: Cell::new(0),
             ticks: Cell::new(0),
@@ -112,9 +154,29 @@ impl Runner {
         self.machine.as_ref().map(|machine| machine.history()).unwrap_or_default()
     }
 
-    /// Returns the committed commands of a user's own state machine, as JSON.
-    pub(crate) fn machine_commands(&self) -> Vec<(Index, String)> {
-        self.machine.as_ref().map(|machine| machine.commands()).unwrap_or_default()
+    /// Returns the committed entries of a user's own state machine.
+    pub(crate) fn machine_log(&self) -> Vec<(Index, Bytes)> {
+        let log = self.machine.as_ref().map(|it| it.witness().borrow().log_after(Index(0)));
+        log.unwrap_or_default()
+    }
+
+    /// Whether the cluster has begun with the old program of a user's own state machine.
+    pub(crate) fn is_upgrade(&self) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.is_upgrade())
+    }
+
+    /// Lets all lines with a `propose` or a `query` stand for what `drawer` makes of them.
+    pub(crate) fn draw_calls(&self, drawer: Rc<dyn Drawer>) {
+        if let Some(machine) = &self.machine {
+            machine.drawer().get_or_init(|| drawer);
+        }
+    }
+}
+
+impl<C> Runner<C> {
+    /// Returns the machine for a line that needs one.
+    pub(super) fn own_machine(&self) -> &dyn OwnMachine {
+        self.machine.as_deref().expect("invariant: a line is checked before it runs")
     }
 }
 
@@ -135,7 +197,18 @@ impl Caller {
 
 impl MachineClients {
     fn new_client(&self) -> SessionClient {
+        self.programs.note_call();
         SessionClient::new(self.sandbox.state_machine_client(), self.blueprint.name())
+    }
+
+    /// Returns the time that the machine would have for an entry that was logged now.
+    fn time(&self) -> Duration {
+        if !self.blueprint.uses_time() {
+            return self.sandbox.clock().now().since(Time::default());
+        }
+        let date = self.sandbox.date(self.sandbox.leader().unwrap_or(ServerId(1)));
+        let date = Duration::from_millis(date.unwrap_or_default().as_millis() as u64);
+        date.max(self.witness.borrow().time_at(Index(u64::MAX)))
     }
 
     fn tick(&self) -> u64 {
@@ -176,7 +249,11 @@ impl MachineClients {
         (call.ended, call.outcome) = (Some(self.tick()), outcome);
     }
 
-    async fn carry_out(&self, command: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
+    async fn carry_out(&self, line: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
+        let undrawn = || Failure::Other(format!("nothing was drawn for `{line}`"));
+        let drawn = self.drawer.get().map(|it| it.draw(line, self.time()).ok_or_else(undrawn));
+        let drawn = drawn.transpose()?;
+        let command = drawn.as_ref().unwrap_or(line);
         let request = match command {
             FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
             FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
@@ -193,8 +270,8 @@ impl MachineClients {
         let asking = caller.server.map_or_else(|| client.clone(), |server| client.at(server));
         let place = self.begin(number, command, &request);
         let done = match command.read_consistency() {
-            None => asking.propose(request).await,
-            Some(consistency) => asking.query(request, consistency).await,
+            None => asking.propose(request.clone()).await,
+            Some(consistency) => asking.query(request.clone(), consistency).await,
         };
         pool.borrow_mut().push((number, client));
         let outcome = match &done {
@@ -206,6 +283,12 @@ impl MachineClients {
             self.end(place, outcome);
         }
         let done = done.map_err(Failure::Machine)?;
+        if let Some(drawer) = self.drawer.get().filter(|_| command.is_write()) {
+            let (reply, index) = (done.answer.clone(), done.index);
+            let logged = self.blueprint.uses_time().then(|| self.witness.borrow().time_at(index));
+            let time = logged.unwrap_or_else(|| self.time());
+            drawer.note(line, Answered { command: request, reply, index, time });
+        }
         let json = match command.is_write() {
             true => self.blueprint.reply_to_json(&done.answer),
             false => self.blueprint.answer_to_json(&done.answer),
@@ -255,14 +338,70 @@ impl OwnMachine for MachineClients {
         })
     }
 
+    fn woken(&self) -> Pending<'_, Result<(), String>> {
+        Box::pin(async move {
+            let (mut copy, mut applied) = (self.blueprint.fresh(), Index(0));
+            let clock = self.sandbox.clock();
+            let deadline = clock.now() + WOKEN_WITHIN;
+            loop {
+                let entries = self.witness.borrow().log_after(applied);
+                for (index, entry) in entries {
+                    copy.apply_without_reply(index, &entry);
+                    applied = index;
+                }
+                let Some((alarm, _)) = copy.controls().and_then(|it| it.alarm()) else {
+                    return Ok(Ok(()));
+                };
+                let alarm = Duration::from_nanos(alarm.nanos().unsigned_abs());
+                let date = self.sandbox.leader().and_then(|leader| self.sandbox.date(leader));
+                let found = match date.map(|date| date.saturating_sub(alarm)) {
+                    Some(late) if late <= WOKEN_POLL => return Ok(Ok(())),
+                    Some(late) => format!("the alarm is overdue by {:.3} s", late.as_secs_f64()),
+                    None => "there is an alarm, and no leader".to_owned(),
+                };
+                if clock.now() >= deadline {
+                    return Ok(Err(found));
+                }
+                clock.sleep(WOKEN_POLL).await;
+            }
+        })
+    }
+
+    fn install<'a>(&'a self, program: Program, servers: &'a Servers) -> Pending<'a, ()> {
+        let installing = self.programs.install(&self.sandbox, &self.blueprint, program, servers);
+        Box::pin(async move { Ok(installing.await?) })
+    }
+
+    fn raise(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            self.programs.admit_raise(&self.sandbox)?;
+            let client = self.sandbox.state_machine_client();
+            // To raise twice does no harm.
+            for _ in 0..RAISE_ATTEMPTS {
+                if client.propose(wire::raise(self.blueprint.version())).await.is_ok() {
+                    return Ok(());
+                }
+            }
+            Err(Failure::Other(
+                "no leader has committed the raise; it may still take effect".into(),
+            ))
+        })
+    }
+
+    fn is_upgrade(&self) -> bool {
+        self.programs.is_upgrade()
+    }
+
     fn history(&self) -> Vec<MachineCall> {
         self.history.borrow().clone()
     }
 
-    fn commands(&self) -> Vec<(Index, String)> {
-        let witness = self.witness.borrow();
-        let commands = witness.commands().into_iter();
-        commands.map(|(index, command)| (index, self.blueprint.command_to_json(command))).collect()
+    fn witness(&self) -> &RefCell<Witness> {
+        &self.witness
+    }
+
+    fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>> {
+        &self.drawer
     }
 }
 

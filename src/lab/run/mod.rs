@@ -21,6 +21,7 @@ mod jobs;
 mod known_names;
 mod level;
 mod machine;
+mod programs;
 mod record;
 mod references;
 mod saving;
@@ -47,7 +48,7 @@ pub use failure::{Failure, UnmetExpectation};
 pub use holders::Standing;
 pub use interventions::ONLY_IN_A_SANDBOX;
 pub use machine::check_scenario;
-pub(crate) use machine::{MachineCall, MachineOutcome, check_line};
+pub(crate) use machine::{Answered, Drawer, MachineCall, MachineOutcome, check_line};
 pub(crate) use record::{readable, waits};
 pub(crate) use references::{paths_read_by, relocate};
 pub use scenario_file::{read_scenario, read_scenario_for};
@@ -308,7 +309,10 @@ impl<C: Cluster> Runner<C> {
     /// [`Failure::AtLine`], with the line that failed; another failure if a command in the
     /// background failed after the last line. If it is for another state machine, no line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
-        check_scenario(scenario, path, self.blueprint())?;
+        // Lines whose calls are yet to be drawn have no JSON to check.
+        if self.machine.as_ref().is_none_or(|machine| machine.drawer().get().is_none()) {
+            check_scenario(scenario, path, self.blueprint())?;
+        }
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
         self.expects_violation |= scenario.steps.iter().any(|step| expects_violation(&step.text));
         let done = self.run_steps(scenario, path).await;
@@ -465,6 +469,10 @@ impl<C: Cluster> Runner<C> {
                 done.unwrap_or_else(|failure| self.screen.info(&failure.to_string()));
             }
             Statement::Level(level) => self.set_level(*level).await?,
+            Statement::Install { program, servers } => {
+                self.own_machine().install(*program, servers).await?;
+            }
+            Statement::Raise => self.own_machine().raise().await?,
             Statement::Stall(holder) => self.set_stalled(holder, true)?,
             Statement::Wake(holder) => self.set_stalled(holder, false)?,
             Statement::Submit(path) => self.submit(path).await?,
@@ -722,6 +730,8 @@ fn statement_to_record(
         | Statement::BothWays { .. }
         | Statement::Clients(_)
         | Statement::Level(_)
+        | Statement::Install { .. }
+        | Statement::Raise
         | Statement::Stall(_)
         | Statement::Wake(_)
         | Statement::File { background: true, .. }

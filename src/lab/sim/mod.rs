@@ -39,7 +39,7 @@ mod tests;
 mod world;
 
 pub use batch::{Batch, FailedWorld, Report};
-pub use own_machine::{Counterexample, Random, Simulation};
+pub use own_machine::{Counterexample, Coverage, Exchange, Past, Random, Simulation, Step};
 pub use profile::{Fault, Profile};
 pub use run::{Outcome, Violation, run, run_scenario};
 pub use shrink::{PassesWithoutBug, Shrunk, shrink};

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::tally::CallCounts;
 use super::{Fault, Tally, World};
-use crate::run::{Failure, Runner, Screen};
+use crate::run::{Drawer, Failure, Runner, Screen};
 
 /// The outcome of a world.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ fn run_counting(
     scenario: &Scenario,
     faults_by_step: BTreeMap<usize, Fault>,
 ) -> io::Result<(Outcome, CallCounts)> {
-    let setup = Setup { faults_by_step, machine: None, before_check: None };
+    let setup = Setup { faults_by_step, machine: None, drawer: None, before_check: None };
     run_and_inspect(scenario, setup, |runner, _| {
         let (commands, commands_done) = runner.tally_commands();
         CallCounts {
@@ -82,6 +82,8 @@ pub(super) struct Setup {
     pub(super) faults_by_step: BTreeMap<usize, Fault>,
     /// A program's own state machine, in place of the file store.
     pub(super) machine: Option<Blueprint>,
+    /// Draws the calls to that machine, if the lines have numbers in place of them.
+    pub(super) drawer: Option<Rc<dyn Drawer>>,
     /// Is called before each `expect linearizable`.
     pub(super) before_check: Option<Box<dyn Fn()>>,
 }
@@ -89,7 +91,7 @@ pub(super) struct Setup {
 /// Runs a scenario, and shows the runner and its failure to `inspect` at the end.
 pub(super) fn run_and_inspect<T>(
     scenario: &Scenario,
-    Setup { faults_by_step, machine, before_check }: Setup,
+    Setup { faults_by_step, machine, drawer, before_check }: Setup,
     inspect: impl FnOnce(&Runner, Option<&Failure>) -> T,
 ) -> io::Result<(Outcome, T)> {
     jangada_actors::run(ClockKind::Virtual, async {
@@ -105,6 +107,9 @@ pub(super) fn run_and_inspect<T>(
         let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
         if let Some(machine) = machine {
             runner = runner.with_machine(machine);
+        }
+        if let Some(drawer) = drawer {
+            runner.draw_calls(drawer);
         }
         runner.keep_whole_history();
         let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use jangada_actors::{Order, Servers};
 use jangada_raft::ServerId;
-use jangada_script::{Clients, FileCall, OneServer, Scenario, Setting, Statement, Variables, Wait};
+use jangada_script::{
+    Clients, FileCall, MAX_DURATION, OneServer, Scenario, Setting, Statement, Variables, Wait,
+};
 
 use super::{Violation, World, WorldOptions, run_scenario};
 
@@ -124,6 +126,14 @@ impl Candidate {
                 (Some(Statement::Wait(Wait::Time(sum))), Statement::Wait(Wait::Time(more))) => {
                     *sum += *more;
                 }
+                (
+                    Some(Statement::Order(Order::ClockJump {
+                        servers: Servers::All,
+                        by: sum,
+                        back: false,
+                    })),
+                    Statement::Order(Order::ClockJump { servers: Servers::All, by, back: false }),
+                ) if *sum + *by <= MAX_DURATION => *sum += *by,
                 _ => merged.push(statement),
             }
         }
@@ -400,6 +410,11 @@ fn simpler(statement: &Statement) -> Vec<Statement> {
             let rounded = shorter.map(|ms| Duration::from_millis(ms.div_ceil(10) * 10));
             let shorter = rounded.into_iter().filter(|ms| ms < time && !ms.is_zero());
             shorter.map(|time| Statement::Wait(Wait::Time(time))).collect()
+        }
+        Statement::Order(Order::ClockJump { servers: Servers::All, by, back: false }) => {
+            let round = [1, 2, 5, 10, 30, 60, 300, 600, 3600].map(Duration::from_secs);
+            let jump = |by| Order::ClockJump { servers: Servers::All, by, back: false };
+            round.into_iter().filter(|it| it < by).map(jump).map(Statement::Order).collect()
         }
         Statement::Clients(clients) => {
             let fewer = (1..clients.count).map(|count| Clients { count, ..*clients });

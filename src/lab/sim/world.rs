@@ -79,7 +79,7 @@ impl World {
 
         let mut script = ScenarioBuilder::default();
         if let Some(machine) = machine {
-            script.add(Duration::ZERO, machine.heading());
+            machine.heading().into_iter().for_each(|line| script.add(Duration::ZERO, line));
         }
         let has_locks =
             machine.is_none() && locks::add_contenders(seed, &mut script, fault_duration);
@@ -143,6 +143,8 @@ impl World {
                 adapter.add_restarts(&mut script, fault_duration);
             }
             adapter.replace_clients(&mut script);
+            adapter.add_time(&mut script, fault_duration);
+            adapter.add_upgrade(&mut script, fault_duration);
             checks = adapter.adapt_checks(checks);
             snapshots = Some(adapter.snapshots());
         }

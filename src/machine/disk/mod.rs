@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::machine::{AnyMachine, Sealed};
 use crate::recipe::Recipe;
 use crate::shape::Shape;
+use crate::specimen::Handling;
 use crate::unopened::Unopened;
 
 /// The result of a method of a [`DiskMachine`]. An error stops the node; no client ever sees it.
@@ -158,6 +159,10 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
 
     fn stored_shape() -> Shape {
         Shape::of::<D::Record>()
+    }
+
+    fn handling() -> Handling<D> {
+        Handling::on_disk()
     }
 
     fn call_apply(

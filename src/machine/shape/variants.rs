@@ -1,5 +1,7 @@
 //! Walks through a value in postcard's encoding, to see whether an older program could read it.
 
+mod kinds;
+
 use super::{Part, Shape};
 
 /// What is nested more deeply than this is not looked at.
@@ -14,7 +16,7 @@ enum End {
 
 impl Shape {
     /// Whether a value, which a later shape has encoded, has a variant that this one lacks.
-    pub(crate) fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
+    pub fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
         matches!(self.walk(&self.root, &mut value, 0), Err(End::UnknownVariant))
     }
 

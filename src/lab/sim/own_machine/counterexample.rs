@@ -5,12 +5,12 @@ use std::fmt::{self, Formatter};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use jangada_actors::Order;
+use jangada_actors::{Order, Servers};
 use jangada_files::escape_control;
-use jangada_script::{Scenario, Statement, pluralize};
+use jangada_script::{Program, Scenario, Statement, pluralize};
 
 use super::SCENARIO_VARIABLE;
-use super::run::{ERROR, INVARIANT, IS_BROKEN, PANIC};
+use super::run::{ERROR, INVARIANT, IS_BROKEN, PANIC, PROPERTY, UPGRADE};
 use crate::sim::Violation;
 use crate::sim::shrink::count_orders;
 
@@ -30,6 +30,23 @@ const NEEDS_RESTART: &str = "\
 const STOPS_SERVERS: &str = "\
     Such a command stops every server, and again after each restart; a query stops one\n\
     after the other. Check the input, and refuse it in the reply.";
+const NOT_STORED_YET: &str = "\
+    It takes a snapshot before the raise to show this. Does a rule or a query read a `Since`\n\
+    field, which is not stored until then? Can each program read what the other one has\n\
+    stored? Is anything else missing from a snapshot?";
+const MIGRATION_DIFFERS: &str = "\
+    It takes the raise to show this: `migrate` gives different results. Does it iterate over\n\
+    a HashMap or a HashSet, read a clock, or draw a random number? Use a BTreeMap, and the\n\
+    time of the context.";
+const MIGRATION_BREAKS: &str = "\
+    It takes the raise to show this: `migrate` leaves such a state. A `Since` field has its\n\
+    default value until `migrate` fills it.";
+const MIGRATION_STOPS: &str = "\
+    It takes the raise to show this: `migrate` would stop every server, and no server can go\n\
+    back then. It must take every state that the old program can reach.";
+const NEEDS_RAISE: &str = "\
+    It takes the raise to show this. Look at `migrate`, and at what the rules of the new\n\
+    version do with a state that the old version has left.";
 const ENDLESS: &str = "Does the machine loop forever, or wait for something?";
 const NEEDS_FAULTS: &str = "\
     The same calls do not show this one after the other. Unless the machine depends on\n\
@@ -52,8 +69,13 @@ struct Report {
 
 /// Where a scenario comes from.
 pub(super) enum Origin<'a> {
-    World { seed: u64, scenario: &'a Scenario },
+    World {
+        seed: u64,
+        scenario: &'a Scenario,
+    },
     File(&'a Path),
+    /// No scenario is needed: the types show it.
+    Types,
 }
 
 impl Counterexample {
@@ -71,12 +93,13 @@ impl Counterexample {
                 (Some((seed, count_orders(whole))), save(machine, &text))
             }
             Origin::File(path) => (None, std::path::absolute(path)),
+            Origin::Types => (None, Err(io::ErrorKind::NotFound.into())),
         };
         let test = test.map(str::to_owned);
         Self(Box::new(Report { machine, scenario, violation, world, file, test }))
     }
 
-    /// Returns the seed that failed; `None` if a saved scenario did.
+    /// Returns the seed that failed; `None` if a saved scenario did, or the types of an upgrade.
     pub fn seed(&self) -> Option<u64> {
         self.0.world.map(|(seed, _)| seed)
     }
@@ -106,15 +129,21 @@ impl Counterexample {
         let Report { scenario, violation, .. } = &*self.0;
         let mut snapshots = scenario.snapshots.is_some();
         let (mut restarts, mut is_sequence) = (false, true);
+        let (mut is_upgrade, mut is_raised, mut calls_after_raise) = (false, false, false);
         for (_, statement) in scenario.statements() {
             match statement {
+                Statement::Install { program: Program::Old, .. } => is_upgrade = true,
+                Statement::Raise => is_raised = is_upgrade,
+                Statement::File { .. } => calls_after_raise = is_raised,
                 Statement::Order(order) | Statement::Try(order) => match order {
                     Order::Snapshot(_) => snapshots = true,
                     Order::Crash(_) | Order::Recover(_) => restarts = true,
+                    Order::ClockJump { servers: Servers::All, .. } => {}
                     _ => is_sequence = false,
                 },
                 Statement::Intervene(_)
                 | Statement::TryIntervene(_)
+                | Statement::TryFor { .. }
                 | Statement::TryCall { .. } => {
                     is_sequence = false;
                 }
@@ -126,10 +155,16 @@ impl Counterexample {
         let is_of_machine = breaks || stops || violation.is_difference();
         match violation {
             _ if violation.is_endless() => Some(ENDLESS),
+            _ if [PROPERTY, UPGRADE].iter().any(|it| violation.property.starts_with(it)) => None,
             // A file may have been written by hand.
             _ if !is_of_machine || !(is_sequence || snapshots) => self.seed().map(|_| NEEDS_FAULTS),
+            _ if snapshots && is_upgrade && !is_raised => Some(NOT_STORED_YET),
             _ if snapshots => Some(INCOMPLETE_SNAPSHOT),
             _ if restarts => Some(NEEDS_RESTART),
+            _ if calls_after_raise => Some(NEEDS_RAISE),
+            _ if is_raised && breaks => Some(MIGRATION_BREAKS),
+            _ if is_raised && stops => Some(MIGRATION_STOPS),
+            _ if is_raised => Some(MIGRATION_DIFFERS),
             _ if breaks => None,
             _ if stops => Some(STOPS_SERVERS),
             _ => Some(NOT_DETERMINISTIC),
@@ -163,6 +198,9 @@ impl fmt::Display for Counterexample {
         if !violation.property.starts_with(INVARIANT) {
             write_indented(f, violation.text.lines())?;
         }
+        if scenario.steps.is_empty() {
+            return Ok(());
+        }
         let orders = pluralize(self.orders(), "order");
         match world {
             Some((seed, all)) => {
@@ -193,9 +231,14 @@ impl std::error::Error for Counterexample {}
 /// Says in one line what is wrong.
 fn headline(machine: &str, violation: &Violation) -> String {
     let property = escape_control(&violation.property);
+    if let Some(mistake) = property.strip_prefix(UPGRADE) {
+        return format!("the upgrade of `{machine}` {mistake}");
+    }
     match property.strip_prefix(PANIC) {
         Some(location) => format!("`{machine}` panics at {location}"),
-        None if property.starts_with(INVARIANT) => format!("`{machine}`: {property}{IS_BROKEN}"),
+        None if property.starts_with(INVARIANT) || property.starts_with(PROPERTY) => {
+            format!("`{machine}`: {property}{IS_BROKEN}")
+        }
         None if property == ERROR => format!("`{machine}` returns an error"),
         None if violation.is_difference() => format!("`{machine}` gives inconsistent results"),
         None => format!("a cluster of `{machine}` violates {property}"),
@@ -207,7 +250,7 @@ fn write_indented<'a>(
     mut lines: impl Iterator<Item = &'a str>,
 ) -> fmt::Result {
     writeln!(f)?;
-    lines.try_for_each(|line| writeln!(f, "    {}", escape_control(line)))
+    lines.try_for_each(|line| writeln!(f, "{}", format!("    {}", escape_control(line)).trim_end()))
 }
 
 /// Writes a new file in cargo's target directory if this program is there, and otherwise in the

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jangada_actors::{EventKind, Panic, catch_panics};
-use jangada_machine::Blueprint;
+use jangada_machine::specimen::{self, Input};
+use jangada_machine::{Blueprint, DiskResult};
+use jangada_raft::Index;
 use jangada_script::Scenario;
 use jangada_storage::StorageError;
 
+use super::past::{NewDrawer, SharedRecord};
+use super::upgrade::Upgrade;
 use crate::run::{Failure, MachineOutcome, Runner};
 use crate::sim::run::{Setup, run_and_inspect};
 use crate::sim::{Fault, Outcome, Tally, Violation};
@@ -17,6 +22,10 @@ use crate::sim::{Fault, Outcome, Tally, Violation};
 pub(super) const INVARIANT: &str = "the invariant ";
 /// How that panic ends.
 pub(super) const IS_BROKEN: &str = " is broken";
+/// How the name of a property of the program's own begins.
+pub(super) const PROPERTY: &str = "the property ";
+/// How the name of a mistake in an upgrade begins.
+pub(super) const UPGRADE: &str = "upgrade: ";
 /// How the property of any other panic begins. Its location follows.
 pub(super) const PANIC: &str = "panic at ";
 /// The property that a machine on disk violates by returning an error.
@@ -32,12 +41,36 @@ pub(super) enum Pause {
     UntilNextSecond,
 }
 
-/// A machine with its invariants.
+/// What a log means for a machine.
+pub(super) type Inputs<'a> = [(Index, Input<'a>)];
+
+/// What is wrong with what a machine does with a log.
+pub(super) struct Finding {
+    pub(super) property: String,
+    pub(super) text: String,
+}
+
+/// Looks at what the machine does with the log of a run.
+pub(super) type Review = Arc<dyn Fn(&Inputs<'_>) -> DiskResult<Option<Finding>> + Send + Sync>;
+
+/// A machine with its invariants and properties.
 #[derive(Clone)]
 pub(super) struct Subject {
     pub(super) blueprint: Blueprint,
     /// Whether panics are not printed.
     pub(super) is_quiet: bool,
+    /// What follows each run without a violation.
+    pub(super) reviews: Vec<Review>,
+    pub(super) upgrade: Option<Upgrade>,
+    /// Draws numbered lines, if there is a record to keep them in.
+    pub(super) new_drawer: NewDrawer,
+    pub(super) record: Option<SharedRecord>,
+}
+
+impl Finding {
+    pub(super) fn at(self, at: Duration) -> Violation {
+        Violation { property: self.property, text: self.text, at }
+    }
 }
 
 impl Pause {
@@ -54,6 +87,11 @@ impl Pause {
 }
 
 impl Subject {
+    /// Returns the same for scenarios with numbered lines.
+    pub(super) fn drawing(&self, record: &SharedRecord) -> Self {
+        Self { record: Some(record.clone()), ..self.clone() }
+    }
+
     /// Runs a scenario. `faults_by_step` are those of its world, if they are to be counted.
     pub(super) fn run(
         &self,
@@ -73,11 +111,14 @@ impl Subject {
         inspect: impl FnOnce(&Runner),
     ) -> io::Result<Outcome> {
         let machine = Some(self.blueprint.clone());
-        let setup =
-            Setup { faults_by_step, machine, before_check: Some(Box::new(move || pause.pass())) };
+        let drawer = self.record.clone().map(&*self.new_drawer);
+        let before_check: Box<dyn Fn()> = Box::new(move || pause.pass());
+        let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
+        let (mut log, mut is_upgrade) = (Vec::new(), false);
         let (done, panic) = catch_panics(self.is_quiet, || {
             run_and_inspect(scenario, setup, |runner, failure| {
                 inspect(runner);
+                (log, is_upgrade) = (runner.machine_log(), runner.is_upgrade());
                 (count_calls(runner), failure.and_then(difference), error_of(runner))
             })
         });
@@ -99,7 +140,25 @@ impl Subject {
                 _ => violation,
             }
         });
+        let inputs = specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..])));
+        let review = |review: &Review| self.review(review, &inputs, outcome.tally.virtual_time);
+        let upgrade = self.upgrade.as_ref().filter(|_| is_upgrade);
+        // A mistake in an upgrade is the cause of whatever the servers have noticed.
+        outcome.violation = match upgrade.and_then(|it| review(&it.compare)) {
+            Some(mistake) if mistake.property.starts_with(UPGRADE) => Some(mistake),
+            other => outcome.violation.or(other).or_else(|| self.reviews.iter().find_map(review)),
+        };
         Ok(outcome)
+    }
+
+    fn review(&self, review: &Review, inputs: &Inputs<'_>, at: Duration) -> Option<Violation> {
+        match catch_panics(self.is_quiet, || review(inputs)) {
+            (Some(Ok(finding)), _) => finding.map(|it| it.at(at)),
+            (Some(Err(error)), _) => {
+                Some(Violation { property: ERROR.to_owned(), text: error.to_string(), at })
+            }
+            (None, panic) => panic.map(|panic| violation_of(panic, at)),
+        }
     }
 }
 

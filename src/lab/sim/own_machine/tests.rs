@@ -3,6 +3,8 @@
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "these are the bugs")]
 
 mod on_disk;
+mod queue;
+mod upgrades;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::process::Command as Process;
@@ -272,7 +274,7 @@ fn report_is_the_only_output_and_its_command_replays_the_failure() {
 
 #[test]
 fn worlds_are_scenarios_that_need_no_generator() {
-    let Simulation { generators, options, .. } = bank::<CORRECT>();
+    let (generators, options) = (bank::<CORRECT>().generators(), bank::<CORRECT>().options);
     for seed in 0..24 {
         let world = World::expand_for(Some(&generators), seed, options);
         assert_eq!(world, World::expand_for(Some(&generators), seed, options));

@@ -1,0 +1,106 @@
+//! `install` and `raise`: which of two programs each server of a sandbox runs.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use jangada_actors::{Order, OrderError, Sandbox, Servers};
+use jangada_machine::Blueprint;
+use jangada_raft::ServerId;
+use jangada_script::Program;
+
+/// The programs of the servers. All have the new one until the old one is installed.
+#[derive(Clone, Default)]
+pub(super) struct Programs(Rc<RefCell<Installed>>);
+
+#[derive(Default)]
+struct Installed {
+    by_server: BTreeMap<ServerId, Program>,
+    /// The program that was last installed on all servers, which new ones get, too.
+    on_all: Option<Program>,
+    /// Whether the cluster has begun with the old program.
+    is_upgrade: bool,
+    /// Whether the version of the new program may be in force.
+    is_final: bool,
+}
+
+impl Installed {
+    fn on(&self, server: ServerId) -> Program {
+        self.by_server.get(&server).copied().or(self.on_all).unwrap_or(Program::New)
+    }
+}
+
+impl Programs {
+    pub(super) fn is_upgrade(&self) -> bool {
+        self.0.borrow().is_upgrade
+    }
+
+    /// Notes that a client calls. The first one puts the cluster at the version of its program.
+    pub(super) fn note_call(&self) {
+        let installed = &mut *self.0.borrow_mut();
+        installed.is_final |= !installed.is_upgrade;
+    }
+
+    /// Gives servers a program. Those that run another one are stopped for it, and started again.
+    pub(super) async fn install(
+        &self,
+        sandbox: &Sandbox,
+        blueprint: &Blueprint,
+        program: Program,
+        servers: &Servers,
+    ) -> Result<(), OrderError> {
+        let meant = sandbox.resolve(servers)?;
+        if program == Program::Old {
+            self.admit_old(sandbox, blueprint, servers).map_err(OrderError::Process)?;
+        }
+        for server in meant {
+            if self.0.borrow().on(server) != program {
+                let was_up = sandbox.order(Order::Stop(server.into())).await.is_ok();
+                self.0.borrow_mut().by_server.insert(server, program);
+                if was_up {
+                    // A server that finds its disk damaged stays down, and says so itself.
+                    drop(sandbox.order(Order::Start(server.into())).await);
+                }
+            }
+        }
+        if *servers == Servers::All {
+            self.0.borrow_mut().on_all = Some(program);
+        }
+        Ok(())
+    }
+
+    fn admit_old(
+        &self,
+        sandbox: &Sandbox,
+        blueprint: &Blueprint,
+        servers: &Servers,
+    ) -> Result<(), String> {
+        let installed = &mut *self.0.borrow_mut();
+        let Some(old) = blueprint.earlier().cloned() else {
+            return Err("there is no old program; name one with `Simulation::upgrade_from`".into());
+        };
+        if installed.is_final || !installed.is_upgrade && *servers != Servers::All {
+            return Err("the old program can be installed only before `raise`, and only in a \
+                        cluster that has begun with `install old` on all servers"
+                .into());
+        }
+        installed.is_upgrade = true;
+        let (programs, new) = (self.clone(), blueprint.clone());
+        sandbox.choose_machines(move |server| match programs.0.borrow().on(server) {
+            Program::Old => old.fresh(),
+            Program::New => new.successor(),
+        });
+        Ok(())
+    }
+
+    /// Checks that the version may be raised. From then on, no server gets the old program.
+    pub(super) fn admit_raise(&self, sandbox: &Sandbox) -> Result<(), OrderError> {
+        let (servers, installed) = (sandbox.resolve(&Servers::All)?, &mut *self.0.borrow_mut());
+        if let Some(server) = servers.into_iter().find(|it| installed.on(*it) == Program::Old) {
+            let advice = format!("{server} has the old program; `install new` comes first");
+            return Err(OrderError::Process(advice));
+        }
+        (installed.on_all, installed.is_final) = (Some(Program::New), true);
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! Counts the kinds of commands and replies, and finds what a generator has failed to reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use jangada_machine::specimen::{Input, Specimen, encode};
+use jangada_machine::{AnyMachine, DiskResult, Shapes};
+use jangada_script::pluralize;
+
+use super::run::Inputs;
+use crate::sim::{Tally, tally};
+
+/// The most kinds that one warning names.
+const MAX_NAMED: usize = 12;
+
+/// What the worlds of a [`Simulation`](super::Simulation) have done, and what they have not.
+///
+/// The kind of a command or a reply is the name of its variant. If that contains an enum, a `Result`,
+/// an `Option` or a `bool`, the kind of that follows: `Ack`, `Ok(None)`, `Err(Expired)`, `Done(true)`.
+/// A struct has the kind of its first enum, and any other type has one kind, `""`. `Display` writes
+/// the counts, without the warnings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Coverage {
+    machine: &'static str,
+    tally: Tally,
+    counts: Counts,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Counts {
+    /// By the kinds of the command and of the reply.
+    calls: BTreeMap<(String, String), u64>,
+    /// The kinds of commands that have changed the state.
+    effective: BTreeSet<String>,
+    /// Up to two different replies to each kind of command.
+    replies: BTreeMap<String, BTreeSet<Vec<u8>>>,
+    wakes: u64,
+}
+
+impl Counts {
+    /// Applies the log of a run, and counts what that does.
+    pub(super) fn of<M: AnyMachine>(shapes: &Shapes, inputs: &Inputs<'_>) -> DiskResult<Self> {
+        let (mut counts, mut copy) = (Self::default(), Specimen::<M>::new()?);
+        let hashes = |copy: &mut Specimen<M>| -> DiskResult<Vec<_>> {
+            Ok(copy.stored(M::VERSION)?.into_iter().map(|(hash, _)| hash).collect())
+        };
+        for &(index, input) in inputs {
+            let Input::Command(_, command) = input else {
+                let calls = copy.calls();
+                copy.take(index, input)?;
+                counts.wakes += u64::from(matches!(input, Input::Time(_)) && copy.calls() > calls);
+                continue;
+            };
+            let kind = shapes.command().kind_of(command);
+            let before = (!counts.effective.contains(&kind)).then(|| hashes(&mut copy));
+            let reply = copy.take(index, input)?.and_then(|reply| encode(&reply).ok());
+            if let Some(before) = before
+                && before? != hashes(&mut copy)?
+            {
+                counts.effective.insert(kind.clone());
+            }
+            let reply = reply.unwrap_or_default();
+            *counts.calls.entry((kind.clone(), shapes.reply().kind_of(&reply))).or_default() += 1;
+            counts.keep_replies(kind, [reply]);
+        }
+        Ok(counts)
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        tally::add(&mut self.calls, &other.calls);
+        self.effective.extend(other.effective);
+        other.replies.into_iter().for_each(|(kind, replies)| self.keep_replies(kind, replies));
+        self.wakes += other.wakes;
+    }
+
+    /// Keeps the two least, so that the order of the worlds does not matter.
+    fn keep_replies(&mut self, kind: String, replies: impl IntoIterator<Item = Vec<u8>>) {
+        let kept = self.replies.entry(kind).or_default();
+        kept.extend(replies);
+        while kept.len() > 2 {
+            kept.pop_last();
+        }
+    }
+
+    /// Returns each kind of command with its kinds of replies, and how often they came.
+    fn by_command(&self) -> BTreeMap<&str, Vec<(&str, u64)>> {
+        let mut commands = BTreeMap::<_, Vec<_>>::new();
+        for ((command, reply), count) in &self.calls {
+            commands.entry(&**command).or_default().push((&**reply, *count));
+        }
+        commands
+    }
+
+    fn warnings(&self, shapes: &Shapes) -> Vec<String> {
+        let commands = self.by_command();
+        let replies: BTreeSet<_> = self.calls.keys().map(|(_, reply)| reply).collect();
+        let (mut no_command, mut no_reply) = (shapes.command().kinds(), shapes.reply().kinds());
+        no_command.retain(|kind| !commands.contains_key(&**kind));
+        no_reply.retain(|kind| !replies.contains(kind));
+        let mut warnings = Vec::new();
+        warnings.extend(listed(&no_command).map(|kinds| format!("no command was {kinds}")));
+        warnings.extend(listed(&no_reply).map(|kinds| format!("no reply was {kinds}")));
+        for (command, replies) in commands {
+            let is_refusal = |(reply, _): &(&str, u64)| reply.split('(').next() == Some("Err");
+            // A command that only reads changes nothing either, but it should see different things.
+            if !self.effective.contains(command)
+                && (self.replies[command].len() == 1 || replies.iter().all(is_refusal))
+            {
+                let count = replies.iter().map(|(_, count)| *count as usize).sum();
+                warnings.push(format!(
+                    "{} came {}, and never changed the state; if it needs a value from an earlier \
+                     reply, draw it with `Simulation::with_past`",
+                    if command.is_empty() {
+                        "a command".to_owned()
+                    } else {
+                        format!("`{command}`")
+                    },
+                    pluralize(count, "time")
+                ));
+            }
+        }
+        warnings
+    }
+}
+
+fn listed(kinds: &[String]) -> Option<String> {
+    let named = kinds.iter().filter(|kind| !kind.is_empty()).take(MAX_NAMED);
+    let mut named: Vec<_> = named.map(|kind| format!("`{kind}`")).collect();
+    if kinds.len() > MAX_NAMED {
+        named.push(format!("one of {} more", kinds.len() - MAX_NAMED));
+    }
+    (!named.is_empty()).then(|| named.join(" or "))
+}
+
+impl Coverage {
+    /// Without `shapes` there are no warnings: a single scenario is not meant to reach everything.
+    pub(super) fn new(
+        machine: &'static str,
+        tally: Tally,
+        counts: Counts,
+        shapes: Option<&Shapes>,
+    ) -> Self {
+        let warnings = shapes.map(|shapes| counts.warnings(shapes)).unwrap_or_default();
+        Self { machine, tally, counts, warnings }
+    }
+
+    /// Returns the faults, the elections and so on of all worlds.
+    pub fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    /// Returns how often this kind of command was applied with this kind of reply.
+    pub fn count(&self, command: &str, reply: &str) -> u64 {
+        self.counts.calls.get(&(command.to_owned(), reply.to_owned())).copied().unwrap_or(0)
+    }
+
+    /// Returns each kind of command with each kind of reply that it has had, and how often.
+    pub fn counts(&self) -> impl Iterator<Item = (&str, &str, u64)> {
+        self.counts.calls.iter().map(|((command, reply), count)| (&**command, &**reply, *count))
+    }
+
+    /// Returns how often the machine was [woken](jangada_machine::Machine::wake).
+    pub fn wakes(&self) -> u64 {
+        self.counts.wakes
+    }
+
+    /// Returns sentences that name the kinds of commands and replies that never came, and the commands
+    /// that never changed the state although they were always refused or always had the same
+    /// reply. A test may require that there are none.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { machine, tally, counts, .. } = self;
+        write!(
+            f,
+            "`{machine}` passes {}: {} commands, {} queries, {} faults, {} elections",
+            pluralize(tally.seeds as usize, "world"),
+            tally.writes,
+            tally.reads,
+            tally.faults.values().sum::<u64>(),
+            tally.elections
+        )?;
+        if counts.wakes > 0 {
+            write!(f, ", {}", pluralize(counts.wakes as usize, "alarm"))?;
+        }
+        for (command, replies) in counts.by_command() {
+            let show = |(reply, count)| format!("{count} {reply}").trim_end().to_owned();
+            let replies: Vec<_> = replies.into_iter().map(show).collect();
+            let command = if command.is_empty() { "commands" } else { command };
+            write!(f, "\n    {command}: {}", replies.join(", "))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,259 @@
+//! Generators that look at the time and at earlier replies.
+//!
+//! Their calls cannot be drawn before a world runs. So each line of such a world has a number in place
+//! of its JSON, and is drawn when it is reached, from random numbers of its own. A counterexample has
+//! the JSON filled in.
+//!
+//! A reply may depend on all that came before it, as a receipt does that has the index in it. So while a
+//! scenario is shrunk, its lines are drawn again: from the same random numbers, and from the same past,
+//! in which the lines that remain have their new replies. A command that had the receipt of one line
+//! then has the new receipt of that line, however the generator has derived it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use jangada_actors::catch_panics;
+use jangada_machine::specimen::decode;
+use jangada_machine::{AnyMachine, Shapes};
+use jangada_raft::Index;
+use jangada_script::{FileCommand, Json, Scenario, Statement};
+
+use super::Random;
+use crate::run::{Answered, Drawer};
+
+/// How many of the latest calls count as recent, and how many `pick` looks at.
+const RECENT: usize = 8;
+const MAX_SEARCHED: usize = 10_000;
+
+/// What a generator knows when it draws a call: see
+/// [`Simulation::with_past`](super::Simulation::with_past).
+pub struct Past<'a, M: AnyMachine> {
+    time: Duration,
+    calls: &'a [Exchange<M>],
+}
+
+/// A command that was applied, and the reply that its client has got.
+#[non_exhaustive]
+pub struct Exchange<M: AnyMachine> {
+    /// The command.
+    pub command: M::Command,
+    /// Its reply.
+    pub reply: M::Reply,
+    /// When it was applied, by the clock of [`Past::time`].
+    pub time: Duration,
+    /// The index of its entry.
+    pub index: u64,
+}
+
+impl<'a, M: AnyMachine> Past<'a, M> {
+    pub(super) const NONE: Self = Self { time: Duration::ZERO, calls: &[] };
+
+    /// Returns what [`Context::time`](jangada_machine::Context::time) would be for a command that was
+    /// logged now. For a machine that does not use that, it is the time since the world began.
+    pub fn time(&self) -> Duration {
+        self.time
+    }
+
+    /// Returns the commands of all clients that have been answered, in the order of the answers.
+    pub fn calls(&self) -> &'a [Exchange<M>] {
+        self.calls
+    }
+
+    /// Returns a value that `find` takes from an earlier command and its reply, such as a receipt: half
+    /// of the time a recent one, and otherwise one of any age. It looks at up to 10,000 calls.
+    pub fn pick<T>(
+        &self,
+        rng: &mut Random,
+        mut find: impl FnMut(&'a M::Command, &'a M::Reply) -> Option<T>,
+    ) -> Option<T> {
+        let count = self.calls.len();
+        let oldest = if rng.chance(0.5) { count.saturating_sub(RECENT) } else { 0 };
+        let (earlier, later) = self.calls.split_at(rng.range(oldest..=count));
+        let mut calls = earlier.iter().rev().chain(later).take(MAX_SEARCHED);
+        calls.find_map(|call| find(&call.command, &call.reply))
+    }
+}
+
+impl<M: AnyMachine> Exchange<M> {
+    fn of(Answered { command, reply, index, time }: &Answered) -> Option<Self> {
+        let (command, reply) = (decode(command).ok()?, decode(reply).ok()?);
+        Some(Self { command, reply, time: *time, index: index.0 })
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for Past<'_, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Past").field("time", &self.time).field("calls", &self.calls).finish()
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for Exchange<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut exchange = f.debug_struct("Exchange");
+        exchange.field("index", &self.index).field("time", &self.time).finish_non_exhaustive()
+    }
+}
+
+/// Draws a command or a query.
+pub(super) type Draw<M> = Arc<dyn Fn(&mut Random, &Past<'_, M>) -> Json + Send + Sync>;
+/// Returns what draws the lines of one run, and keeps them in this record.
+pub(super) type NewDrawer = Arc<dyn Fn(SharedRecord) -> Rc<dyn Drawer> + Send + Sync>;
+
+/// What the numbered lines of a world have stood for.
+#[derive(Clone, Default)]
+pub(super) struct Record {
+    seed: u64,
+    lines: BTreeMap<u64, Line>,
+    answered: Vec<Answered>,
+    /// Whether lines are drawn again, and replies replace those in `answered`.
+    is_repeated: bool,
+    /// The first panic of a generator.
+    pub(super) panic: Option<String>,
+}
+
+#[derive(Clone)]
+struct Line {
+    call: FileCommand,
+    time: Duration,
+    /// How many of the answered commands its generator has seen, and its own place among them.
+    seen: usize,
+    place: Option<usize>,
+}
+
+/// A record that can be read although its world never ends.
+#[derive(Clone)]
+pub(super) struct SharedRecord(Arc<Mutex<Record>>);
+
+impl SharedRecord {
+    pub(super) fn of_seed(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(Record { seed, ..Record::default() })))
+    }
+
+    /// Returns a record for a run that draws these lines again.
+    pub(super) fn repeating(record: &Record) -> Self {
+        Self(Arc::new(Mutex::new(Record { is_repeated: true, ..record.clone() })))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Record> {
+        super::lock(&self.0)
+    }
+}
+
+/// Returns the JSON of a line that is yet to be drawn.
+pub(super) fn numbered(number: u64) -> Json {
+    Json::parse(&number.to_string()).expect("invariant: a number is JSON")
+}
+
+fn json_of(call: &FileCommand) -> Option<&Json> {
+    match call {
+        FileCommand::Propose(json) | FileCommand::Query(json, _) => Some(json),
+        _ => None,
+    }
+}
+
+fn number_of(line: &FileCommand) -> Option<u64> {
+    json_of(line)?.as_str().parse().ok()
+}
+
+/// Returns the same kind of call with other JSON.
+fn with_json(call: &FileCommand, json: Json) -> FileCommand {
+    match call {
+        FileCommand::Query(_, consistency) => FileCommand::Query(json, *consistency),
+        _ => FileCommand::Propose(json),
+    }
+}
+
+impl Record {
+    /// Replaces the numbers in a scenario by what was drawn. Lines that were never drawn are left out.
+    pub(super) fn fill_in(&self, scenario: &Scenario) -> Scenario {
+        let statements = scenario.statements().into_iter().filter_map(|(_, mut statement)| {
+            if let Statement::File { call, .. } | Statement::TryCall { call, .. } = &mut statement {
+                let drawn = json_of(&self.lines.get(&number_of(&call.command)?)?.call)?;
+                call.command = with_json(&call.command, drawn.clone());
+            }
+            Some(statement)
+        });
+        Scenario::new(&scenario.settings(), &statements.collect::<Vec<_>>())
+    }
+
+    /// Returns the numbered line of a call that was made at this index, and when it was drawn.
+    pub(super) fn line_of(
+        &self,
+        index: Index,
+        call: &FileCommand,
+    ) -> Option<(FileCommand, Duration)> {
+        let is_equal =
+            |it: &Line| it.call.is_write() == call.is_write() && json_of(&it.call) == json_of(call);
+        let find = |index| {
+            let index_of = |line: &Line| line.place.map(|place| self.answered[place].index);
+            self.lines.iter().find(|(_, line)| index_of(line) == index && is_equal(line))
+        };
+        let (number, line) = find(Some(index)).or_else(|| find(None))?;
+        Some((with_json(call, numbered(*number)), line.time))
+    }
+}
+
+struct TypedDrawer<M: AnyMachine> {
+    commands: Draw<M>,
+    queries: Option<Draw<M>>,
+    shapes: Arc<Shapes>,
+    record: SharedRecord,
+    /// The answered commands of the record, decoded.
+    calls: RefCell<Vec<Exchange<M>>>,
+}
+
+pub(super) fn new_drawer<M: AnyMachine>(commands: Draw<M>, queries: Option<Draw<M>>) -> NewDrawer {
+    let shapes = Arc::new(Shapes::of::<M>(M::VERSION));
+    Arc::new(move |record| {
+        let calls = RefCell::new(record.lock().answered.iter().filter_map(Exchange::of).collect());
+        let (commands, queries, shapes) = (commands.clone(), queries.clone(), shapes.clone());
+        Rc::new(TypedDrawer::<M> { commands, queries, shapes, record, calls })
+    })
+}
+
+impl<M: AnyMachine> Drawer for TypedDrawer<M> {
+    fn draw(&self, line: &FileCommand, time: Duration) -> Option<FileCommand> {
+        let (number, calls) = (number_of(line)?, self.calls.borrow());
+        let generator = if line.is_write() { &self.commands } else { self.queries.as_ref()? };
+        let (seed, (seen, place)) = {
+            let record = self.record.lock();
+            let earlier = record.lines.get(&number).map(|it| (it.seen, it.place));
+            (record.seed, earlier.unwrap_or((calls.len(), None)))
+        };
+        let rng = &mut Random::new(jangada_files::checksum::mix(seed, number));
+        let past = Past { time, calls: &calls[..seen] };
+        let (json, panic) = catch_panics(true, || generator(rng, &past));
+        let record = &mut *self.record.lock();
+        let Some(json) = json else {
+            let panic = panic.map(|it| format!("{} (at {})", it.message, it.location));
+            record.panic = record.panic.take().or(panic);
+            return None;
+        };
+        let call = with_json(line, json);
+        record.lines.insert(number, Line { call: call.clone(), time, seen, place });
+        Some(call)
+    }
+
+    fn note(&self, line: &FileCommand, answered: Answered) {
+        let (record, calls) = (&mut *self.record.lock(), &mut *self.calls.borrow_mut());
+        let line = number_of(line).and_then(|number| record.lines.get_mut(&number));
+        let Some((line, exchange)) = line.zip(Exchange::of(&answered)) else { return };
+        let kind = |it: &Answered| self.shapes.reply().kind_of(&it.reply);
+        match line.place {
+            None if !record.is_repeated => {
+                line.place = Some(calls.len());
+                record.answered.push(answered);
+                calls.push(exchange);
+            }
+            // After a reply of another kind, generators would choose other lines than before.
+            Some(place) if kind(&record.answered[place]) == kind(&answered) => {
+                (record.answered[place], calls[place]) = (answered, exchange);
+            }
+            _ => {}
+        }
+    }
+}

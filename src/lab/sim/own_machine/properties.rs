@@ -1,0 +1,88 @@
+//! Properties of single commands. They are checked on two copies of the machine that apply the log of a
+//! run, one of them a command behind the other.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_actors::panic_text;
+use jangada_machine::specimen::{Input, Specimen, decode};
+use jangada_machine::{AnyMachine, DiskResult};
+
+use super::run::{Finding, Inputs, PROPERTY};
+
+/// What one command has done, for [`Simulation::property`](super::Simulation::property).
+#[non_exhaustive]
+pub struct Step<'a, M: AnyMachine> {
+    /// The command.
+    pub command: &'a M::Command,
+    /// Its reply.
+    pub reply: &'a M::Reply,
+    /// The state that it has met. If an alarm was due, the machine has been woken already.
+    pub before: &'a M::State,
+    /// The state that it has left.
+    pub after: &'a M::State,
+    /// As [`Context::time`](jangada_machine::Context::time); zero if the machine does not use that.
+    pub time: Duration,
+    /// The index of its entry.
+    pub index: u64,
+    /// The version in force.
+    pub version: u32,
+}
+
+pub(super) type Property<M> = Arc<dyn Fn(&Step<'_, M>) -> bool + Send + Sync>;
+
+/// Returns the first property that a command breaks.
+pub(super) fn check<M: AnyMachine>(
+    properties: &[(String, Property<M>)],
+    inputs: &Inputs<'_>,
+) -> DiskResult<Option<Finding>> {
+    let (mut before, mut after) = (Specimen::<M>::new()?, Specimen::<M>::new()?);
+    for &(index, input) in inputs {
+        if let (Some(reply), Input::Command(_, command)) = (after.take(index, input)?, input) {
+            let step = Step {
+                command: &decode(command)?,
+                reply: &reply,
+                before: before.state(),
+                after: after.state(),
+                time: after.time(),
+                index: index.0,
+                version: after.context().version(),
+            };
+            if let Some(broken) = properties.iter().find_map(|(name, it)| step.breaks(name, it)) {
+                return Ok(Some(broken));
+            }
+        }
+        before.take(index, input)?;
+    }
+    Ok(None)
+}
+
+impl<M: AnyMachine> Step<'_, M> {
+    fn breaks(&self, name: &str, holds: &Property<M>) -> Option<Finding> {
+        let remark = match catch_unwind(AssertUnwindSafe(|| holds(self))) {
+            Ok(true) => return None,
+            Ok(false) => String::new(),
+            Err(panic) => format!("\n{}", panic_text(&*panic)),
+        };
+        let command = serde_json::to_string(self.command).unwrap_or_default();
+        let reply = serde_json::to_string(self.reply).unwrap_or_else(|_| "its reply".to_owned());
+        let mut text = format!("`propose {command}` returns {reply} at entry {}", self.index);
+        if M::USES_TIME {
+            text += &format!(", at the time {:.3} s", self.time.as_secs_f64());
+        }
+        if M::VERSION > 1 {
+            text += &format!(", while version {} is in force", self.version);
+        }
+        Some(Finding { property: format!("{PROPERTY}\"{name}\""), text: text + &remark })
+    }
+}
+
+impl<M: AnyMachine> fmt::Debug for Step<'_, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut step = f.debug_struct("Step");
+        step.field("index", &self.index).field("time", &self.time);
+        step.field("version", &self.version).finish_non_exhaustive()
+    }
+}

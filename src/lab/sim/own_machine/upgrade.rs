@@ -1,0 +1,239 @@
+//! Compares two programs of one machine: their types, and what they do with the same log.
+//!
+//! Servers of both would notice a difference, too, but only by a hash, and only if both run at that
+//! moment. Here it shows at the first command that has one, and its cause can be told.
+
+use std::sync::Arc;
+
+use jangada_machine::specimen::{Input, Specimen, Stored, decode, encode, to_json};
+use jangada_machine::{AnyMachine, Blueprint, DiskResult, Shapes};
+
+use super::run::{Finding, Inputs, Review, UPGRADE};
+
+/// What is wrong with an upgrade, after "the upgrade of `NAME`", and what to do.
+struct Mistake(&'static str, &'static str);
+
+const OTHER_TYPES: Mistake = Mistake("would misread what the old program has written", "");
+const LOW_VERSION: Mistake = Mistake(
+    "needs a higher `VERSION`",
+    "Give the new program a higher `VERSION` than the old one, and let it do what is new only\n\
+     if `context.version()` is at least that.",
+);
+const CHANGED_RULE: Mistake = Mistake(
+    "changes a rule that no version guards",
+    "Until the raise, the new program must do exactly what the old one does. Follow the new\n\
+     rule, and read a `Since` field, only if `context.version()` is at least the new `VERSION`.",
+);
+const READS_SINCE: Mistake = Mistake(
+    "relies on a `Since` field before the raise",
+    "The difference disappears if the state is restored before each command, so it comes from a\n\
+     field that is not stored yet. Read that only if `context.version()` is at least the new\n\
+     `VERSION`, and fill it in `migrate`.",
+);
+const NEW_VARIANT: Mistake = Mistake(
+    "uses a new variant before the raise",
+    "The old program cannot read it. Use it only if `context.version()` is at least the new\n\
+     `VERSION`.",
+);
+
+impl Mistake {
+    fn with(&self, evidence: &str) -> Finding {
+        let text = format!("{evidence}\n\n{}", self.1).trim_end().to_owned();
+        Finding { property: format!("{UPGRADE}{}", self.0), text }
+    }
+}
+
+/// The old program of a simulation.
+#[derive(Clone)]
+pub(super) struct Upgrade {
+    pub(super) old: Blueprint,
+    /// Returns what is wrong whatever the commands are.
+    pub(super) check_types: fn() -> Option<Finding>,
+    /// Returns the first thing that the programs do differently before the raise.
+    pub(super) compare: Review,
+}
+
+impl Upgrade {
+    pub(super) fn new<Old: AnyMachine, New: AnyMachine>() -> Self {
+        let shapes = [Shapes::of::<Old>(Old::VERSION), Shapes::of::<New>(Old::VERSION)];
+        let compare = Arc::new(move |inputs: &Inputs<'_>| compare::<Old, New>(&shapes, inputs));
+        Self { old: Blueprint::of::<Old>(), check_types: check_types::<Old, New>, compare }
+    }
+}
+
+fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
+    let (old, new) = (Shapes::of::<Old>(Old::VERSION), Shapes::of::<New>(Old::VERSION));
+    let (old_version, version) = (Old::VERSION, New::VERSION);
+    if Old::NAME != New::NAME {
+        let evidence = format!("The old program has the `NAME` `{}`: keep that.", Old::NAME);
+        return Some(OTHER_TYPES.with(&evidence));
+    }
+    if version < old_version {
+        let evidence = format!("The old program has version {old_version}, the new one {version}.");
+        return Some(LOW_VERSION.with(&evidence));
+    }
+    if let Err(difference) = new.check_reads(&old) {
+        return Some(OTHER_TYPES.with(&difference));
+    }
+    if let Some(variant) = old.command().variants_beyond(new.command()).first() {
+        let evidence = format!("The command lacks `{variant}`, which the log may have: keep it.");
+        return Some(OTHER_TYPES.with(&evidence));
+    }
+    (Shapes::of::<New>(version) != Shapes::of::<New>(u32::MAX)).then(|| {
+        let evidence = format!("A `Since` or a `Before` names a version above {version}.");
+        LOW_VERSION.with(&evidence)
+    })
+}
+
+/// Shows the state to `check` after the migration. Servers do so only after the next command.
+pub(super) fn check_migration<M: AnyMachine>(
+    inputs: &Inputs<'_>,
+    check: impl Fn(&M::State),
+) -> DiskResult<Option<Finding>> {
+    let mut copy = Specimen::<M>::new()?;
+    for &(index, input) in inputs {
+        copy.take(index, input)?;
+        if input == Input::Raise(M::VERSION) {
+            check(copy.state());
+            break;
+        }
+    }
+    Ok(None)
+}
+
+/// What is done to the second of two copies before each input.
+#[derive(Clone, Copy)]
+enum Treatment {
+    Nothing,
+    Restore,
+    /// It is told that this version is in force.
+    Pretend(u32),
+}
+
+/// The first input after which two copies differ.
+struct Difference {
+    /// How many inputs it takes.
+    inputs: usize,
+    /// The call, as "`propose 5`".
+    call: String,
+    what: What,
+}
+
+enum What {
+    /// The first copy cannot read the command.
+    Command,
+    /// The replies of both.
+    Replies([Vec<u8>; 2]),
+    /// The state of the second.
+    State(Stored),
+    Alarm,
+}
+
+fn compare<Old: AnyMachine, New: AnyMachine>(
+    [old, new]: &[Shapes; 2],
+    inputs: &Inputs<'_>,
+) -> DiskResult<Option<Finding>> {
+    let is_raise =
+        |(_, input): &(_, Input<'_>)| matches!(input, Input::Raise(to) if *to > Old::VERSION);
+    let inputs = &inputs[..inputs.iter().position(is_raise).unwrap_or(inputs.len())];
+    let is_same_version = New::VERSION == Old::VERSION;
+    let Some(found) = first_difference::<Old, New>(inputs, Treatment::Nothing)? else {
+        return if is_same_version { unreachable_rule::<New>(inputs) } else { Ok(None) };
+    };
+    let inputs = &inputs[..found.inputs];
+    let is_unknown = matches!(found.what, What::Command);
+    if !(is_unknown || is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?) {
+        // The checks of any simulation find that, and know more about it.
+        return Ok(None);
+    }
+    let (call, mut mistake) = (&found.call, CHANGED_RULE);
+    let evidence = match &found.what {
+        What::Command => format!("The old program cannot read {call}, and stops at its entry."),
+        What::Replies([before, now]) => {
+            if old.reply().lacks_variant_of(now) {
+                mistake = NEW_VARIANT;
+            }
+            let (before, now) = (to_json::<Old::Reply>(before), to_json::<New::Reply>(now));
+            format!("{call} returns {before} in the old program, and {now} in the new one.")
+        }
+        What::State(stored) if stored.iter().any(|(_, it)| old.state().lacks_variant_of(it)) => {
+            mistake = NEW_VARIANT;
+            let variants = new.state().variants_beyond(old.state()).join("` or `");
+            format!("After {call}, the state of the new program has `{variants}`.")
+        }
+        What::State(_) => format!("After {call}, the two programs have different states."),
+        What::Alarm => format!("After {call}, the two programs have different alarms."),
+    };
+    if is_same_version || is_unknown {
+        mistake = LOW_VERSION;
+    } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
+        mistake = READS_SINCE;
+    }
+    Ok(Some(mistake.with(&evidence)))
+}
+
+/// Finds a rule that waits for a version which the program does not have.
+fn unreachable_rule<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<Option<Finding>> {
+    let (version, next) = (M::VERSION, M::VERSION.saturating_add(1));
+    let Some(found) = first_difference::<M, M>(inputs, Treatment::Pretend(next))? else {
+        return Ok(None);
+    };
+    let evidence = format!(
+        "{} would do something else in version {next}, but both programs have version {version}.",
+        found.call
+    );
+    Ok(is_deterministic::<M>(inputs)?.then(|| LOW_VERSION.with(&evidence)))
+}
+
+/// Few items of a `HashMap` often come in the same order by chance, so this takes several trials.
+fn is_deterministic<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<bool> {
+    for _ in 0..(256 / inputs.len().max(1)).clamp(2, 16) {
+        if first_difference::<M, M>(inputs, Treatment::Nothing)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn first_difference<A: AnyMachine, B: AnyMachine>(
+    inputs: &Inputs<'_>,
+    treatment: Treatment,
+) -> DiskResult<Option<Difference>> {
+    let (mut first, mut second) = (Specimen::<A>::new()?, Specimen::<B>::new()?);
+    for (count, &(index, input)) in (1..).zip(inputs) {
+        let found = |what| {
+            let call = match input {
+                Input::Command(_, it) => format!("`propose {}`", to_json::<B::Command>(it)),
+                Input::Raise(version) => format!("the migration to version {version}"),
+                Input::Found(_) | Input::Time(_) => "a call of `wake`".to_owned(),
+            };
+            Ok(Some(Difference { inputs: count, call, what }))
+        };
+        if matches!(input, Input::Command(_, it) if decode::<A::Command>(it).is_err()) {
+            return found(What::Command);
+        }
+        match treatment {
+            Treatment::Nothing => {}
+            Treatment::Restore => second.restore()?,
+            Treatment::Pretend(version) => drop(second.take(index, Input::Found(version))?),
+        }
+        let calls = first.calls();
+        if let (Some(one), Some(other)) = (first.take(index, input)?, second.take(index, input)?) {
+            let replies = [encode(&one)?, encode(&other)?];
+            if replies[0] != replies[1] {
+                return found(What::Replies(replies));
+            }
+        }
+        if first.calls() > calls {
+            let version = first.context().version();
+            let (one, other) = (first.stored(version)?, second.stored(version)?);
+            if !one.iter().map(|(hash, _)| hash).eq(other.iter().map(|(hash, _)| hash)) {
+                return found(What::State(other));
+            }
+            if first.context().alarm() != second.context().alarm() {
+                return found(What::Alarm);
+            }
+        }
+    }
+    Ok(None)
+}

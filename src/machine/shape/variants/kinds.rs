@@ -1,0 +1,106 @@
+//! Names values by their variants, as `Ack` or `Err(Expired)`, for the reports of a simulation.
+//!
+//! The kind of a value is its variant, followed by the kind of its content if that is an enum, an
+//! option or a `bool`. A command or a reply that is a struct has the kind of its first enum. The kind of
+//! any other value is empty.
+
+use std::collections::BTreeSet;
+
+use super::number;
+use crate::shape::{Member, Part, Shape, Shapes};
+
+/// How many variants a kind has at most. An enum may contain itself.
+const MAX_DEPTH: usize = 4;
+
+impl Shapes {
+    pub fn command(&self) -> &Shape {
+        &self.command
+    }
+
+    pub fn reply(&self) -> &Shape {
+        &self.reply
+    }
+
+    pub fn state(&self) -> &Shape {
+        &self.state
+    }
+}
+
+impl Shape {
+    /// Returns all kinds that a value can have.
+    pub fn kinds(&self) -> Vec<String> {
+        self.kinds_of(self.telling_part().1, 0)
+    }
+
+    /// Returns the kind of an encoded value.
+    pub fn kind_of(&self, mut value: &[u8]) -> String {
+        let (before, part) = self.telling_part();
+        match before.iter().try_for_each(|part| self.walk(part, &mut value, 0)) {
+            Ok(()) => self.kind_in(part, value, 0),
+            Err(_) => String::new(),
+        }
+    }
+
+    /// Returns the variants of all enums in this shape whose names the other one lacks, as
+    /// `Status::Dead`.
+    pub fn variants_beyond(&self, other: &Self) -> Vec<String> {
+        let known: BTreeSet<_> = other.variants().flat_map(|(_, it)| &it.names).collect();
+        let is_new = |variant: &Member| !variant.names.iter().any(|name| known.contains(name));
+        let beyond = self.variants().filter(|(_, variant)| is_new(variant));
+        beyond.map(|(owner, variant)| format!("{owner}::{}", variant.names.join("/"))).collect()
+    }
+
+    fn variants(&self) -> impl Iterator<Item = (&str, &Member)> {
+        self.types.iter().flat_map(|it| {
+            let variants = if let Part::Variants(all) = &it.part { &all[..] } else { &[] };
+            variants.iter().map(|variant| (&*it.name, variant))
+        })
+    }
+
+    /// Returns the part that decides the kind, after those that are encoded before it.
+    fn telling_part(&self) -> (Vec<&Part>, &Part) {
+        let mut parts: Vec<_> = match self.resolve(&self.root).0 {
+            Part::Fields(fields) => fields.iter().map(|field| &field.part).collect(),
+            Part::Tuple(parts) => parts.iter().collect(),
+            _ => Vec::new(),
+        };
+        let place = parts.iter().position(|it| matches!(self.resolve(it).0, Part::Variants(_)));
+        let part = place.map_or(&self.root, |place| parts[place]);
+        parts.truncate(place.unwrap_or(0));
+        (parts, part)
+    }
+
+    /// Returns the names and the contents of what a part can be, in the order of their tags.
+    fn choices<'a>(&'a self, part: &'a Part, depth: usize) -> Option<Vec<(String, &'a Part)>> {
+        let empty = |name: &str| (name.to_owned(), &Part::Unknown);
+        match self.resolve(part).0 {
+            _ if depth == MAX_DEPTH => None,
+            Part::Variants(all) => {
+                Some(all.iter().map(|it| (it.names.join("/"), &it.part)).collect())
+            }
+            Part::Option(content) => Some(vec![empty("None"), ("Some".to_owned(), content)]),
+            Part::Plain(name) if name == "bool" => Some(vec![empty("false"), empty("true")]),
+            _ => None,
+        }
+    }
+
+    fn kinds_of(&self, part: &Part, depth: usize) -> Vec<String> {
+        let Some(choices) = self.choices(part, depth) else { return vec![String::new()] };
+        let kinds = choices.into_iter().flat_map(|(name, content)| {
+            self.kinds_of(content, depth + 1).into_iter().map(move |inner| nest(&name, &inner))
+        });
+        kinds.collect()
+    }
+
+    fn kind_in(&self, part: &Part, mut value: &[u8], depth: usize) -> String {
+        let choices = self.choices(part, depth).unwrap_or_default();
+        let chosen = number(&mut value).ok().and_then(|tag| choices.get(tag));
+        let kind =
+            chosen.map(|(name, content)| nest(name, &self.kind_in(content, value, depth + 1)));
+        kind.unwrap_or_default()
+    }
+}
+
+fn nest(variant: &str, content: &str) -> String {
+    if content.is_empty() { variant.to_owned() } else { format!("{variant}({content})") }
+}

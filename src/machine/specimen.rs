@@ -1,0 +1,201 @@
+//! A copy of a machine outside any server, whose state a simulation may look at between two calls.
+
+use std::time::Duration;
+
+use jangada_raft::Index;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tempfile::TempDir;
+
+use crate::context::{Context, Setting};
+use crate::disk::{DiskMachine, DiskResult};
+use crate::fields::as_of;
+use crate::hash::StateHash;
+use crate::machine::{AnyMachine, Machine};
+use crate::recipe::Recipe;
+use crate::table::SessionTable;
+use crate::value;
+use crate::wire::{self, Item, Message};
+
+/// What an entry means for a machine. One entry may have several.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Input<'a> {
+    /// The cluster begins at this version.
+    Found(u32),
+    /// It is this many milliseconds after the Unix epoch, or later.
+    Time(u64),
+    /// A command, with its place in the entry.
+    Command(usize, &'a [u8]),
+    Raise(u32),
+}
+
+/// Returns the inputs of a log from its first entry on. Requests that were retried count once.
+pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, Input<'a>)> {
+    let (mut sessions, mut inputs) = (SessionTable::default(), Vec::new());
+    for (index, entry) in log {
+        let mut add = |input| inputs.push((index, input));
+        wire::time_of(entry).map(Input::Time).into_iter().for_each(&mut add);
+        match Message::parse(entry) {
+            Some(Message::Open { founds_at, .. }) => {
+                let version = founds_at.filter(|_| sessions.is_empty());
+                version.map(Input::Found).into_iter().for_each(add);
+                sessions.open(index);
+            }
+            Some(Message::Request { session, serial, commands })
+                if sessions.admit(index, session, serial, &mut Vec::new()) =>
+            {
+                sessions.record(session, serial, &[]);
+                for (place, command) in commands.enumerate() {
+                    if let Item::Value(command) = command {
+                        add(Input::Command(place, command));
+                    }
+                }
+            }
+            Some(Message::Raise(version)) => add(Input::Raise(version)),
+            _ => {}
+        }
+    }
+    inputs
+}
+
+pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
+    value::encode(value)
+}
+
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    value::decode(bytes)
+}
+
+pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
+    value::to_json::<T>(bytes)
+}
+
+/// A state, and the directory of one that is on disk. They are dropped in this order.
+type Housed<S> = (S, Option<TempDir>);
+/// The hashes and the encodings of what a snapshot would have: the state, or each of its records.
+pub type Stored = Vec<(StateHash, Vec<u8>)>;
+
+/// What differs between a state in memory and one on disk.
+#[derive(Debug)]
+pub struct Handling<S> {
+    open: fn() -> DiskResult<Housed<S>>,
+    stored: fn(&mut S, u32) -> DiskResult<Stored>,
+    restored: fn(&mut S, u32) -> DiskResult<Housed<S>>,
+}
+
+impl<M: Machine> Handling<M> {
+    pub(crate) fn in_memory() -> Self {
+        Self {
+            open: || Ok((M::default(), None)),
+            stored: |state, version| {
+                let bytes = as_of(version, || state.snapshot()).map_err(|it| it.to_string())?;
+                Ok(vec![(as_of(version, || state.state_hash()), bytes)])
+            },
+            restored: |state, version| Ok((crate::replicated::as_stored(state, version)?, None)),
+        }
+    }
+}
+
+impl<D: DiskMachine> Handling<D> {
+    pub(crate) fn on_disk() -> Self {
+        Self {
+            open: open::<D>,
+            stored: export::<D>,
+            restored: |state, version| {
+                let (mut restored, directory) = open::<D>()?;
+                for (_, record) in export(state, version)? {
+                    restored.import(as_of(version, || decode(&record))?)?;
+                }
+                Ok((restored, directory))
+            },
+        }
+    }
+}
+
+fn open<D: DiskMachine>() -> DiskResult<Housed<D>> {
+    let directory = tempfile::tempdir()?;
+    Ok((D::open(directory.path())?, Some(directory)))
+}
+
+fn export<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
+    state.commit(&[])?;
+    let stored = |record: D::Record| Ok((StateHash::of(&record), encode(&record)?));
+    state.export()?.map(|record| record.and_then(|it| as_of(version, || stored(it)))).collect()
+}
+
+/// A state with its context.
+pub struct Specimen<M: AnyMachine> {
+    housed: Housed<M::State>,
+    context: Context<M>,
+    calls: u64,
+}
+
+impl<M: AnyMachine> Specimen<M> {
+    pub fn new() -> DiskResult<Self> {
+        let context = Context::of(Setting::default());
+        Ok(Self { housed: (M::handling().open)()?, context, calls: 0 })
+    }
+
+    pub fn state(&self) -> &M::State {
+        &self.housed.0
+    }
+
+    pub fn context(&self) -> &Context<M> {
+        &self.context
+    }
+
+    /// Returns the time of the log, which is zero for a machine that does not use it.
+    pub fn time(&self) -> Duration {
+        Duration::from_millis(self.context.setting.time)
+    }
+
+    /// Returns how often the machine has been given a command, woken or migrated.
+    pub fn calls(&self) -> u64 {
+        self.calls
+    }
+
+    /// Does what a server does with an input. Returns the reply to a command.
+    pub fn take(&mut self, index: Index, input: Input<'_>) -> DiskResult<Option<M::Reply>> {
+        let Self { housed: (state, _), context, calls } = self;
+        (context.index, context.place) = (index, 0);
+        match input {
+            Input::Found(version) => context.setting.version = version,
+            Input::Time(time) => {
+                let Setting { time: now, alarm, .. } = &mut context.setting;
+                *now = time.max(*now);
+                if alarm.take_if(|alarm| *alarm <= *now).is_some() {
+                    *calls += 1;
+                    M::call_wake(state, context)?;
+                }
+            }
+            Input::Command(place, command) => {
+                (context.place, *calls) = (place, *calls + 1);
+                return M::call_apply(state, decode(command)?, context).map(Some);
+            }
+            Input::Raise(version) => {
+                while context.version() < version {
+                    (context.setting.version, *calls) = (context.version() + 1, *calls + 1);
+                    M::call_migrate(state, context, &Recipe::default())?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the state as it is stored while this version is in force.
+    pub fn stored(&mut self, version: u32) -> DiskResult<Stored> {
+        (M::handling().stored)(&mut self.housed.0, version)
+    }
+
+    /// Replaces the state by what is restored from its snapshot.
+    pub fn restore(&mut self) -> DiskResult {
+        self.housed = (M::handling().restored)(&mut self.housed.0, self.context.version())?;
+        Ok(())
+    }
+}
+
+impl<M: AnyMachine> std::fmt::Debug for Specimen<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Specimen").field(&M::NAME).field(&self.context).finish()
+    }
+}
