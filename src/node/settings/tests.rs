@@ -84,3 +84,36 @@ fn bad_settings_say_what_to_do() {
         assert!(check_name(name).unwrap_err().to_string().contains("`NAME`"), "{name}");
     }
 }
+
+#[test]
+fn typed_methods_are_the_settings_of_those_names() {
+    use std::time::Duration;
+
+    let builder = || {
+        crate::Node::<crate::tests::Bank>::builder(1, "d")
+            .cluster("c")
+            .members([(1, "127.0.0.1:0")])
+    };
+    let typed = builder()
+        .advertise("localhost:9")
+        .election_timeout(Duration::from_secs(1)..Duration::from_millis(2500))
+        .heartbeat(Duration::from_micros(99_500))
+        .leases(true)
+        .snapshot_after(7, 2 << 20)
+        .black_box(None)
+        .shutdown_timeout(Duration::from_secs(60));
+    let named = [
+        ("advertise", "localhost:9"),
+        ("election-timeout", "1s..2.5s"),
+        ("heartbeat", "100ms"),
+        ("leases", "true"),
+        ("snapshot-entries", "7"),
+        ("snapshot-bytes", "2MiB"),
+        ("blackbox", "off"),
+        ("shutdown-timeout", "60s"),
+    ];
+    let named = named.iter().fold(builder(), |builder, (name, value)| builder.setting(name, value));
+    let settings = |builder: crate::Builder<_>| builder.wishes.into_config().unwrap().0.settings;
+    assert_eq!(settings(typed), settings(named));
+    assert_eq!(settings(builder().black_box(Some(9 << 20))).black_box, Some(9 << 20));
+}

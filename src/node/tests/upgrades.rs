@@ -25,12 +25,13 @@ impl<const MAX: u64> Machine for Jobs<MAX> {
     }
 }
 
-/// The directories of three founders, and the addresses at which they have run last.
-pub(super) struct Trio(pub(super) Site, BTreeMap<u64, String>);
+/// The directories of three founders, the addresses at which they have run last, and after how many
+/// entries they take a snapshot.
+pub(super) struct Trio(pub(super) Site, BTreeMap<u64, String>, u64);
 
 impl Trio {
     pub(super) fn new() -> Self {
-        Self(Site::new(), (1..=3).map(|id| (id, ANY.to_owned())).collect())
+        Self(Site::new(), (1..=3).map(|id| (id, ANY.to_owned())).collect(), 40)
     }
 
     pub(super) fn start<M: Machine>(&mut self, id: u64) -> Node<M> {
@@ -39,7 +40,7 @@ impl Trio {
 
     fn try_start<M: Machine>(&mut self, id: u64) -> Result<Node<M>, NodeError> {
         self.1.insert(id, ANY.to_owned());
-        let builder = self.0.builder(id).members(self.1.clone()).setting("snapshot-entries", 40);
+        let builder = self.0.builder(id).members(self.1.clone()).snapshot_after(self.2, 1 << 20);
         builder.start_blocking().inspect(|node| drop(self.1.insert(id, node.address().to_owned())))
     }
 }
@@ -165,12 +166,14 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
     // As if all were killed when only S1 had applied the command.
     before.iter().for_each(|(id, bytes)| fs::write(journal(&trio.0, *id), bytes).unwrap());
 
+    trio.2 = 1;
     let new = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
     for node in &new {
         until(|| unready(node).expect("it is ready").contains("waits to hear from S1 what was"));
         let hasty = node.client().with_timeout(Duration::from_millis(200)).blocking();
         assert!(matches!(hasty.query_with((), Consistency::Stale), Err(Error::NotDone(_))));
         assert!(matches!(hasty.propose(1), Err(Error::NotDone(_))));
+        assert_eq!(wait(node.status()).unwrap().snapshot_index, 0, "the log is kept to go back");
     }
     let _one = trio.start::<Jobs<1000>>(1);
     // The first that stops may take the majority with it.
