@@ -1,0 +1,37 @@
+#!/usr/bin/env python3
+"""Follows docs/embedding.md and docs/upgrading.md in crates outside the checkout: run.py PROGRAM
+
+The crates depend on the last commit, by its URL. Needs Linux: the services have fixed ports, so they run in
+namespaces of their own.
+"""
+
+import os
+import sys
+import tempfile
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+import service  # noqa: E402
+import upgrade  # noqa: E402
+from system import rerun_in_namespaces, shell  # noqa: E402
+
+
+def main() -> None:
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    if os.getpid() != 1:
+        with tempfile.TemporaryDirectory() as outside:
+            service.build_and_simulate(Path(outside))
+            upgrade.build_and_simulate(Path(outside))
+    folder = rerun_in_namespaces()
+    os.environ["PATH"] = f"{Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"
+    shell("ip link set lo up")
+    service.serve_and_kill(folder / "kv")
+    service.take_over_from_release(folder / "released")
+    upgrade.roll_out(folder / "queue")
+
+
+if __name__ == "__main__":
+    main()
