@@ -71,16 +71,16 @@ impl Command {
 impl Diary {
     fn write<M: AnyMachine>(
         &mut self,
-        command: Option<Command>,
+        command: Option<&Command>,
         context: &mut Context<M>,
     ) -> Reply {
         let (index, time) = (context.index(), context.time());
-        let noted = command.as_ref().map(|it| (context.place(), it.number()));
+        let noted = command.map(|it| (context.place(), it.number()));
         self.0.push(Line { index, time, command: noted });
-        if let Some(Command::Remind(after)) = command {
+        if let Some(&Command::Remind(after)) = command {
             context.wake_at(time + Duration::from_millis(after));
         }
-        let padding = if let Some(Command::Pad(_, bytes)) = command { bytes } else { 0 };
+        let padding = if let Some(&Command::Pad(_, bytes)) = command { bytes } else { 0 };
         (self.0.len() - 1, vec![7; padding].into())
     }
 }
@@ -95,7 +95,7 @@ impl Machine for Diary {
     type Answer = Vec<Line>;
 
     fn apply_with(&mut self, command: Command, context: &mut Context<Self>) -> Reply {
-        self.write(Some(command), context)
+        self.write(Some(&command), context)
     }
 
     fn wake(&mut self, context: &mut Context<Self>) {
@@ -136,7 +136,7 @@ impl DiskMachine for Filed {
         command: Command,
         context: &mut Context<OnDisk<Self>>,
     ) -> DiskResult<Reply> {
-        Ok(self.diary.write(Some(command), context))
+        Ok(self.diary.write(Some(&command), context))
     }
 
     fn wake(&mut self, context: &mut Context<OnDisk<Self>>) -> DiskResult {
@@ -219,7 +219,7 @@ fn with_options<T>(
 /// Runs a test with a diary in memory, and with one on disk.
 fn with_both(test: impl AsyncFn(&Sandbox, Client<Diary>)) {
     with_options(options(fresh::<Diary>), &test);
-    with_options(options(fresh::<OnDisk<Filed>>), &test);
+    with_options(options(fresh::<OnDisk<Filed>>), test);
 }
 
 async fn order(sandbox: &Sandbox, order: fn(Servers) -> Order, servers: impl Into<Servers>) {
