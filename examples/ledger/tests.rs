@@ -90,3 +90,28 @@ fn survives_kill_9() {
         acknowledged = balances.last().unwrap_or(acknowledged);
     }
 }
+
+/// The state is large enough that its import commits on the way.
+#[tokio::test]
+async fn is_exported_and_imported() {
+    let folder = tempfile::tempdir().unwrap();
+    let [old, new, empty, full] = ["old", "new", "empty", "full"].map(|it| folder.path().join(it));
+    let account = |number: u32| format!("{number:02}").repeat(500_000);
+    let client = |node: &Node<OnDisk<Ledger>>| node.client().with_timeout(Duration::from_secs(60));
+    let node = start(&old).await.unwrap();
+    node.export(&empty).await.unwrap();
+    for number in 0..18 {
+        client(&node).propose(Command::Deposit(account(number), number)).await.unwrap().unwrap();
+    }
+    node.export(&full).await.unwrap();
+    node.import_replacing(&empty).await.unwrap();
+    assert_eq!(client(&node).query(account(17)).await, Ok(0));
+
+    let node = start(&new).await.unwrap();
+    node.import(&full).await.unwrap();
+    client(&node).propose(Command::Deposit(account(17), 1)).await.unwrap().unwrap();
+    node.stop().await.unwrap();
+    assert!(new.join("machine/complete").exists() && !new.join("machine/import").exists());
+    let node = start(&new).await.unwrap();
+    assert_eq!(client(&node).query(account(17)).await, Ok(18));
+}
