@@ -125,9 +125,10 @@ pub mod client {
         AccessKey, Appended, Archive, Backup, BackupEntry, BackupSource, Change, ChangeMembers,
         Client, ClusterLevel, Content, DEFAULT_ENDPOINTS, Deleted, Download, Endpoint,
         EndpointError, Error, FailedFile, FileDetails, FileInfo, FileList, Holder, KeyRequest,
-        LeftOut, ListPage, Lock, Loss, Member, MemberLevel, Membership, NewLimits, NewMember,
-        Options, Part, Precondition, Priority, Progress, PutOptions, ReadOptions, Refusal, Renamed,
-        RestoreReport, RestoreSummary, Status, StoreLimits, Upload, Verification, Watch, for_each,
+        LeftOut, ListPage, Lock, Loss, MachineBackup, MachineSource, MachineVersions, Member,
+        MemberLevel, MemberVersion, Membership, NewLimits, NewMember, Options, Part, Precondition,
+        Priority, Progress, PutOptions, ReadOptions, Refusal, Renamed, RestoreReport,
+        RestoreSummary, Restored, Status, StoreLimits, Upload, Verification, Watch, for_each,
         read_token, run,
     };
 
@@ -268,10 +269,10 @@ pub mod net {
 /// [`jangada_node`] has the introduction.
 pub mod node {
     pub use jangada_node::{
-        AnyMachine, BlockingClient, BlockingWatch, Builder, Change, ChangeKind, Client, Connect,
-        Consistency, DataDir, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine,
-        MachineName, Member, Membership, Node, NodeError, OnDisk, ServerId, StateHash, Status,
-        Watch, block_on, connect,
+        AnyMachine, Before, BlockingClient, BlockingWatch, Builder, Change, ChangeKind, Client,
+        Connect, Consistency, Context, DataDir, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES,
+        Machine, MachineBackup, MachineName, Member, Membership, Node, NodeError, OnDisk, Restored,
+        ServerId, Since, StateHash, Status, Versions, Watch, block_on, connect,
     };
 }
 

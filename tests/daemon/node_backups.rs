@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use jangada::node::{Builder, Machine, Node, block_on};
-use jangada_node::Context;
+use jangada::node::{Builder, Context, Machine, Node, block_on};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::ProgressBar;
 use jangada::actors::Consistency;
-use jangada::client::{self, BackupSource, Client, Content, Error, Verification};
-use jangada_client::{MachineBackup, MachineSource};
+use jangada::client::{
+    self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
+};
 use serde_json::{Value, json};
 
 use self::machine::Input;

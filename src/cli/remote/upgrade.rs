@@ -1,9 +1,8 @@
 //! `jangada upgrade`.
 
 use clap::{Args, value_parser};
-use jangada::client::{Client, ClusterLevel, MemberLevel};
+use jangada::client::{Client, ClusterLevel, MachineVersions, MemberLevel, MemberVersion};
 use jangada::files::FeatureLevel;
-use jangada_client::{MachineVersions, MemberVersion};
 use serde_json::json;
 
 use super::failure::Failure;

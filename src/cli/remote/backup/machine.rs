@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::{Cursor, Read, Seek};
 use std::path::Path;
 
-use jangada::client::{Client, Error};
-use jangada_client::{MachineBackup, MachineSource};
+use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use serde_json::json;
 
 use super::super::{Failure, Screen};
