@@ -145,7 +145,7 @@ impl ClientCommand for Backup {
             let Some(input) = open_input(&self.dir)? else { return Ok(()) };
             match (input.is_of_machine, input.into_reader()) {
                 (true, (all, what)) => {
-                    self.verified_machine = Some(MachineBackup::verify(all, &what)?)
+                    self.verified_machine = Some(MachineBackup::verify(all, &what)?);
                 }
                 (false, (all, what)) => self.verified = Some(Verification::of_archive(all, &what)?),
             }

@@ -1,7 +1,8 @@
 //! A temporary file without a name, which only grows.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -61,6 +62,6 @@ impl Spool {
     }
 }
 
-fn failed(error: io::Error) -> String {
+fn failed(error: impl Display) -> String {
     format!("a temporary file in its data directory has failed: {error}")
 }
