@@ -92,3 +92,42 @@ fn only_the_first_session_puts_a_cluster_at_a_version() {
     used.apply(&wire::found(b"list", 3));
     assert_eq!(used.chunks()[0][16], 1, "it is at version 1");
 }
+
+#[test]
+fn a_leader_that_is_still_replaying_refuses_what_the_earlier_program_cannot_read() {
+    #[derive(Serialize, Deserialize)]
+    enum Old {
+        Known,
+    }
+    #[derive(Serialize, Deserialize)]
+    enum New {
+        Known,
+        Added,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Takes<C, const VERSION: u32>(Option<C>);
+    impl<C, const VERSION: u32> Default for Takes<C, VERSION> {
+        fn default() -> Self {
+            Self(None)
+        }
+    }
+    impl<C, const VERSION: u32> Machine for Takes<C, VERSION>
+    where
+        C: Serialize + serde::de::DeserializeOwned + Send + 'static,
+    {
+        const NAME: &str = "takes";
+        const VERSION: u32 = VERSION;
+        type Command = C;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, _: C) {}
+        fn query(&self, (): ()) {}
+    }
+    let old = crate::Blueprint::of::<Takes<Old, 2>>();
+    let new = crate::Blueprint::upgraded::<Takes<New, 3>>(old, |_| {}).successor();
+    let request = |item| wire::request(1, 1, [item].into_iter());
+    let screen = |item| new.controls().unwrap().screen(request(item), &mut || unreachable!());
+    assert_eq!(screen(Item::Value(&[0])), request(Item::Value(&[0])));
+    assert_eq!(screen(Item::Value(&[1])), request(Item::Unreadable));
+}
