@@ -242,3 +242,14 @@ fn panic_of_a_generator_is_not_blamed_on_the_machine() {
         .seeds(0..1)
         .run();
 }
+
+/// The follower is always some alarms behind its leader.
+#[test]
+fn slow_follower_catches_up_with_all_but_the_latest_alarms() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("restless.jangada");
+    let text = "servers 3\npropose Push\npropose Take\nlet slow = follower\n\
+                delay leader -> $slow 80ms\nwait 1s\nexpect caught-up all within 1s";
+    fs::write(&file, text).unwrap();
+    assert!(queue::<RESTLESS>().check_file(&file, None).unwrap().unwrap().wakes() > 20);
+}
