@@ -106,6 +106,11 @@ impl SharedStatus {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
 
+    /// The last entry whose reply may be sent.
+    pub(crate) fn confirmed(&self) -> Index {
+        self.0.gate.get().map_or(Index(u64::MAX), |gate| gate.confirmed())
+    }
+
     pub(crate) fn set_gate(&self, gate: Arc<dyn Gate>) {
         self.0.gate.get_or_init(|| gate);
     }

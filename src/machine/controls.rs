@@ -35,6 +35,8 @@ pub struct Controls {
     is_new: AtomicBool,
     /// An earlier version that the cluster was in, and the commands that its program could read.
     earlier: Mutex<Option<(u32, Shape)>>,
+    /// Whether a node still runs that program, although it has this version.
+    has_elder: AtomicBool,
     is_pausing: AtomicBool,
     /// The commands that are not applied, because they panic.
     pub skips: Skips,
@@ -54,6 +56,7 @@ impl Controls {
             alarm: AtomicU64::new(0),
             is_new: AtomicBool::new(true),
             earlier: Mutex::new(None),
+            has_elder: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
             skips: Skips::default(),
         })
@@ -67,9 +70,15 @@ impl Controls {
     /// Says that a program of an earlier version has run in the cluster. While that version is in
     /// force, a leader refuses the commands that it could not read, so that one can go back to it.
     pub fn succeed(&self, version: u32, shapes: &Shapes) {
-        if version < self.newest {
+        if version <= self.newest {
             *lock(&self.earlier) = Some((version, shapes.command.clone()));
         }
+    }
+
+    /// Says whether a node still runs the program that this one [succeeds](Self::succeed). A leader then
+    /// refuses what that cannot read, even if both have the same version.
+    pub fn set_elder(&self, is_running: bool) {
+        self.has_elder.store(is_running, Relaxed);
     }
 
     #[inline]
@@ -91,7 +100,8 @@ impl Controls {
     /// Strikes from a request what some server may be unable to read. So all of them refuse the same
     /// commands, whichever version they run.
     fn strike(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
-        let earlier = (self.version() < self.newest).then(|| lock(&self.earlier));
+        let earlier = (self.version() < self.newest || self.has_elder.load(Relaxed))
+            .then(|| lock(&self.earlier));
         let earlier = earlier.as_deref().and_then(Option::as_ref);
         // A leader that has not replayed its log yet knows only a lower version than is in force.
         let earlier = earlier.filter(|(version, _)| self.version() <= *version);
@@ -106,11 +116,10 @@ impl Controls {
                 let struck = commands.map(|it| if is_readable(it) { it } else { Item::Unreadable });
                 Some(wire::request(session, serial, struck))
             }
-            // A new cluster begins at the newest version.
-            Message::Open { machine, founds_at: None }
-                if self.newest > 1 && self.is_new.load(Relaxed) && earlier.is_none() =>
-            {
-                Some(wire::found(machine, self.newest))
+            // A new cluster begins at the version of the first program that has run in it.
+            Message::Open { machine, founds_at: None } if self.is_new.load(Relaxed) => {
+                let version = earlier.map_or(self.newest, |(version, _)| *version);
+                (version > 1).then(|| wire::found(machine, version))
             }
             Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),
             Message::Raise(version) if version > self.newest => Some(Bytes::new()),
@@ -118,11 +127,12 @@ impl Controls {
         }
     }
 
-    /// A program of release 0.1.0 cannot read an entry with a time. So a cluster that has had none gets
-    /// them when the version that uses them is in force.
+    /// A program of release 0.1.0 cannot read an entry with a time. So a cluster that has had entries
+    /// without one gets them when the version that uses them is in force.
     fn needs_time(&self, message: Message<'_>) -> bool {
         self.uses_time
             && (self.has_times.load(Relaxed)
+                || self.is_new.load(Relaxed)
                 || self.version() == self.newest
                 || matches!(message, Message::Raise(_)))
     }

@@ -278,7 +278,8 @@ pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
 fn unreadable<M: AnyMachine>(index: Index, reason: &str) -> Stop {
     Stop::Foreign(format!(
         "this program cannot read entry {index} of the machine `{}` ({reason}): another version of it \
-         wrote the entry; start one that can read it, and nothing is lost",
+         wrote the entry; start one that can read it, and nothing is lost. A new command waits for all \
+         nodes only if the machine has a new `VERSION`",
         M::NAME
     ))
 }

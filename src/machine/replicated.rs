@@ -195,7 +195,7 @@ impl<M: Machine> Restorer<M> {
         let state = as_of(setting.version, || M::restore(state)).map_err(|reason| {
             format!(
                 "this program cannot read the state of `{}` ({reason}): start the version that \
-                 wrote it, or read that with `Machine::restore`",
+                 wrote it, and change the state only by `Since` and `Before`",
                 M::NAME
             )
         })?;

@@ -30,6 +30,8 @@ pub struct Skip {
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
     has_any: AtomicBool,
+    /// Whether an earlier program may have applied the current entry without a panic.
+    is_applied_before: AtomicBool,
     /// Where an operator lists them, if there is such a place.
     file: OnceLock<PathBuf>,
 }
@@ -46,6 +48,10 @@ impl Skips {
         self.file.get_or_init(|| file);
     }
 
+    pub fn set_applied_before(&self, may_be: bool) {
+        self.is_applied_before.store(may_be, Relaxed);
+    }
+
     /// Returns whether it is new.
     pub fn add(&self, skip: Skip) -> bool {
         self.has_any.store(true, Relaxed);
@@ -58,22 +64,34 @@ impl Skips {
 
     #[inline]
     pub(crate) fn has(&self, index: Index, place: usize, entry: &[u8]) -> bool {
-        let is_listed = || {
-            let here = |check| Skip { index: index.0, place, check };
-            let all = lock(&self.all);
-            all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
-        };
-        self.has_any.load(Relaxed) && is_listed()
+        self.has_any.load(Relaxed) && self.lists(index, place, entry)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn lists(&self, index: Index, place: usize, entry: &[u8]) -> bool {
+        let here = |check| Skip { index: index.0, place, check };
+        let all = lock(&self.all);
+        all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
     }
 
     /// Returns what an operator can do about a call that panics.
     pub(crate) fn advice(&self, skip: Skip) -> String {
         let Some(file) = self.file.get() else { return String::new() };
+        if self.is_applied_before.load(Relaxed) {
+            return ". The previous program may have acknowledged it: start that one again"
+                .to_owned();
+        }
         format!(
             ". Every node stops there, and no client was told that it is done. Either start a program \
              in which it does not panic, or leave it out: add the line `{skip}` to the file {}, and to \
-             the same file of every other node, and start them again",
-            file.display()
+             the same file of every other node, and start them again{}",
+            file.display(),
+            if skip.place == 0 {
+                ". That drops the alarm, until a command calls `wake_at`"
+            } else {
+                ""
+            }
         )
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::{Node, NodeError};
 pub struct Builder<M> {
     pub(crate) wishes: Wishes,
     /// The `Arguments` for the state of `M`, which cannot be named without a bound on this type.
-    arguments: Arc<dyn Any + Send + Sync>,
+    arguments: AssertUnwindSafe<Arc<dyn Any + Send + Sync>>,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -35,7 +36,11 @@ impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
         let (cluster, members, join, file) = (None, None, None, None);
         let wishes = Wishes { id, data, cluster, members, join, settings: BTreeMap::new(), file };
-        Self { wishes, arguments: Arc::new(Arguments::<M::State>::default()), machine: PhantomData }
+        Self {
+            wishes,
+            arguments: AssertUnwindSafe(Arc::new(Arguments::<M::State>::default())),
+            machine: PhantomData,
+        }
     }
 
     fn arguments(&self) -> Arguments<M::State> {
@@ -48,7 +53,7 @@ impl<M: AnyMachine> Builder<M> {
     /// in every run; a node that replays its log with other results stops.
     pub fn setup(self, setup: impl Fn(&mut M::State) + Send + Sync + 'static) -> Self {
         let arguments = Arguments { setup: Some(Arc::new(setup)), ..self.arguments() };
-        Self { arguments: Arc::new(arguments), ..self }
+        Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
     }
 
     /// Names the cluster, or gives its uuid: the same on all of its nodes, and for good. Nodes of
@@ -212,7 +217,7 @@ impl<M: Machine> Builder<M> {
     /// its fields with `#[serde(skip)]`: fill those in [`setup`](Self::setup).
     pub fn initial_state(self, make: impl Fn() -> M + Send + Sync + 'static) -> Self {
         let arguments = Arguments { make: Some(Arc::new(move |_| Ok(make()))), ..self.arguments() };
-        Self { arguments: Arc::new(arguments), ..self }
+        Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
     }
 }
 
@@ -221,7 +226,7 @@ impl<D: DiskMachine> Builder<OnDisk<D>> {
     /// database.
     pub fn open_with(self, open: impl Fn(&Path) -> DiskResult<D> + Send + Sync + 'static) -> Self {
         let arguments = Arguments { make: Some(Arc::new(open)), ..self.arguments() };
-        Self { arguments: Arc::new(arguments), ..self }
+        Self { arguments: AssertUnwindSafe(Arc::new(arguments)), ..self }
     }
 }
 
@@ -234,7 +239,7 @@ impl<M> Clone for Builder<M> {
     fn clone(&self) -> Self {
         Self {
             wishes: self.wishes.clone(),
-            arguments: self.arguments.clone(),
+            arguments: AssertUnwindSafe(self.arguments.0.clone()),
             machine: PhantomData,
         }
     }

@@ -4,6 +4,8 @@ use jangada_daemon::config::ConfigError;
 use jangada_daemon::{Missed, ServerError};
 use jangada_storage::StorageError;
 
+use crate::proof::NEW_RULE;
+
 /// Why a node does not start, has ended, cannot be reached, or has not changed its cluster.
 /// Commands and queries fail with an [`Error`](crate::Error).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -54,14 +56,17 @@ impl NodeError {
 fn reason(error: ServerError) -> String {
     match error {
         ServerError::Assertion(why) => why,
-        ServerError::Storage { error: ref cause, .. }
-            if matches!(**cause, StorageError::Diverged(_)) =>
-        {
-            format!(
-                "{error}. If the nodes run different programs, one has changed a rule without a version: \
-                 start the earlier one, and follow the new rule only where `Context::version` says so"
-            )
-        }
+        ServerError::Storage { ref data, error: ref cause, .. } => match &**cause {
+            StorageError::Machine(why) => why.clone(),
+            StorageError::Diverged(index) => format!(
+                "from entry {index} on, its state differs from that of the other nodes. If they run \
+                 different programs, one has changed a rule without a version: start here the program of \
+                 those that go on. {NEW_RULE}. Otherwise `apply` is not deterministic, or this node is damaged: start \
+                 it again, and if it fails again, with an empty directory in place of {}",
+                data.display()
+            ),
+            _ => error.to_string(),
+        },
         error => error.to_string(),
     }
 }

@@ -85,7 +85,7 @@ impl<M: AnyMachine> Node<M> {
         let ended = proof.clone();
         let on_end = move |result: Result<(), ServerError>| {
             if let Err(ServerError::Storage { error, .. }) = &result
-                && matches!(**error, StorageError::Diverged(_))
+                && (matches!(**error, StorageError::Diverged(_)) || ended.is_refuted())
             {
                 ended.discard();
             }

@@ -44,6 +44,9 @@ pub trait Gate: Send + Sync {
     /// has. This is asked while the gate is open.
     fn yields_to(&self, leader: ServerId) -> bool;
 
+    /// Returns the last entry whose reply may be sent. This is asked while the gate is open, too.
+    fn confirmed(&self) -> Index;
+
     /// Takes the hash that the state of another server has had after an entry, while it is closed.
     fn hear(&self, from: ServerId, index: Index, hash: u64);
 }

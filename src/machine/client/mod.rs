@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use jangada_actors::{Consistency, Response, Sandbox};
 use jangada_raft::ServerId;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
@@ -122,7 +121,17 @@ impl<M: AnyMachine> Client<M> {
     /// # Errors
     /// As [`Error`] says. If the machine refuses the command, that is a reply.
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
-        self.call(command, Kind::Write).await.map(|(reply, _)| reply)
+        let value = encode_request(&command)?;
+        drop(command);
+        let (result, received) = oneshot::channel();
+        let (check, timeout) = (check_readable::<M::Command>, self.timeout);
+        // Not by `send`: each future that is nested in this one costs a write some 2 %.
+        let call = Call { value, check, kind: Kind::Write, timeout, result };
+        if let Err(refused) = self.driver.calls.try_send(call) {
+            self.wait_for_space(refused).await?;
+        }
+        // The driver was dropped with its thread, perhaps after it had sent the command.
+        read_result(&received.await.map_err(|_| Error::Unknown)??)
     }
 
     /// Returns the answer to a query. It sees every command whose reply arrived before it began.
@@ -155,7 +164,10 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         consistency: Consistency,
     ) -> Result<(M::Answer, u64), Error> {
-        self.call(query, Kind::Read(consistency, self.reads_at)).await
+        let (value, kind) = (encode_request(&query)?, Kind::Read(consistency, self.reads_at));
+        drop(query);
+        let response = self.send(value, check_readable::<M::Query>, kind).await?;
+        Ok((read_result(&response)?, response.index.0))
     }
 
     /// Returns the first answer to a query that `is_wanted`. It asks at once, and again whenever an
@@ -260,42 +272,41 @@ impl<M: AnyMachine> Client<M> {
         BlockingClient(self.clone())
     }
 
-    async fn call<R: Serialize + DeserializeOwned, T: DeserializeOwned>(
-        &self,
-        request: R,
-        kind: Kind,
-    ) -> Result<(T, u64), Error> {
-        let value = encode_request(&request)?;
-        drop(request);
-        let response = self.send(value, check_readable::<R>, kind).await?;
-        Ok((read_result(&response)?, response.index.0))
-    }
-
+    /// Makes a call that is not a command.
     async fn send(
         &self,
         value: Vec<u8>,
         check: fn(&[u8]) -> Result<(), Error>,
         kind: Kind,
     ) -> Result<Response, Error> {
-        let is_write = matches!(kind, Kind::Write);
         let (result, received) = oneshot::channel();
-        let calls = &self.driver.calls;
-        match calls.try_send(Call { value, check, kind, timeout: self.timeout, result }) {
-            Ok(()) => {}
-            Err(TrySendError::Full(call)) => {
-                // Boxed, because it is rare, and most of the size of this future.
-                Box::pin(calls.send(call)).await.map_err(|_| Error::Stopped)?;
-            }
-            Err(TrySendError::Closed(_)) => return Err(Error::Stopped),
+        let call = Call { value, check, kind, timeout: self.timeout, result };
+        if let Err(refused) = self.driver.calls.try_send(call) {
+            self.wait_for_space(refused).await?;
         }
-        // The driver was dropped with its thread, perhaps after it had sent the command.
-        received.await.map_err(|_| if is_write { Error::Unknown } else { Error::Stopped })?
+        received.await.map_err(|_| Error::Stopped)?
+    }
+
+    /// Queues a call that the driver could not take at once. The future is boxed, because it is rare,
+    /// and would be most of the size of its caller's.
+    #[cold]
+    fn wait_for_space(
+        &self,
+        refused: TrySendError<Call>,
+    ) -> impl Future<Output = Result<(), Error>> {
+        Box::pin(async {
+            self.driver.calls.send(refused.into_inner()).await.map_err(|_| Error::Stopped)
+        })
     }
 }
 
+#[inline]
 fn read_result<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
-    decode(&response.answer)
-        .map_err(|reason| Error::ResultLost(format!("this program cannot read it: {reason}")))
+    decode(&response.answer).map_err(|reason| {
+        Error::ResultLost(format!(
+            "this program cannot read it, and may be older than the cluster: {reason}"
+        ))
+    })
 }
 
 impl<M: AnyMachine> Clone for Client<M> {

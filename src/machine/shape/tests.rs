@@ -14,7 +14,7 @@ use crate::{Before, Since, value};
 macro_rules! versions {
     ($($name:ident { $($item:item)* })*) => {$(
         mod $name {
-            #[allow(unused_imports)]
+            #[allow(unused_imports, reason = "only some versions use other types")]
             use super::*;
             $(#[derive(Serialize, Deserialize)] $item)*
         }

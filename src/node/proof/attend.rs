@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Proof;
 use super::inquiry::View;
 use super::journal::Journal;
+use super::rollout::{confirm_replies, follow_programs};
 use super::testimony::{Answer, Question, ask};
 
 /// The pause between two looks at the server, and between two questions to a node.
@@ -36,7 +37,8 @@ pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
-        spawn_local(know_the_leader(proof.clone(), own.clone()));
+        spawn_local(follow_programs(proof.clone(), own.clone()));
+        spawn_local(confirm_replies(proof.clone(), own.clone()));
         spawn_local(async move {
             prove(&proof, &own).await;
             loop {
@@ -65,7 +67,14 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
         let (applied_all, has_waited) =
             (has_all.then_some(applied), now >= follows_until + PATIENCE);
-        let view = View { own: id, voters, leader: raft.leader, applied_all, has_waited };
+        let view = View {
+            own: id,
+            voters,
+            leader: raft.leader,
+            last: last.index,
+            applied_all,
+            has_waited,
+        };
         lock(&proof.inquiry).consider(&view);
         handle.tend_machine();
         if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
@@ -80,7 +89,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
 /// Asks one node until there is enough evidence.
 async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     while lock(&proof.inquiry).needs_evidence() {
-        let answer = ask(&handle, peer, Question::State).await;
+        let answer = ask(&handle, peer, Question::State(handle.id())).await;
         let is_old = matches!(answer, Some(Answer::Old(_)));
         answer.into_iter().for_each(|answer| lock(&proof.inquiry).hear(peer, answer));
         if is_old && handle.cluster_view().leader == Some(peer) {
@@ -89,31 +98,6 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
             sleep(PROVOKE_EVERY).await;
         }
         sleep(ASK_EVERY).await;
-    }
-}
-
-/// Keeps track of whether the leader runs the program that this node has replaced.
-async fn know_the_leader(proof: Arc<Proof>, handle: ReplicaHandle) {
-    let mut known = None;
-    loop {
-        let leader = handle.cluster_view().leader.filter(|id| *id != handle.id());
-        // An elder is asked again and again, because it is about to be replaced.
-        if leader != known || lock(&proof.elder).is_some() {
-            let answer = match leader {
-                Some(id) => ask(&handle, id, Question::Version).await,
-                None => None,
-            };
-            known = leader.filter(|_| answer.is_some());
-            let predecessor = proof.predecessor.get().and_then(Option::as_ref);
-            *lock(&proof.elder) = leader.filter(|_| match &answer {
-                Some(Answer::Testimony(it)) => {
-                    predecessor.is_some() && it.fingerprint.as_ref() == predecessor
-                }
-                Some(Answer::Old(_)) => true,
-                None => false,
-            });
-        }
-        sleep(COMPLETE_EVERY).await;
     }
 }
 

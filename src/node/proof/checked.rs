@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
-use jangada_machine::{AnyMachine, Controls, Recipe, describe_entry};
+use jangada_machine::{AnyMachine, Controls, Recipe, Shapes, describe_entry};
 use jangada_net::lock;
 use jangada_raft::{Index, ServerId};
 use tokio::time::Instant;
@@ -26,6 +26,10 @@ use super::{Proof, skip_file};
 
 /// Hashing the whole state takes at most one of this many parts of the time, over this period.
 const HASH_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
+
+/// How to change a rule.
+pub(crate) const NEW_RULE: &str = "To change a rule, raise the machine's `VERSION`, and follow the new rule \
+                                   only where `Context::version` says so";
 
 pub(super) struct Opener<M> {
     inner: Arc<dyn MachineOpener>,
@@ -73,6 +77,14 @@ impl<M: AnyMachine> Opener<M> {
         let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
         skip_file::read(&skip_file)?.into_iter().for_each(|skip| _ = controls.skips.add(skip));
         controls.skips.set_file(skip_file);
+        if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
+            return Err(format!(
+                "a `Since` or a `Before` in the state of `{}` names a version above the machine's \
+                 `VERSION`, which is {}: raise that, or the field is never stored",
+                M::NAME,
+                M::VERSION
+            ));
+        }
         let program = Program::read(&folder)?;
         let types = program.as_ref().map(|it| it.types.clone());
         if let Some(types) = &types {
@@ -99,9 +111,10 @@ impl<M: AnyMachine> Opener<M> {
         };
         let is_same = |it: &Program| it.fingerprint.is_some() && it.fingerprint == own.fingerprint;
         let is_same_program = program.as_ref().is_some_and(is_same);
+        let earlier = program.iter().flat_map(|it| [&it.fingerprint, &it.predecessor]);
         let predecessor =
-            |it: &Program| if is_same_program { &it.predecessor } else { &it.fingerprint }.clone();
-        proof.predecessor.get_or_init(|| program.as_ref().and_then(predecessor));
+            earlier.flatten().find(|it| Some(*it) != own.fingerprint.as_ref()).cloned();
+        proof.rollout.fingerprints.get_or_init(|| (own.fingerprint.clone(), predecessor));
         lock(&proof.inquiry).begin(own, is_same_program);
         Ok(Records {
             controls: controls.clone(),
@@ -173,7 +186,7 @@ impl<M: AnyMachine> Checked<M> {
         if let Some((last, _)) = self.records.expected.last_key_value() {
             return self.records.check_reachable(*last);
         }
-        if has_enough {
+        if has_enough && lock(&self.records.proof.inquiry).has_replayed(applied) {
             self.record(false);
             self.records.proof.is_open.store(true, SeqCst);
         }
@@ -219,6 +232,7 @@ impl<M: AnyMachine> Checked<M> {
                 );
             }
         }
+        records.proof.rollout.applied(mark);
         let in_force = records.controls.version();
         if !records.proof.is_open()
             || records.types.as_ref().is_none_or(|it| it.in_force != in_force)
@@ -228,19 +242,24 @@ impl<M: AnyMachine> Checked<M> {
     }
 
     fn testify(&self, question: Question) -> Testimony {
-        let Records { controls, program, types, at, .. } = &self.records;
-        let mark = || Mark {
-            index: *at,
-            running: self.inner.state_hash(),
-            whole: self.inner.whole_hash(),
+        let Records { controls, proof, journal, program, types, at, .. } = &self.records;
+        let now = |whole| Mark { index: *at, running: self.inner.state_hash(), whole };
+        let mark = match question {
+            Question::Version => None,
+            Question::State(id) => {
+                proof.rollout.expect_a_new_program(id);
+                Some(now(self.inner.whole_hash()))
+            }
+            Question::Hash(index) if index == *at => Some(now(None)),
+            Question::Hash(index) => journal.as_ref().and_then(|journal| journal.read(index)),
         };
         Testimony {
             version: M::VERSION,
             in_force: controls.version(),
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
-            marks: (question == Question::State).then(mark).into_iter().collect(),
-            types: types.clone(),
+            marks: mark.into_iter().collect(),
+            types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
         }
     }
@@ -253,7 +272,7 @@ impl<M: AnyMachine> Records<M> {
         for (from, evidence) in evidence {
             let marks = match evidence {
                 Evidence::Hash(mark) => vec![mark],
-                Evidence::Testimony(testimony) => self.take_testimony(from, testimony)?,
+                Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
             };
             for mark in marks {
                 self.expected.entry(mark.index).or_default().push((mark, Some(from)));
@@ -304,7 +323,7 @@ impl<M: AnyMachine> Records<M> {
     fn write_program(&mut self, in_force: u32) {
         let earlier = self.types.take().filter(|it| it.are_earlier::<M>(in_force));
         let types = earlier.unwrap_or_else(|| Types::of::<M>(in_force));
-        let predecessor = self.proof.predecessor.get().cloned().flatten();
+        let predecessor = self.proof.rollout.fingerprints.get().and_then(|it| it.1.clone());
         let program =
             Program { fingerprint: fingerprint::<M>(), predecessor, types: types.clone() };
         if self.program.as_ref() != Some(&program)
@@ -324,6 +343,12 @@ impl<M: AnyMachine> Records<M> {
             first if first < *at => format!(" The first entry that can have caused it is {first}."),
             _ => String::new(),
         };
+        let right =
+            from.map_or("the previous program".to_owned(), |id| format!("the program of {id}"));
+        let skipped = match self.controls.skips.all().is_empty() {
+            true => "",
+            false => ", or the file `skip` leaves out a command that was acknowledged",
+        };
         let otherwise = match from {
             None => format!(
                 "To accept the changed past instead, stop all nodes, and remove {} on each",
@@ -336,9 +361,8 @@ impl<M: AnyMachine> Records<M> {
         format!(
             "this program would change the past of `{name}`: after entry {at}{command}, its state or its \
              replies are not those that {witness} acknowledged.{since} Nothing was changed or answered: \
-             start the previous program again. To change a rule, raise the machine's `VERSION`, and \
-             follow the new rule only where `Context::version` says so. If the program is the same, its \
-             arguments differ, or `apply` is not deterministic. {otherwise}"
+             start {right} again. {NEW_RULE}. If the program is the same, its arguments \
+             differ, or `apply` is not deterministic{skipped}. {otherwise}"
         )
     }
 }
@@ -354,12 +378,21 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             lock(&self.records.proof.inquiry).is_state_as_stored = false;
             self.records.last_entry = Some(entry.clone());
         }
+        let Records { controls, proof, expected, .. } = &self.records;
+        controls.skips.set_applied_before(!expected.is_empty() || proof.rollout.has_elder());
         let outcome = self.inner.apply(index, entry)?;
         self.records.at = index.0;
         self.advance(index.0).map(|()| outcome)
     }
 
     fn tend(&mut self, applied: Index) -> Result<(), String> {
+        if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
+            return Err(format!(
+                "after entry {index}, its state or its replies differ from those of {elder}, which runs \
+                 the previous program: this one has changed a rule without a version. No client has got \
+                 those replies: start the previous program again. {NEW_RULE}"
+            ));
+        }
         match self.is_open() {
             _ if self.records.is_importing => Ok(()),
             true if !self.records.proof.is_incomplete.load(SeqCst) => Ok(()),

@@ -26,12 +26,15 @@ pub(super) struct Inquiry {
     old: BTreeMap<ServerId, Index>,
     /// The voters that have not answered.
     awaited: Vec<ServerId>,
+    /// The end of the log that the program has found. It must have got there before the directory names
+    /// it: one that cannot read the snapshot or an entry would otherwise lock out the one that can.
+    found_end: Option<Index>,
     /// The end of the log, if the node has applied all of it as the leader.
     pub(super) end_of_log: Option<Index>,
 }
 
 pub(super) enum Evidence {
-    Testimony(Testimony),
+    Testimony(Box<Testimony>),
     Hash(Mark),
 }
 
@@ -40,7 +43,9 @@ pub(super) struct View {
     pub(super) own: ServerId,
     pub(super) voters: Vec<ServerId>,
     pub(super) leader: Option<ServerId>,
-    /// The end of its log, if it leads, and its machine has got there.
+    /// The end of its log.
+    pub(super) last: Index,
+    /// The same, if it leads, and its machine has got there.
     pub(super) applied_all: Option<Index>,
     /// Whether the voters that run have had time to answer since it began to lead.
     pub(super) has_waited: bool,
@@ -50,6 +55,7 @@ impl Inquiry {
     pub(super) fn begin(&mut self, own: Testimony, is_same_program: bool) {
         (self.has_enough, self.is_released) = (is_same_program, is_same_program);
         (self.own, self.is_state_as_stored) = (Some(own), is_same_program);
+        self.found_end = is_same_program.then_some(Index(0));
     }
 
     /// The last command in the journal.
@@ -102,6 +108,7 @@ impl Inquiry {
                 || follows_new && self.old.contains_key(id)
         };
         self.awaited = view.voters.iter().copied().filter(|id| !is_done(id)).collect();
+        self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
         self.end_of_log = self.end_of_log.or(view.applied_all);
         self.has_enough |= self.awaited.is_empty() && !view.voters.is_empty()
             || view.applied_all.is_some()
@@ -111,6 +118,10 @@ impl Inquiry {
     /// Returns the evidence that is new, and whether it is complete.
     pub(super) fn take(&mut self) -> (Vec<(ServerId, Evidence)>, bool) {
         (std::mem::take(&mut self.unread), self.has_enough)
+    }
+
+    pub(super) fn has_replayed(&self, applied: u64) -> bool {
+        self.found_end.is_some_and(|end| applied >= end.0)
     }
 
     /// Lets the machine go on, which has taken complete evidence.
@@ -165,19 +176,26 @@ mod tests {
 
     fn is_complete(inquiry: &mut Inquiry, leader: usize) -> bool {
         let (voters, leader) = (S[1..].to_vec(), Some(S[leader]));
-        inquiry.consider(&View { own: S[1], voters, leader, applied_all: None, has_waited: true });
+        inquiry.consider(&View {
+            own: S[1],
+            voters,
+            leader,
+            last: Index(10),
+            applied_all: None,
+            has_waited: true,
+        });
         !inquiry.needs_evidence()
     }
 
     #[test]
     fn a_majority_of_new_programs_waits_for_the_last_voter() {
         let mut inquiry = of_new_program();
-        inquiry.hear(S[2], Answer::Testimony(testimony(9, false)));
+        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
         assert!(!is_complete(&mut inquiry, 1));
         assert!(
             inquiry.reason(Path::new("")).contains("from S3 what was acknowledged after entry 9")
         );
-        inquiry.hear(S[3], Answer::Testimony(testimony(10, false)));
+        inquiry.hear(S[3], Answer::Testimony(testimony(10, false).into()));
         assert!(is_complete(&mut inquiry, 1));
         assert_eq!((inquiry.take().0.len(), inquiry.applies_up_to()), (2, Index(9)));
     }
@@ -185,8 +203,8 @@ mod tests {
     #[test]
     fn one_proven_node_is_enough() {
         let mut inquiry = of_new_program();
-        inquiry.hear(S[2], Answer::Testimony(testimony(9, false)));
-        inquiry.hear(S[2], Answer::Testimony(testimony(12, true)));
+        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
+        inquiry.hear(S[2], Answer::Testimony(testimony(12, true).into()));
         assert!(is_complete(&mut inquiry, 2));
         assert_eq!(inquiry.take().0.len(), 2);
     }

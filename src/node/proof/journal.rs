@@ -54,6 +54,17 @@ impl Journal {
         self.0.write_all_at(&mark.encode(), mark.index % SLOTS * SLOT_BYTES as u64)
     }
 
+    /// Returns the mark of an entry, if the journal has it.
+    pub(super) fn read(&self, index: u64) -> Option<Mark> {
+        let mut slot = [0; SLOT_BYTES];
+        self.0.read_exact_at(&mut slot, index % SLOTS * SLOT_BYTES as u64).ok()?;
+        Mark::decode(&slot).filter(|mark| mark.index == index)
+    }
+
+    pub(super) fn remove(folder: &Path) -> io::Result<()> {
+        std::fs::remove_file(folder.join(FILE))
+    }
+
     /// Makes the journal in a folder durable.
     pub(super) fn sync(folder: &Path) -> io::Result<()> {
         File::open(folder.join(FILE))?.sync_data()

@@ -11,10 +11,6 @@
 //! - the ends of the journals of all other voters, if none is proven;
 //! - that it leads, and its log has no such command.
 //!
-//! A changed rule that no replayed command has met shows later, when servers compare their states. There
-//! the majority wins, unless the leader runs the program that a follower has replaced: that leader has
-//! acknowledged its results, so the follower stops, however many others do the same.
-//!
 //! Nodes of release 0.1.0 keep no journal. A leader of that release is evidence by the hashes that it
 //! sends anyway, and a leader without a journal waits only briefly for voters that are down.
 //!
@@ -27,20 +23,21 @@
 //! | `inquiry.rs` | decides whether the evidence is complete |
 //! | `checked.rs` | compares and records hashes, on the machine's thread |
 //! | `attend.rs` | asks the other nodes, on the server's thread |
+//! | `rollout.rs` | confirms replies while the nodes run different programs |
 
 mod attend;
 mod checked;
 mod inquiry;
 mod journal;
 mod program;
+mod rollout;
 mod skip_file;
 mod testimony;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::{fs, io};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use jangada_actors::{Gate, StateMachine};
@@ -50,7 +47,11 @@ use jangada_raft::{Index, ServerId};
 use tokio::sync::watch;
 
 pub(crate) use attend::attend;
+pub(crate) use checked::NEW_RULE;
 use inquiry::Inquiry;
+use journal::Journal;
+use program::Program;
+use rollout::Rollout;
 pub(crate) use testimony::{Answer, Question, ask};
 
 /// The folder of the journal and of the program's description, in a data directory.
@@ -66,9 +67,7 @@ pub(crate) struct Proof {
     is_unsynced: AtomicBool,
     is_incomplete: AtomicBool,
     inquiry: Mutex<Inquiry>,
-    /// The fingerprint of the program that this one has replaced, and the leader, if it runs that.
-    predecessor: OnceLock<Option<String>>,
-    elder: Mutex<Option<ServerId>>,
+    rollout: Rollout,
     /// Set when the directory has been read: to why the program is refused, if it is.
     loaded: watch::Sender<Option<Result<(), String>>>,
 }
@@ -82,6 +81,7 @@ impl Proof {
         let proof = Arc::new(Self { data: data.to_owned(), ..Self::default() });
         let recipe = Recipe::<M>::new(arguments);
         let controls = recipe.controls.clone();
+        proof.rollout.controls.get_or_init(|| controls.clone());
         let opener = Arc::new(checked::Opener::new(recipe, proof.clone()));
         (proof, move || Box::new(Unopened::<M>::with(controls.clone(), opener.clone())))
     }
@@ -99,15 +99,21 @@ impl Proof {
         loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
     }
 
-    /// Removes the journal of a node whose state differs from the majority's: it would refuse the
-    /// program that is right. The next start asks the other nodes instead.
+    /// Removes the journal of a node whose state differs from the others': it would refuse the program
+    /// that is right. Whichever program starts next counts as new, and must ask the other nodes.
     pub(crate) fn discard(&self) {
-        match fs::remove_dir_all(self.folder()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                log::warn!("cannot remove {}: {error}", self.folder().display());
-            }
-            _ => {}
+        let folder = self.folder();
+        let forgotten =
+            Program::read(&folder).ok().flatten().map(|it| Program { fingerprint: None, ..it });
+        let written = forgotten.map_or(Ok(()), |program| program.write(&folder));
+        if let Err(error) = written.and_then(|()| Journal::remove(&folder)) {
+            log::warn!("cannot remove the journal in {}: {error}", folder.display());
         }
+    }
+
+    /// Whether its machine has failed because its state differs from that of another node.
+    pub(crate) fn is_refuted(&self) -> bool {
+        self.rollout.refuted.get().is_some()
     }
 }
 
@@ -129,12 +135,18 @@ impl Gate for Proof {
     }
 
     fn answer(&self, query: &Bytes) -> Option<Bytes> {
-        Question::parse(query)?;
+        if let Question::State(id) = Question::parse(query)? {
+            self.rollout.expect_a_new_program(id);
+        }
         lock(&self.inquiry).own.as_ref().map(testimony::Testimony::encode)
     }
 
     fn yields_to(&self, leader: ServerId) -> bool {
-        *lock(&self.elder) == Some(leader)
+        self.rollout.is_elder(leader)
+    }
+
+    fn confirmed(&self) -> Index {
+        self.rollout.confirmed()
     }
 
     fn hear(&self, from: ServerId, index: Index, hash: u64) {

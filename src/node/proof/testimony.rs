@@ -19,9 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Question {
     /// Answered at once.
-    Version = 0,
-    /// Answered by a proven node as a linearizable read, with the hash of its whole state.
-    State = 1,
+    Version,
+    /// Answered by a proven node as a linearizable read, with the hash of its whole state. It is asked
+    /// by this node, which has another program than before.
+    State(ServerId),
+    /// Answered likewise, with the hash that its state has had after this entry, if it knows that.
+    Hash(u64),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,7 +41,7 @@ pub(crate) struct Testimony {
 }
 
 pub(crate) enum Answer {
-    Testimony(Testimony),
+    Testimony(Box<Testimony>),
     /// The node is of release 0.1.0, and has applied this entry.
     Old(Index),
 }
@@ -47,9 +50,19 @@ impl Question {
     pub(super) fn parse(query: &[u8]) -> Option<Self> {
         match query.strip_prefix(&FOR_THE_NODE)? {
             [0] => Some(Self::Version),
-            [1] => Some(Self::State),
+            [1, id @ ..] => Some(Self::State(ServerId(u64::from_le_bytes(id.try_into().ok()?)))),
+            [2, index @ ..] => Some(Self::Hash(u64::from_le_bytes(index.try_into().ok()?))),
             _ => None,
         }
+    }
+
+    fn encode(self) -> Bytes {
+        let question = match self {
+            Self::Version => vec![0],
+            Self::State(id) => [&[1], &id.0.to_le_bytes()[..]].concat(),
+            Self::Hash(index) => [&[2], &index.to_le_bytes()[..]].concat(),
+        };
+        [&FOR_THE_NODE[..], &question].concat().into()
     }
 }
 
@@ -65,10 +78,10 @@ pub(crate) async fn ask(
     node: ServerId,
     question: Question,
 ) -> Option<Answer> {
-    let query = [&FOR_THE_NODE[..], &[question as u8]].concat().into();
+    let query = question.encode();
     let consistency = match question {
         Question::Version => Consistency::Stale,
-        Question::State => Consistency::Linearizable,
+        Question::State(_) | Question::Hash(_) => Consistency::Linearizable,
     };
     let proposer = handle.proposer(node);
     let response =

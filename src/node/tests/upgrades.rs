@@ -183,9 +183,8 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
     assert_has(&failed.to_string(), &["(99)", "that S1 had acknowledged"]);
 }
 
-#[test]
-fn a_majority_of_new_programs_does_not_outvote_what_the_old_leader_has_acknowledged() {
-    let mut trio = Trio::new();
+/// Returns a node that leads with the old program, and two with a rule that no command has met yet.
+fn mid_rollout(trio: &mut Trio) -> (Node<Jobs<1000>>, [Node<Jobs<5>>; 2]) {
     let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&one).propose(1), Ok(true));
     [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
@@ -196,14 +195,112 @@ fn a_majority_of_new_programs_does_not_outvote_what_the_old_leader_has_acknowled
         catch_up(&new, &one);
         new
     });
-    assert_eq!(patient(&one).propose(99), Ok(true));
-    let first = wait(async {
-        tokio::select! { it = new[0].failed() => it, it = new[1].failed() => it }
-    });
-    assert_has(&first.to_string(), &["has changed a rule without a version"]);
-    new.iter().for_each(|node| drop(failure(node)));
-    let _back = [2, 3].map(|id| trio.start::<Jobs<1000>>(id));
-    assert_eq!(patient(&one).query(()), Ok(100));
+    assert_eq!(patient(&one).propose(2), Ok(true));
+    (one, new)
+}
+
+#[test]
+fn a_leader_acknowledges_nothing_that_a_majority_of_new_programs_would_undo() {
+    let mut trio = Trio::new();
+    let (one, new) = mid_rollout(&mut trio);
+    assert_eq!(
+        one.client().with_timeout(Duration::from_secs(2)).blocking().propose(99),
+        Err(Error::Unknown)
+    );
+    for node in &new {
+        assert_has(&failure(node), &["has changed a rule without a version"]);
+    }
+    // A supervisor starts them again, while the only node that is right is away.
+    one.stop_blocking().unwrap();
+    let again = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
+    until(|| unready(&again[0]).expect("it is ready").contains("waits to hear from S1"));
+    again.iter().for_each(|node| node.stop_blocking().unwrap());
+    let back = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&back[1]).query(()), Ok(102));
+}
+
+#[test]
+fn a_new_leader_that_no_majority_confirms_stops_without_a_reply() {
+    let mut trio = Trio::new();
+    let (one, [two, three]) = mid_rollout(&mut trio);
+    wait(one.transfer_leadership(2)).unwrap();
+    three.stop_blocking().unwrap();
+    assert!(patient(&two).propose(99).is_err());
+    assert_has(&failure(&two), &["differ from those of S1, which runs the previous program"]);
+    let _back = trio.start::<Jobs<1000>>(2);
+    assert_eq!(patient(&one).query(()), Ok(102));
+}
+
+/// Adds numbers like [`Jobs`], and has another field.
+#[derive(Default, Serialize, Deserialize)]
+struct Careless<const VERSION: u32, T>(u64, T);
+
+impl<const V: u32, T> Machine for Careless<V, T>
+where
+    T: Default + Serialize + serde::de::DeserializeOwned + 'static,
+{
+    const NAME: &str = "jobs";
+    const VERSION: u32 = V;
+    type Command = u64;
+    type Reply = bool;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, number: u64) -> bool {
+        self.0 += number;
+        true
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+#[test]
+fn a_field_of_a_version_that_the_machine_lacks_is_refused() {
+    let refused = Site::new().alone::<Careless<1, Since<2, u8>>>().start_blocking().unwrap_err();
+    assert_has(&refused.to_string(), &["names a version above the machine's `VERSION`"]);
+}
+
+#[test]
+fn a_program_that_cannot_read_an_old_directory_does_not_lock_out_the_one_that_can() {
+    let site = Site::new();
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!(patient(&old).propose(9), Ok(true));
+    wait(old.snapshot()).unwrap();
+    old.stop_blocking().unwrap();
+    // As release 0.1.0 leaves it.
+    fs::remove_dir_all(journal(&site, 1).parent().unwrap()).unwrap();
+    assert_has(
+        &failure(&site.alone::<Careless<1, u8>>().start_blocking().unwrap()),
+        &["cannot read the state"],
+    );
+    assert_eq!(patient(&site.alone::<Jobs<1000>>().start_blocking().unwrap()).query(()), Ok(9));
+}
+
+#[test]
+fn a_command_that_was_acknowledged_is_not_offered_for_skipping() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Panicky(u64);
+    impl Machine for Panicky {
+        const NAME: &str = "jobs";
+        type Command = u64;
+        type Reply = bool;
+        type Query = ();
+        type Answer = u64;
+        fn apply(&mut self, _: u64) -> bool {
+            panic!("there are too many")
+        }
+        fn query(&self, (): ()) -> u64 {
+            self.0
+        }
+    }
+    let site = Site::new();
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!(patient(&old).propose(99), Ok(true));
+    old.stop_blocking().unwrap();
+    let why = failure(&site.alone::<Panicky>().start_blocking().unwrap());
+    assert!(why.contains("may have acknowledged it") && !why.contains("skip"), "{why}");
 }
 
 /// Directories outlive the program, so `JANGADA_BLESS=1` creates these files, but never changes them.
@@ -405,6 +502,39 @@ fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() 
 }
 
 #[test]
+fn a_new_command_without_a_new_version_is_refused_while_an_old_node_runs() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Hasty(First);
+    impl Machine for Hasty {
+        const NAME: &str = "sum";
+        type Command = SecondCommand;
+        type Reply = u64;
+        type Query = ();
+        type Answer = String;
+        fn apply(&mut self, command: SecondCommand) -> u64 {
+            self.0.apply(FirstCommand::Add(if let SecondCommand::Add(it) = command {
+                it
+            } else {
+                0
+            }))
+        }
+        fn query(&self, (): ()) -> String {
+            self.0.query(())
+        }
+    }
+    let mut trio = Trio::new();
+    let [one, two, _three] = [1, 2, 3].map(|id| trio.start::<First>(id));
+    assert_eq!(patient(&one).propose(FirstCommand::Add(1)), Ok(1));
+    catch_up(&one, &two);
+    one.stop_blocking().unwrap();
+    let one = trio.start::<Hasty>(1);
+    catch_up(&one, &two);
+    wait(one.transfer_leadership(1)).unwrap();
+    assert_eq!(patient(&one).propose(SecondCommand::Add(1)), Ok(2));
+    assert_eq!(patient(&one).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
+}
+
+#[test]
 fn a_new_cluster_begins_at_the_version_of_its_program_and_an_unused_one_does_not() {
     let new = Site::new();
     let node = new.alone::<Second>().start_blocking().unwrap();
@@ -416,6 +546,33 @@ fn a_new_cluster_begins_at_the_version_of_its_program_and_an_unused_one_does_not
     old.stop_blocking().unwrap();
     let node = unused.alone::<Second>().start_blocking().unwrap();
     assert_eq!(patient(&node).propose(SecondCommand::Add(10)), Ok(10));
+}
+
+#[test]
+fn a_cluster_that_is_upgraded_before_its_first_command_has_the_time_and_its_first_version() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Clock<const VERSION: u32>;
+    impl<const V: u32> Machine for Clock<V> {
+        const NAME: &str = "clock";
+        const VERSION: u32 = V;
+        const USES_TIME: bool = true;
+        type Command = ();
+        type Reply = (u32, bool);
+        type Query = ();
+        type Answer = ();
+        fn apply_with(&mut self, (): (), context: &mut Context<Self>) -> (u32, bool) {
+            (context.version(), context.time() > Duration::ZERO)
+        }
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    let old = site.alone::<Clock<2>>().start_blocking().unwrap();
+    patient(&old).query(()).unwrap();
+    old.stop_blocking().unwrap();
+    assert_eq!(
+        patient(&site.alone::<Clock<3>>().start_blocking().unwrap()).propose(()),
+        Ok((2, true))
+    );
 }
 
 #[test]

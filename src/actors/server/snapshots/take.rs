@@ -42,10 +42,10 @@ impl Server {
             true => self.snapshots.due_when_idle(),
             false => self.snapshots.due(),
         };
+        due = self.shared.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
             due.bytes = due.bytes.min(self.room.most_unsaved_bytes());
         }
-        let due = self.shared.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if !reaches(&due, 1) && !frees {
             self.snapshots.last_check = (applied, now);
             return;

@@ -36,6 +36,9 @@ const JOB_SIZE: u64 = DIGEST_EVERY;
 /// bytes. That much is applied again after a crash.
 const COMMIT_AFTER: (Duration, u64) = (Duration::from_secs(1), 16 << 20);
 
+/// Most replies that wait to be confirmed. The oldest is dropped, and its client asks again.
+const MAX_UNCONFIRMED: usize = 4096;
+
 /// What the actor knows about a machine on disk.
 #[derive(Default)]
 pub(super) struct Disk {
@@ -50,6 +53,8 @@ pub(super) struct Disk {
     opened: Checkpoint,
     /// The entries that the worker is applying, and those who wait for them.
     applying: VecDeque<(Entry, Option<Reply>)>,
+    /// Replies that wait until other servers have confirmed them, by ascending index.
+    unconfirmed: VecDeque<(Reply, Response)>,
     /// When that job began, its size, and whether the server waits for it.
     batch: Option<(Instant, usize, bool)>,
     /// Those whose queries the worker is answering.
@@ -87,6 +92,7 @@ impl Handler<Tend> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, _: Tend, ctx: &mut Context<Self>) {
+        self.send_confirmed();
         self.disk.is_tending_due = true;
         self.work(ctx);
     }
@@ -335,8 +341,21 @@ impl StateMachineActor {
             self.recorder.report(&Fact::Applied { server, index, entry, answer, request });
         }
         if let Some(reply) = reply {
-            self.recorder.report(&Fact::Answered { server, index });
-            answer(reply, Ok(Response { index, answer: output }));
+            if self.disk.unconfirmed.len() == MAX_UNCONFIRMED {
+                self.disk.unconfirmed.pop_front();
+            }
+            self.disk.unconfirmed.push_back((reply, Response { index, answer: output }));
+            self.send_confirmed();
+        }
+    }
+
+    /// Sends the replies that the gate does not hold back.
+    fn send_confirmed(&mut self) {
+        let confirmed = self.shared.confirmed();
+        let count = self.disk.unconfirmed.partition_point(|(_, it)| it.index <= confirmed);
+        for (reply, response) in self.disk.unconfirmed.drain(..count) {
+            self.recorder.report(&Fact::Answered { server: self.id, index: response.index });
+            answer(reply, Ok(response));
         }
     }
 
