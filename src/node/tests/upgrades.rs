@@ -364,7 +364,7 @@ fn swapped_fields_are_refused_by_name_on_an_old_node_and_on_a_new_one() {
             failed = new.failed() => failed,
             () = async {
                 let _ = old.add_member(2, new.address()).await;
-                std::future::pending().await
+                std::future::pending::<()>().await;
             } => unreachable!(),
         }
     });
@@ -435,7 +435,7 @@ impl Machine for Second {
                 self.names.push('x');
             }
             SecondCommand::Add(number) => {
-                (self.sum, *self.count) = (self.sum + number.min(5), *self.count + 1)
+                (self.sum, *self.count) = (self.sum + number.min(5), *self.count + 1);
             }
             SecondCommand::Reset => self.sum = 0,
         }
