@@ -205,11 +205,10 @@ impl<M: AnyMachine> Checked<M> {
                 let mut later = self.records.expected.values().flatten();
                 let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
                 let own = self.mark(is_last);
-                let wholes = own.whole.zip(expected.whole);
-                if own.running != expected.running || wholes.is_some_and(|(own, it)| own != it) {
+                if own.contradicts(&expected) {
                     return Err(self.records.explain_difference(from));
                 }
-                if wholes.is_some() {
+                if own.whole.and(expected.whole).is_some() {
                     self.records.same_until = self.records.at;
                 }
             }
@@ -250,8 +249,10 @@ impl<M: AnyMachine> Checked<M> {
                 proof.rollout.expect_a_new_program(id);
                 Some(now(self.inner.whole_hash()))
             }
-            Question::Hash(index) if index == *at => Some(now(None)),
-            Question::Hash(index) => journal.as_ref().and_then(|journal| journal.read(index)),
+            Question::Hash(index) => {
+                let noted = journal.as_ref().and_then(|journal| journal.read(index));
+                noted.or_else(|| (index == *at).then(|| now(None)))
+            }
         };
         Testimony {
             version: M::VERSION,
@@ -389,8 +390,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
             return Err(format!(
                 "after entry {index}, its state or its replies differ from those of {elder}, which runs \
-                 the previous program: this one has changed a rule without a version. No client has got \
-                 those replies: start the previous program again. {NEW_RULE}"
+                 the previous program: this one has changed a rule without a version. Start the previous program again. {NEW_RULE}"
             ));
         }
         match self.is_open() {

@@ -72,6 +72,12 @@ impl Journal {
 }
 
 impl Mark {
+    /// Whether two marks of one entry show that the states differ.
+    pub(super) fn contradicts(&self, other: &Self) -> bool {
+        self.running != other.running
+            || self.whole.zip(other.whole).is_some_and(|(own, it)| own != it)
+    }
+
     fn encode(self) -> [u8; SLOT_BYTES] {
         let mut slot = [0; SLOT_BYTES];
         let numbers = [self.index, self.running, self.whole.unwrap_or(0)].map(u64::to_le_bytes);

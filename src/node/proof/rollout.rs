@@ -46,7 +46,8 @@ pub(super) struct Rollout {
     latest: Mutex<Option<Mark>>,
     has_applied: Notify,
     confirmed: AtomicU64,
-    /// An entry for which a node with the replaced program has another hash, and no majority has this one.
+    /// An entry for which a node with the replaced program has another hash, if that leads, or no majority
+    /// has this one.
     pub(super) refuted: OnceLock<(u64, ServerId)>,
 }
 
@@ -135,9 +136,29 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             handle.tend_machine();
         }
         rollout.controls.get().into_iter().for_each(|it| it.set_elder(rollout.has_elder()));
+        if let Some(leader) =
+            seen.raft.leader.filter(|id| rollout.has_elder() && rollout.is_elder(*id))
+        {
+            compare_with(leader, rollout, &handle).await;
+        }
         sleep(PAUSE).await;
         let wait = if is_complete { POLL_EVERY } else { POLL_EVERY / 10 };
         let _ = timeout(wait, rollout.has_news.notified()).await;
+    }
+}
+
+/// Stops this node if its state differs from that of a leader with the previous program. The comparison
+/// among servers would notice a difference that no reply shows only many commands later, when this node
+/// may have put it into a snapshot.
+async fn compare_with(leader: ServerId, rollout: &Rollout, handle: &ReplicaHandle) {
+    let Some(own) = *lock(&rollout.latest) else { return };
+    let answer = timeout(POLL_TIMEOUT, ask(handle, leader, Question::Hash(own.index))).await;
+    if let Ok(Some(Answer::Testimony(theirs))) = answer
+        && theirs.is_proven
+        && theirs.marks.iter().any(|mark| mark.contradicts(&own))
+    {
+        rollout.refuted.get_or_init(|| (own.index, leader));
+        handle.tend_machine();
     }
 }
 
@@ -171,7 +192,7 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
             let is_same = match &answer {
                 Answer::Old(_) => Some(true),
                 Answer::Testimony(it) if !it.is_proven => None,
-                Answer::Testimony(it) => it.marks.first().map(|it| it.running == mark.running),
+                Answer::Testimony(it) => it.marks.first().map(|it| !it.contradicts(&mark)),
             };
             if is_same == Some(true) {
                 agree.push(id);

@@ -113,22 +113,38 @@ fn a_changed_rule_stops_a_sole_node_and_loses_nothing() {
     assert_eq!(patient(&site.alone::<Jobs<5>>().start_blocking().unwrap()).query(()), Ok(5));
 }
 
+/// Its replies show nothing, and its state is hashed for the other servers only every 1,250 commands.
+#[derive(Default, Serialize, Deserialize)]
+struct Quiet<const FACTOR: u32>(Vec<u32>);
+impl<const FACTOR: u32> Machine for Quiet<FACTOR> {
+    const NAME: &str = "quiet";
+    type Command = u32;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    fn apply(&mut self, number: u32) {
+        self.0.resize(10_000, 0);
+        self.0[0] += number * FACTOR;
+    }
+    fn query(&self, (): ()) {}
+}
+
+#[test]
+fn a_change_that_no_reply_shows_stops_an_upgraded_follower_without_further_commands() {
+    let mut trio = Trio::new();
+    let [one, _two, three] = [1, 2, 3].map(|id| trio.start::<Quiet<1>>(id));
+    patient(&one).propose(0).unwrap();
+    catch_up(&three, &one);
+    wait(one.transfer_leadership(1)).unwrap();
+    three.stop_blocking().unwrap();
+    let three = trio.start::<Quiet<2>>(3);
+    catch_up(&three, &one);
+    patient(&one).propose(7).unwrap();
+    assert_has(&failure(&three), &["differ from those of S1, which runs the previous program"]);
+}
+
 #[test]
 fn a_change_that_no_reply_shows_is_found_in_a_large_state() {
-    #[derive(Default, Serialize, Deserialize)]
-    struct Quiet<const FACTOR: u32>(Vec<u32>);
-    impl<const FACTOR: u32> Machine for Quiet<FACTOR> {
-        const NAME: &str = "quiet";
-        type Command = u32;
-        type Reply = ();
-        type Query = ();
-        type Answer = ();
-        fn apply(&mut self, number: u32) {
-            self.0.resize(10_000, 0);
-            self.0[0] += number * FACTOR;
-        }
-        fn query(&self, (): ()) {}
-    }
     let site = Site::new();
     let old = site.alone::<Quiet<1>>().start_blocking().unwrap();
     // The running hash covers the state as of the first command.

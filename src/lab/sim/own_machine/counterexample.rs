@@ -28,8 +28,8 @@ const NEEDS_RESTART: &str = "\
     It takes a restart to show this. Does anything outlive the machine: a static, a file,\n\
     or a change on disk before `commit`?";
 const STOPS_SERVERS: &str = "\
-    Such a command stops every server, and again after each restart; a query stops one\n\
-    after the other. Check the input, and refuse it in the reply.";
+    Such a command stops every server that applies it, and so does a panic of `wake` or `migrate`;\n\
+    a query's is an error for its caller. Check the input, and refuse it in the reply.";
 const NOT_STORED_YET: &str = "\
     It takes a snapshot before the raise to show this. Does a rule or a query read a `Since`\n\
     field, which is not stored until then? Can each program read what the other one has\n\
