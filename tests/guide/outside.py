@@ -34,7 +34,8 @@ class Crate:
         shell(f"cargo new --vcs none {folder}")
         place = f'{ROOT}", rev = "{commit}' if commit else str(ROOT)
         manifest = folder / "Cargo.toml"
-        manifest.write_text(manifest.read_text().replace("[dependencies]\n", MANIFEST.replace("/path/to/jangada", place)))
+        dependencies = MANIFEST.replace("/path/to/jangada", place)
+        manifest.write_text(manifest.read_text().replace("[dependencies]\n", dependencies))
         for name, text in files.items():
             (folder / name).parent.mkdir(exist_ok=True)
             (folder / name).write_text(text)
@@ -51,9 +52,9 @@ class Crate:
 
 def request(port: int, path: str, method: str = "GET", body: str | None = None) -> tuple[int, str]:
     """The status is 0 if there is no answer."""
-    data = None if body is None else body.encode()
+    url, data = f"http://127.0.0.1:{port}{path}", None if body is None else body.encode()
     try:
-        with urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, method=method)) as it:
+        with urllib.request.urlopen(urllib.request.Request(url, data, method=method)) as it:
             return it.status, it.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()

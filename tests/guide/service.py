@@ -54,7 +54,7 @@ def appending() -> Iterator[Callable[[], None]]:
         sender.result()
 
     for node in IDS:
-        _, value = until("the value is read", lambda: it if (it := request(8000 + node, "/numbers"))[0] == 200 else None)
+        _, value = until("it is read", lambda: it if (it := request(8000 + node, "/numbers"))[0] == 200 else None)
         found = Counter(map(int, value.split()))
         assert not (lost := set(done) - set(found)), f"lost: {lost}"
         assert not (doubled := [it for it, count in found.items() if count > 1]), f"doubled: {doubled}"

@@ -14,7 +14,11 @@ FIRST = (ROOT / "examples/queue.rs").read_text()
 CARELESS = {
     "unguarded": ([("context.version() >= 2 && ", "")], 'would change the past of `queue`'),
     "plain_field": (
-        [("Since<2, Duration>", "Duration"), ("Since(context.time())", "context.time()"), ("*job.pushed", "job.pushed")],
+        [
+            ("Since<2, Duration>", "Duration"),
+            ("Since(context.time())", "context.time()"),
+            ("*job.pushed", "job.pushed"),
+        ],
         "`Job` has a new field `pushed`",
     ),
     "middle": (
