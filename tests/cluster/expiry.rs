@@ -278,13 +278,17 @@ fn locks_on_low_disks_are_renewed_and_expire_but_leave_space_for_deletions() {
         let token = acquire(&client, "lock", TTL).await.unwrap();
         order(sandbox, Order::DiskFault { servers: Servers::All, fault: DiskFault::Low }).await;
         let mut renewed_while_full = 0;
-        while client.renew(token).await.is_ok() {
+        let failure = loop {
+            if let Err(failure) = client.renew(token).await {
+                break failure;
+            }
             let write = client.at(leader(sandbox).await).load_bytes(FILE, "").await;
             renewed_while_full += u32::from(matches!(write, Err(ClientError::NotDone(_))));
             sleep(ms(200)).await;
-        }
+        };
         assert!(renewed_while_full >= 5, "{renewed_while_full}");
-        sleep(TTL).await;
+        // A renewal that waits for space is written together with the expiry, and comes before it.
+        sleep(if matches!(failure, ClientError::NotDone(_)) { TTL } else { 2 * TTL }).await;
         let gone = client.query(Query::Stat { file: "lock".to_owned() }).await;
         assert!(matches!(gone, Err(ClientError::Refused(Refusal::NoSuchFile { .. }))), "{gone:?}");
         client.change(Command::Delete { file: FILE.to_owned() }, b"").await.unwrap();
