@@ -237,9 +237,9 @@ pub mod invariants {
 /// [`jangada_machine`] has the introduction.
 pub mod machine {
     pub use jangada_machine::{
-        AnyMachine, BlockingClient, BlockingWatch, Change, ChangeKind, Client, Consistency,
-        DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine, OnDisk, StateHash, Watch,
-        block_on, state_machine,
+        AnyMachine, Before, BlockingClient, BlockingWatch, Change, ChangeKind, Client, Consistency,
+        Context, DiskMachine, DiskResult, Error, MAX_VALUE_BYTES, Machine, OnDisk, Since,
+        StateHash, Watch, block_on, state_machine,
     };
 }
 

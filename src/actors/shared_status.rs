@@ -101,6 +101,11 @@ impl SharedStatus {
         self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
     }
 
+    /// Whether the server has a gate, open or closed: it is a node, whose program may change.
+    pub(crate) fn has_gate(&self) -> bool {
+        self.0.gate.get().is_some()
+    }
+
     /// Whether this server is wrong if its state differs from that of this leader, whatever others have.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))

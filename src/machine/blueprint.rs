@@ -74,7 +74,7 @@ impl Blueprint {
         let build: Build = Box::new(move |earlier| {
             let mut recipe = Recipe::<M>::default();
             if let Some((earlier, shapes)) = earlier {
-                recipe.controls.succeed(earlier.version(), shapes);
+                recipe.controls.succeed(earlier.version(), shapes.command());
             }
             let controls = recipe.controls.clone();
             recipe.observer = observer.clone().map(|observer| -> Observer<M::State> {

@@ -13,7 +13,7 @@ use jangada_net::lock;
 use crate::backup;
 use crate::context::Setting;
 use crate::machine::AnyMachine;
-use crate::shape::{Shape, Shapes};
+use crate::shape::{Examples, Shape};
 use crate::skips::Skips;
 use crate::value::decode;
 use crate::wire::{self, Item, Message};
@@ -40,6 +40,8 @@ pub struct Controls {
     is_pausing: AtomicBool,
     /// The commands that are not applied, because they panic.
     pub skips: Skips,
+    /// The values that it takes to trace the machine's types.
+    pub examples: Examples,
 }
 
 impl Controls {
@@ -59,6 +61,7 @@ impl Controls {
             has_elder: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
             skips: Skips::default(),
+            examples: Examples::default(),
         })
     }
 
@@ -67,11 +70,17 @@ impl Controls {
         self.version.load(Relaxed)
     }
 
+    /// The same, but for a cluster without a session the version at which it will begin.
+    pub fn effective_version(&self) -> u32 {
+        let first = || lock(&self.earlier).as_ref().map_or(self.newest, |(version, _)| *version);
+        if self.is_new.load(Relaxed) { first().max(self.version()) } else { self.version() }
+    }
+
     /// Says that a program of an earlier version has run in the cluster. While that version is in
     /// force, a leader refuses the commands that it could not read, so that one can go back to it.
-    pub fn succeed(&self, version: u32, shapes: &Shapes) {
+    pub fn succeed(&self, version: u32, command: &Shape) {
         if version <= self.newest {
-            *lock(&self.earlier) = Some((version, shapes.command.clone()));
+            *lock(&self.earlier) = Some((version, command.clone()));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Why a call of a client failed.
 
 use jangada_actors::{NotDone, RequestError};
+use jangada_raft::Refusal;
 
 use crate::value::MAX_VALUE_BYTES;
 
@@ -10,7 +11,7 @@ use crate::value::MAX_VALUE_BYTES;
 #[non_exhaustive]
 pub enum Error {
     /// The cluster did not accept it within the timeout.
-    #[error("not done: {0}")]
+    #[error("not done: {0}{hint}", hint = hint(.0))]
     NotDone(NotDone),
     /// The command may have been applied once, or may still be. Proposing it again makes it another
     /// command.
@@ -73,5 +74,15 @@ impl Error {
     /// Whether the command was applied, may have been, or may still be.
     pub fn may_have_applied(&self) -> bool {
         matches!(self, Self::Unknown | Self::ResultLost(_))
+    }
+}
+
+/// The protocol has one refusal for a server that is overloaded, and for one that does not serve yet.
+fn hint(reason: &NotDone) -> &'static str {
+    match reason {
+        NotDone::Refused { refusal: Refusal::Busy, .. } => {
+            ", or the node does not serve yet, and its `/readyz` says why"
+        }
+        _ => "",
     }
 }

@@ -95,6 +95,6 @@ pub use controls::Controls;
 pub use describe::entry as describe_entry;
 pub use instance::check_version;
 pub use recipe::{Arguments, Recipe};
-pub use shape::Shapes;
+pub use shape::{Collector, Examples, Shape, Shapes};
 pub use skips::Skip;
 pub use unopened::Unopened;

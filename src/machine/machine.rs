@@ -87,7 +87,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
 
     /// Is called when the version in force rises, once for each new [version](Context::version), at the
     /// same place in the log on all servers. Before and after it, the state is
-    /// [restored](Self::restore) from a snapshot of itself.
+    /// [restored](Self::restore) from a snapshot of itself. It is not called for the versions up to the one
+    /// at which the cluster was founded.
     fn migrate(&mut self, _context: &mut Context<Self>) {}
 
     /// Answers a query. Only one server does, and nothing is logged.
@@ -112,6 +113,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
 
     /// Returns the hash by which servers compare their states. The more it costs, the more
     /// commands pass until it is called again. Replies are compared after each of them.
+    ///
+    /// Nodes keep these hashes, so another way to compute them needs a version like a new rule: choose
+    /// it by a [`Since`](crate::Since) field that [`migrate`](Self::migrate) sets.
     fn state_hash(&self) -> StateHash {
         StateHash::of(self)
     }
@@ -148,7 +152,7 @@ pub trait AnyMachine: Sealed + Sized + 'static {
 
     /// Returns the shape of what snapshots consist of.
     #[doc(hidden)]
-    fn stored_shape() -> Shape;
+    fn stored_shape(examples: &[Vec<u8>]) -> Shape;
 
     /// Returns how a simulation makes and reads a state outside any server.
     #[doc(hidden)]
@@ -199,10 +203,10 @@ impl<M: Machine> AnyMachine for M {
     }
 
     /// A machine that encodes its snapshots in another way knows best what it can read.
-    fn stored_shape() -> Shape {
+    fn stored_shape(examples: &[Vec<u8>]) -> Shape {
         let empty = M::default();
         let is_by_postcard = empty.snapshot().ok() == value::encode(&empty).ok();
-        if is_by_postcard { Shape::of::<M>() } else { Shape::default() }
+        if is_by_postcard { Shape::of::<M>(examples) } else { Shape::default() }
     }
 
     fn handling() -> Handling<M> {

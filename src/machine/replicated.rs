@@ -38,9 +38,7 @@ pub(crate) struct Restorer<M: Machine> {
 
 impl<M: Machine> Replicated<M> {
     pub(crate) fn new(recipe: Recipe<M>) -> Self {
-        let state = recipe.make(Path::new(""), || Ok(M::default()));
-        let state = state.expect("invariant: a state in memory is made without an error");
-        let instance = Instance::new(state, recipe);
+        let instance = Instance::new(initial_state(&recipe), recipe);
         Self { instance, hash: LastHash::default(), is_hash_current: false }
     }
 
@@ -49,14 +47,29 @@ impl<M: Machine> Replicated<M> {
     /// # Errors
     /// Why the server must stop.
     pub(crate) fn execute(&mut self, index: Index, entry: &[u8]) -> Result<&[u8], String> {
+        let version = self.instance.setting().version;
         let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
             Stop::Foreign(reason) => reason,
             Stop::Failed(error) => format!("`{}` cannot apply entry {index}: {error}", M::NAME),
         })?;
+        if self.instance.setting().version != version {
+            self.begin_version(version == 1 && calls == 0);
+        }
         if calls > 0 {
             self.is_hash_current = self.hash.advance(calls, || hash_of(&self.instance));
         }
         Ok(self.instance.outcome())
+    }
+
+    /// Does what follows a raise, or else the founding of the cluster at a later version than 1.
+    #[cold]
+    fn begin_version(&mut self, is_founding: bool) {
+        // The hash is due at once, so that a migration which is not deterministic shows before a snapshot.
+        (self.hash, self.is_hash_current) = Default::default();
+        if is_founding {
+            // The state may be from a snapshot of version 1, which lacks the `Since` fields.
+            self.instance.state = initial_state(&self.instance.recipe);
+        }
     }
 
     /// Returns the hash of the whole state as it is now, which may take as long as a snapshot.
@@ -91,6 +104,11 @@ impl<M: Machine> Replicated<M> {
     pub(crate) fn restorer(&self) -> Restorer<M> {
         Restorer { bytes: Vec::new(), recipe: self.instance.recipe.clone() }
     }
+}
+
+fn initial_state<M: Machine>(recipe: &Recipe<M>) -> M {
+    let state = recipe.make(Path::new(""), || Ok(M::default()));
+    state.expect("invariant: a state in memory is made without an error")
 }
 
 fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
@@ -194,9 +212,10 @@ impl<M: Machine> Restorer<M> {
         check_version::<M>(setting.version)?;
         let state = as_of(setting.version, || M::restore(state)).map_err(|reason| {
             format!(
-                "this program cannot read the state of `{}` ({reason}): start the version that \
-                 wrote it, and change the state only by `Since` and `Before`",
-                M::NAME
+                "this program cannot read the state of `{}` in a snapshot of version {} ({reason}). It \
+                 may lack a variant, a `Since` or a `Before`: start the program that wrote the snapshot",
+                M::NAME,
+                setting.version
             )
         })?;
         let mut instance = Instance::new(self.recipe.set_up(state), self.recipe);

@@ -30,7 +30,7 @@ pub struct Skip {
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
     has_any: AtomicBool,
-    /// Whether an earlier program may have applied the current entry without a panic.
+    /// Whether another program has applied the current entry without a panic.
     is_applied_before: AtomicBool,
     /// Where an operator lists them, if there is such a place.
     file: OnceLock<PathBuf>,
@@ -48,14 +48,13 @@ impl Skips {
         self.file.get_or_init(|| file);
     }
 
-    pub fn set_applied_before(&self, may_be: bool) {
-        self.is_applied_before.store(may_be, Relaxed);
+    pub fn set_applied_before(&self, is_applied: bool) {
+        self.is_applied_before.store(is_applied, Relaxed);
     }
 
-    /// Returns whether it is new.
-    pub fn add(&self, skip: Skip) -> bool {
-        self.has_any.store(true, Relaxed);
-        lock(&self.all).insert(skip)
+    pub fn add(&self, skips: &[Skip]) {
+        self.has_any.fetch_or(!skips.is_empty(), Relaxed);
+        lock(&self.all).extend(skips);
     }
 
     pub fn all(&self) -> Vec<Skip> {
@@ -79,19 +78,23 @@ impl Skips {
     pub(crate) fn advice(&self, skip: Skip) -> String {
         let Some(file) = self.file.get() else { return String::new() };
         if self.is_applied_before.load(Relaxed) {
-            return ". The previous program may have acknowledged it: start that one again"
+            return ". Another program has applied it, and may have acknowledged it: start that one here"
                 .to_owned();
         }
+        let found = match file.exists() {
+            true => "has no such line",
+            false => "does not exist",
+        };
+        let alarm = match skip.place {
+            0 => ". That drops the alarm, until a command calls `wake_at`",
+            _ => "",
+        };
         format!(
-            ". Every node stops there, and no client was told that it is done. Either start a program \
-             in which it does not panic, or leave it out: add the line `{skip}` to the file {}, and to \
-             the same file of every other node, and start them again{}",
-            file.display(),
-            if skip.place == 0 {
-                ". That drops the alarm, until a command calls `wake_at`"
-            } else {
-                ""
-            }
+            ". If other nodes go on, start their program here. If every node stops there, no client was \
+             told that it is done. Then start a program in which it does not panic, or leave it out: add \
+             the line `{skip}` to the file {}, which {found} yet, and to the same file of every other \
+             node, and start them again{alarm}",
+            file.display()
         )
     }
 }

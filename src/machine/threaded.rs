@@ -99,6 +99,8 @@ impl<M: Machine> OpenMachine for Open<M> {
         let (mut snapshot, state) = self.machine.encode()?;
         let (version, is_small) =
             (self.machine.instance.setting().version, state.len() <= READ_BACK_AT_ONCE);
+        let controls = self.machine.instance.recipe.controls.clone();
+        controls.pause_for(|| controls.examples.in_states::<M>(version).look_at(&state));
         let check = move || read_back::<M>(&state, version).map(drop);
         let chunks = std::iter::from_fn(move || snapshot.next_bytes().map(Ok));
         if is_small {
@@ -106,7 +108,6 @@ impl<M: Machine> OpenMachine for Open<M> {
         }
         let checking = thread::Builder::new().name("jangada-check".to_owned()).spawn(check);
         let checking = checking.map_err(|error| format!("it cannot have a thread: {error}"))?;
-        let controls = self.machine.instance.recipe.controls.clone();
         // The snapshot ends with the verdict, so the log is kept until then.
         let verdict = std::iter::once_with(move || {
             let checked = controls.pause_for(|| checking.join());

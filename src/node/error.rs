@@ -61,8 +61,9 @@ fn reason(error: ServerError) -> String {
             StorageError::Diverged(index) => format!(
                 "from entry {index} on, its state differs from that of the other nodes. If they run \
                  different programs, one has changed a rule without a version: start here the program of \
-                 those that go on. {NEW_RULE}. Otherwise `apply` is not deterministic, or this node is damaged: start \
-                 it again, and if it fails again, with an empty directory in place of {}",
+                 those that go on. {NEW_RULE}. Otherwise `apply` or `migrate` is not deterministic, or this \
+                 node is damaged: start it again, and if it fails again, with an empty directory in place \
+                 of {}",
                 data.display()
             ),
             _ => error.to_string(),

@@ -17,6 +17,7 @@ use tokio::sync::{oneshot, watch};
 use crate::operator::{Operator, beside};
 use crate::proof::{Proof, attend};
 use crate::settings::{Wishes, check_address, check_id, check_loopback, check_name, is_any_port};
+use crate::versions::until_serving;
 use crate::{Builder, NodeError, Versions};
 
 /// One member of a cluster that replicates the machine `M`, with its disk, its connections and its
@@ -207,7 +208,7 @@ impl<M: AnyMachine> Node<M> {
     }
 
     /// Adds the node that runs at this address, and was started with [`join`](Builder::join).
-    /// Returns when it has caught up, and votes; at once if it does already.
+    /// Returns when it has caught up, votes and serves; at once if it votes already.
     ///
     /// Any node can do this, whether it leads or not. All nodes learn the address, and keep it in
     /// their directories.
@@ -229,9 +230,15 @@ impl<M: AnyMachine> Node<M> {
         if self.only_loopback {
             check_loopback(&address)?;
         }
+        let is_new = !self.server().cluster_view().members.contains(&id);
         self.reach(Goal::Voter(id, address)).await?;
         self.warn_if_grown();
-        Ok(())
+        if !is_new {
+            return Ok(());
+        }
+        let serves =
+            beside(self.server(), async move |server| Some(until_serving(&server, id).await));
+        Ok(self.unless_ended(serves.await.ok()).await??)
     }
 
     /// Removes a member, which may be down, the leader, or this node. Returns when the others do

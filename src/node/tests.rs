@@ -4,6 +4,8 @@
 
 mod backups;
 mod panics;
+mod replays;
+mod shapes;
 mod upgrades;
 mod watches;
 

@@ -98,3 +98,24 @@ pub(crate) async fn raise(
         (Err(why), false) => Err(Missed::Refused(why.to_string())),
     })
 }
+
+/// Waits until a new member has proven its replay, for as long as it answers. Call it on the server's
+/// thread.
+pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Result<(), Missed> {
+    let mut answered = Instant::now();
+    while answered.elapsed() < PATIENCE {
+        match ask(handle, id, Question::Version).await {
+            Some(Answer::Testimony(it)) if !it.is_proven => {
+                // Without a leader, it makes no progress.
+                answered = handle.cluster_view().leader.map_or(answered, |_| Instant::now());
+            }
+            Some(_) => return Ok(()),
+            None => {}
+        }
+        sleep(ASK_EVERY).await;
+    }
+    Err(Missed::Unfinished(format!(
+        "{id} is a member now, but does not serve. If it has stopped, its error says why: start it with \
+         the right program, or remove it"
+    )))
+}

@@ -220,10 +220,8 @@ fn the_directory_of_a_node_is_verified_salvaged_adopted_and_joined_again() {
 
     let own = uuid::Uuid::new_v4();
     sh(&format!("jangada log verify n3; jangada salvage n3 salvaged --cluster {own}"));
-    sh(
-        "cmp n3/skip salvaged/skip; cmp {n3,salvaged}/applied/program-1.json; test -f n3/applied/hashes-1",
-    );
-    assert_eq!(sh("ls salvaged/applied"), "program-1.json\n");
+    sh("for it in skip applied/{program-1.json,hashes-1}; do cmp {n3,salvaged}/$it || exit; done");
+    assert_eq!(sh("ls salvaged/applied"), "hashes-1\nprogram-1.json\nsalvaged\n");
     sh(
         "jangada adopt salvaged --machine other --replace notes; jangada adopt salvaged --machine notes --replace other",
     );

@@ -5,7 +5,8 @@
 //! server that has a different one answers with its earlier hashes, which show the first entry after
 //! which the two states differ. Whoever differs from a majority of the voters is taken out of
 //! service, even the leader. Terms do not matter, because the state after an applied entry is always
-//! the same.
+//! the same. If a node's machine is not deterministic, no hash may have a majority. Then the leader is
+//! right, because its replies are the ones that clients have got.
 //!
 //! Two comparisons run side by side. One ends as soon as a majority agrees, so that a slow server
 //! delays nothing. The other waits for every server, so that a slow one is compared, too. A server
@@ -65,6 +66,14 @@ impl Comparison {
     fn verdict(&self, voters: &[ServerId]) -> Option<u64> {
         let have = |hash| voters.iter().filter(|id| self.answers.get(id) == Some(hash)).count();
         self.answers.values().find(|hash| have(hash) >= majority(voters.len())).copied()
+    }
+
+    /// Whether no hash can get a majority of these voters, whatever the rest of them answer.
+    fn is_split(&self, voters: &[ServerId]) -> bool {
+        let may_have = |hash| {
+            voters.iter().filter(|id| self.answers.get(id).is_none_or(|it| it == hash)).count()
+        };
+        self.answers.values().all(|hash| may_have(hash) < majority(voters.len()))
     }
 
     /// Notes that a server has got to an entry, if that is before the one to be compared.
@@ -212,8 +221,11 @@ impl Server {
         for it in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index) {
             it.answers.insert(from, other.map_or(it.hash, |(hash, _)| hash));
             it.differences.extend(other.map(|(_, since)| (from, since)));
-            let Some((right, first)) = it.verdict(&voters).zip(it.differences.values().min())
-            else {
+            let Some(first) = it.differences.values().min() else { continue };
+            let leader_decides = self.shared.has_gate()
+                && it.is_split(&voters)
+                && !it.differences.keys().any(|id| self.shared.yields_to(*id));
+            let Some(right) = it.verdict(&voters).or(leader_decides.then_some(it.hash)) else {
                 continue;
             };
             for (server, _) in it.answers.iter().filter(|(_, hash)| **hash != right) {
@@ -251,6 +263,17 @@ impl Handler<PeerAudit> for Server {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn voters_are_split_once_the_silent_ones_cannot_make_a_majority() {
+        let voters = [1, 2, 3, 4, 5].map(ServerId);
+        let mut comparison = Comparison::new(voters[0], Index(1), 1, Time::default(), INTERVAL);
+        let is_split = [2, 3, 4].map(|id| {
+            comparison.answers.insert(ServerId(id), id);
+            comparison.is_split(&voters)
+        });
+        assert_eq!(is_split, [false, false, true]);
+    }
 
     #[test]
     fn a_server_that_lags_is_waited_for_only_while_it_advances() {

@@ -322,6 +322,7 @@ impl Actor for Server {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.recorder.record(EventKind::Started(self.id));
+        self.drop_first_entries(self.clock.now());
         self.restore_latest();
         self.set_timer(ctx);
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Setting;
 use crate::machine::AnyMachine;
-use crate::shape::Shapes;
+use crate::shape::{Examples, Shapes};
 
 /// The most bytes of its JSON. With that, it fits into one chunk of a snapshot.
 const MAX_BYTES: usize = 1000 << 10;
@@ -23,9 +23,9 @@ pub(super) struct Description {
 }
 
 impl Description {
-    pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting) -> Self {
-        let (machine, shapes) = (M::NAME.to_owned(), Shapes::of::<M>(setting.version));
-        Self { machine, on_disk, index: 0, setting, shapes }
+    pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
+        let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
+        Self { machine: M::NAME.to_owned(), on_disk, index: 0, setting, shapes }
     }
 
     pub(super) fn check_size(json: &[u8]) -> Result<(), String> {
@@ -64,7 +64,7 @@ impl Description {
                  every member first"
             ));
         }
-        let checked = Shapes::of::<M>(version).check_reads_state(&self.shapes);
+        let checked = self.shapes.check_state_read_by::<M>(version);
         checked.map_err(|difference| format!("this program would misread it: {difference}"))
     }
 }

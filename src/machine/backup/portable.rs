@@ -301,8 +301,9 @@ impl<R: Replaceable> Portable<R> {
         let chunks = machine.export();
         machine.instance().sessions = sessions;
         self.backup.replace(Some(chunks?));
-        let setting = machine.instance().setting();
-        Ok(Description::of::<R::Machine>(R::IS_ON_DISK, setting).to_json().into())
+        let instance = machine.instance();
+        let (setting, examples) = (instance.setting(), &instance.recipe.controls.examples);
+        Ok(Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples).to_json().into())
     }
 }
 

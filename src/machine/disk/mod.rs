@@ -157,8 +157,8 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
         Arc::new(open::Opener(recipe))
     }
 
-    fn stored_shape() -> Shape {
-        Shape::of::<D::Record>()
+    fn stored_shape(examples: &[Vec<u8>]) -> Shape {
+        Shape::of::<D::Record>(examples)
     }
 
     fn handling() -> Handling<D> {

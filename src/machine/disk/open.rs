@@ -247,6 +247,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let path = self.directory.path().to_owned();
         let (setting, records) = (self.instance.setting(), self.instance.state.export());
         let records = records.map_err(failed::<D, _>("begin an export", &path))?;
+        let examples = &self.instance.recipe.controls.examples;
+        let mut collector = examples.in_states::<OnDisk<D>>(setting.version);
         let frames = records.map(move |record| {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;
             // The log is dropped for it. If it could not be read, that would show too late.
@@ -254,6 +256,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
                 value::encode(&record)
                     .and_then(|bytes| value::decode::<D::Record>(&bytes).map(|_| bytes))
             });
+            readable.iter().for_each(|bytes| collector.look_at(bytes));
             readable.map_err(failed::<D, _>("write a record and read it back", &path))
         });
         Ok(Box::new(Chunks::new(&format::encode(&self.head(), setting), frames)?))

@@ -24,20 +24,20 @@ enum Kind {
 }
 
 impl Difference {
-    pub(super) fn advice_for_state(&self) -> &'static str {
-        match self.kind {
-            Kind::Added => {
-                "raise the machine's `VERSION` to N, and give the field the type `Since<N, _>`"
+    /// `next` is the version after the one in force.
+    pub(super) fn advice_for_state(&self, next: u32) -> String {
+        let change = match self.kind {
+            Kind::Added => format!("give the field the type `Since<{next}, _>`"),
+            Kind::Dropped => format!("keep the field with the type `Before<{next}, _>`"),
+            Kind::Changed => format!(
+                "keep the old field as `Before<{next}, _>`, add the new one as `Since<{next}, _>`, and \
+                 fill that in `migrate`"
+            ),
+            Kind::Moved | Kind::Renamed | Kind::VariantsMoved => {
+                return self.advice_for_message().to_owned();
             }
-            Kind::Dropped => {
-                "raise the machine's `VERSION` to N, and keep the field with the type `Before<N, _>`"
-            }
-            Kind::Changed => {
-                "raise the machine's `VERSION` to N, keep the old field as `Before<N, _>`, add the new \
-                 one as `Since<N, _>`, and fill that in `migrate`"
-            }
-            Kind::Moved | Kind::Renamed | Kind::VariantsMoved => self.advice_for_message(),
-        }
+        };
+        format!("the machine needs `VERSION` {next} for that: {change}")
     }
 
     pub(super) fn advice_for_message(&self) -> &'static str {
@@ -119,6 +119,13 @@ impl Comparison<'_> {
             (Part::Variants(new), Part::Variants(old)) => {
                 check_variants(new, old, &owner)?;
                 self.members(new, old, "variant", &owner)
+            }
+            // A newtype becomes a tuple when it gains a `Since`.
+            (Part::Tuple(new), _) if stored(new).count() == 1 => {
+                stored(new).try_for_each(|(_, new)| self.parts(new, old, place))
+            }
+            (_, Part::Tuple(old)) if stored(old).count() == 1 => {
+                stored(old).try_for_each(|(_, old)| self.parts(new, old, place))
             }
             _ => {
                 let (is, was) = (self.new.describe(new), self.old.describe(old));

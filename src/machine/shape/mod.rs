@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `trace.rs` | finds the shape of a type, from its `Deserialize` |
 //! | `sample.rs` | makes up the values that tracing has to get past |
+//! | `examples.rs` | collects real values, where those are refused |
 //! | `compare.rs` | says why one shape cannot read what another wrote |
 //! | `variants.rs` | finds the variants in an encoded value |
 
 mod compare;
+mod examples;
 mod sample;
 #[cfg(test)]
 mod tests;
@@ -23,6 +25,8 @@ use serde::{Deserialize, Serialize};
 use crate::fields::as_of;
 use crate::machine::AnyMachine;
 
+pub use examples::{Collector, Examples};
+
 /// The shapes of all types of a machine. Their JSON is stored, so they can only gain variants.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -33,6 +37,9 @@ pub struct Shapes {
     reply: Shape,
     query: Shape,
     answer: Shape,
+    /// The encoded values with which they were traced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<Vec<u8>>,
 }
 
 /// The shape of one type.
@@ -80,35 +87,43 @@ struct Member {
 impl Shapes {
     /// Returns the shapes of `M`, with its state as it is stored while this version is in force.
     pub fn of<M: AnyMachine>(version: u32) -> Self {
+        Self::traced_with::<M>(version, Vec::new())
+    }
+
+    /// Does the same with the help of [`Examples`].
+    pub fn traced_with<M: AnyMachine>(version: u32, examples: Vec<Vec<u8>>) -> Self {
         Self {
-            state: as_of(version, M::stored_shape),
-            command: Shape::of::<M::Command>(),
-            reply: Shape::of::<M::Reply>(),
-            query: Shape::of::<M::Query>(),
-            answer: Shape::of::<M::Answer>(),
+            state: as_of(version, || M::stored_shape(&examples)),
+            command: Shape::of::<M::Command>(&examples),
+            reply: Shape::of::<M::Reply>(&examples),
+            query: Shape::of::<M::Query>(&examples),
+            answer: Shape::of::<M::Answer>(&examples),
+            examples,
         }
     }
 
-    /// Checks that a program with these shapes reads what one with the `earlier` shapes has written.
+    /// Checks that `M` reads what a program with these shapes has written while this version was in force.
     ///
     /// # Errors
     /// The first difference, and what to do about it.
-    pub fn check_reads(&self, earlier: &Self) -> Result<(), String> {
-        self.check_reads_state(earlier)?;
+    pub fn check_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
+        self.check_state_read_by::<M>(version)?;
         let messages = [
-            (&self.command, &earlier.command, "the command"),
-            (&self.reply, &earlier.reply, "the reply"),
-            (&self.query, &earlier.query, "the query"),
-            (&self.answer, &earlier.answer, "the answer"),
+            (Shape::of::<M::Command>(&self.examples), &self.command, "the command"),
+            (Shape::of::<M::Reply>(&self.examples), &self.reply, "the reply"),
+            (Shape::of::<M::Query>(&self.examples), &self.query, "the query"),
+            (Shape::of::<M::Answer>(&self.examples), &self.answer, "the answer"),
         ];
         let checked = messages.iter().try_for_each(|(own, old, what)| own.check_reads(old, what));
         checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_message()))
     }
 
     /// Does the same for the state alone.
-    pub(crate) fn check_reads_state(&self, earlier: &Self) -> Result<(), String> {
-        let state = self.state.check_reads(&earlier.state, "the state");
-        state.map_err(|it| format!("{}; {}", it.text, it.advice_for_state()))
+    pub(crate) fn check_state_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
+        let own = as_of(version, || M::stored_shape(&self.examples));
+        let (checked, next) =
+            (own.check_reads(&self.state, "the state"), version.saturating_add(1));
+        checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_state(next)))
     }
 }
 

@@ -1,10 +1,10 @@
-//! Makes up values. To see the value of a map or an element of a tuple, a probe has to supply the key or
-//! the elements before it. Types may validate those, so there are several samples to try.
+//! Makes up values. To see an element of a tuple, a probe has to supply the elements before it.
+//! Types may validate those, so there are several samples to try.
 
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Error as _, Visitor};
 
-const TEXTS: [&str; 8] = [
+const TEXTS: [&str; 9] = [
     "1",
     "a",
     "2000-01-01T00:00:00Z",
@@ -13,6 +13,7 @@ const TEXTS: [&str; 8] = [
     "http://a.example/",
     "00000000-0000-0000-0000-000000000000",
     "1.0.0",
+    "a@a.example",
 ];
 /// The lengths of ids, keys and hashes.
 const BYTES: [usize; 4] = [16, 32, 20, 12];

@@ -22,7 +22,7 @@ macro_rules! versions {
 }
 
 fn difference<New: DeserializeOwned, Old: DeserializeOwned>() -> Option<String> {
-    let checked = Shape::of::<New>().check_reads(&Shape::of::<Old>(), "it");
+    let checked = Shape::of::<New>(&[]).check_reads(&Shape::of::<Old>(&[]), "it");
     checked.err().map(|it| it.text.replace("in it, ", ""))
 }
 
@@ -104,11 +104,56 @@ fn changes_are_found_behind_types_that_validate_their_input() {
     assert_eq!(difference::<Dated<swapped::Job>, Dated<first::Job>>().unwrap(), SWAPPED);
 }
 
+/// Accepts no sample, and panics at them.
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(from = "String")]
+struct Id<const PREFIX: char>;
+
+impl<const PREFIX: char> From<String> for Id<PREFIX> {
+    fn from(text: String) -> Self {
+        assert!(text.starts_with(PREFIX));
+        Self
+    }
+}
+
+#[test]
+fn the_values_of_a_map_are_traced_without_a_key() {
+    type Maps<T> = BTreeMap<Id<'#'>, T>;
+    assert_eq!(difference::<Maps<swapped::Job>, Maps<first::Job>>().unwrap(), SWAPPED);
+}
+
+#[test]
+fn real_values_lead_past_elements_that_refuse_every_sample() {
+    type Rows<T> = Vec<(Id<'#'>, u8, Id<'$'>, T)>;
+    let examples = Examples::default();
+    let mut collector = examples.collector(Shape::of::<Rows<first::Job>>, 1);
+    collector.look_at(&[0]);
+    assert!(!collector.is_done());
+    collector.look_at(&value::encode(&vec![("#1", 0_u8, "$2", [0_u8; 2]); 2]).unwrap());
+    assert!(collector.is_done());
+    let all = examples.all();
+    assert_eq!(all, [b"\x02#1", b"\x02$2"]);
+    let (new, old) = (Shape::of::<Rows<swapped::Job>>(&all), Shape::of::<Rows<first::Job>>(&all));
+    assert!(new.check_reads(&old, "it").unwrap_err().text.ends_with(SWAPPED));
+}
+
+#[test]
+fn a_newtype_can_gain_a_declared_field() {
+    versions! {
+        old { pub(super) struct Store(first::Job); }
+        new { pub(super) struct Store<T>(T, Since<2, u8>); }
+    }
+    assert_eq!(as_of(1, difference::<new::Store<first::Job>, old::Store>), None);
+    assert_eq!(as_of(1, difference::<old::Store, new::Store<first::Job>>), None);
+    assert_eq!(as_of(1, difference::<new::Store<swapped::Job>, old::Store>).unwrap(), SWAPPED);
+    assert!(as_of(2, difference::<new::Store<first::Job>, old::Store>).is_some());
+}
+
 #[test]
 fn recursive_types_are_traced_to_their_ends() {
     assert_eq!(difference::<tree::Tree, tree::Tree>(), None);
     assert_eq!(difference::<other_tree::Tree, tree::Tree>().unwrap(), SWAPPED);
-    assert!(!serde_json::to_string(&Shape::of::<tree::Tree>()).unwrap().contains("unknown"));
+    assert!(!serde_json::to_string(&Shape::of::<tree::Tree>(&[])).unwrap().contains("unknown"));
 }
 
 #[test]
@@ -126,7 +171,7 @@ proptest! {
         is_new in any::<bool>(),
     ) {
         fn shape_of<A: DeserializeOwned, B: DeserializeOwned>(_: &A, _: &B) -> Shape {
-            Shape::of::<(A, B, Vec<orders::Order>)>()
+            Shape::of::<(A, B, Vec<orders::Order>)>(&[])
         }
         let last = if is_new { appended::Order::Peek } else { appended::Order::Stop };
         let orders = vec![appended::Order::Take { count: 200, last: true }, last];

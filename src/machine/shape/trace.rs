@@ -2,12 +2,12 @@
 //!
 //! Each probe follows one path into the type, notes what is asked for at its end, and gives up with an
 //! error. So no value has to be completed, and a field that validates its input, such as a date, hides
-//! nothing behind it.
+//! nothing behind it. Only in a tuple must a probe supply the elements before the one that it is after.
 
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use jangada_actors::catch_panics;
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
 
@@ -43,34 +43,48 @@ struct Notes {
     named: Option<(&'static str, &'static str)>,
     /// Tells the last field or variant on the path from its siblings, but not from its aliases.
     member: Option<u64>,
+    /// How many elements were supplied and accepted, and whether the next one was refused.
+    accepted: usize,
+    is_refused: bool,
 }
 
-struct Tracer {
+struct Tracer<'a> {
     deserialize: fn(Probe<'_>),
+    examples: &'a [Vec<u8>],
     visitors: Vec<&'static str>,
     types: Vec<Definition>,
 }
 
 impl Shape {
-    pub(crate) fn of<T: DeserializeOwned>() -> Self {
+    /// Traces a type. The `examples` are encoded values, for elements that accept no sample.
+    pub(crate) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
-        let mut tracer = Tracer { deserialize, visitors: Vec::new(), types: Vec::new() };
+        let mut tracer = Tracer { deserialize, examples, visitors: Vec::new(), types: Vec::new() };
         Self { root: tracer.trace(&[]).0, types: tracer.types }
     }
 }
 
-impl Tracer {
+impl Tracer<'_> {
+    /// Follows a path. Each element that is refused on the way is tried with the next value.
+    fn probe(&self, path: &[usize]) -> Notes {
+        let (examples, mut choices) = (self.examples, Vec::new());
+        loop {
+            let mut notes = Notes::default();
+            let probe = Probe { path, choices: &choices, examples, notes: &mut notes };
+            // A type that unwraps what it reads may not like a sample.
+            catch_panics(true, || (self.deserialize)(probe));
+            choices.resize(notes.accepted + 1, 0);
+            choices[notes.accepted] += 1;
+            if !notes.is_refused || choices[notes.accepted] == SAMPLES + examples.len() {
+                return notes;
+            }
+        }
+    }
+
     /// Returns the part at the end of a path, and the note on the member that leads to it.
     fn trace(&mut self, path: &[usize]) -> (Part, Option<u64>) {
-        let probe = |sample| {
-            let mut notes = Notes::default();
-            let probe = Probe { path, sample: Sample::new(sample), notes: &mut notes };
-            // A type that unwraps what it reads may not like a sample.
-            let _ = catch_unwind(AssertUnwindSafe(|| (self.deserialize)(probe)));
-            notes.found.is_some().then_some(notes)
-        };
-        let notes = (0..SAMPLES).filter(|_| path.len() <= MAX_DEPTH).find_map(probe);
-        let Some(Notes { found: Some(found), named, member }) = notes else {
+        let notes = (path.len() <= MAX_DEPTH).then(|| self.probe(path));
+        let Some(Notes { found: Some(found), named, member, .. }) = notes else {
             return (Part::Unknown, None);
         };
         let Some((name, visitor)) = named else { return (self.enter(found, path), member) };
@@ -124,7 +138,9 @@ impl Tracer {
 /// A deserializer that follows a path. Each step is the place of a field, a variant or an element.
 struct Probe<'a> {
     path: &'a [usize],
-    sample: Sample,
+    /// What to supply for each element before the path: a sample, or beyond those an example.
+    choices: &'a [usize],
+    examples: &'a [Vec<u8>],
     notes: &'a mut Notes,
 }
 
@@ -132,7 +148,7 @@ fn give_up<T>() -> Result<T, Error> {
     Err(Error::custom("the probe is over"))
 }
 
-impl Probe<'_> {
+impl<'de> Probe<'de> {
     /// Notes what was found if the path ends here. Otherwise returns the next step, and the probe for
     /// the rest.
     fn step(self, found: Found) -> Result<(usize, Self), Error> {
@@ -143,6 +159,21 @@ impl Probe<'_> {
         Ok((*step, Self { path, ..self }))
     }
 
+    /// Supplies an element that comes before the path.
+    fn supply<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        let choice = self.choices.get(self.notes.accepted).copied().unwrap_or(0);
+        self.notes.is_refused = true;
+        let value = match choice.checked_sub(SAMPLES).map(|place| &self.examples[place]) {
+            None => seed.deserialize(Sample::new(choice))?,
+            Some(example) => {
+                let mut example = postcard::Deserializer::from_bytes(example);
+                seed.deserialize(&mut example).map_err(Error::custom)?
+            }
+        };
+        (self.notes.accepted, self.notes.is_refused) = (self.notes.accepted + 1, false);
+        Ok(value)
+    }
+
     fn named<V>(self, name: &'static str) -> Self {
         if self.path.is_empty() {
             self.notes.named = Some((name, type_name::<V>()));
@@ -150,12 +181,12 @@ impl Probe<'_> {
         self
     }
 
-    fn elements<'de, V: Visitor<'de>>(self, found: Found, visitor: V) -> Result<V::Value, Error> {
+    fn elements<V: Visitor<'de>>(self, found: Found, visitor: V) -> Result<V::Value, Error> {
         let (before, probe) = self.step(found)?;
         visitor.visit_seq(Elements { before, probe: Some(probe) })
     }
 
-    fn fields<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Error> {
+    fn fields<V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.step(Found::Fields(names))?;
         visitor.visit_map(Named { name: names.get(step).unwrap_or(&""), probe: Some(probe) })
     }
@@ -169,7 +200,7 @@ macro_rules! plain {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Probe<'_> {
+impl<'de> Deserializer<'de> for Probe<'de> {
     type Error = Error;
 
     plain!(deserialize_bool: "bool", deserialize_char: "char", deserialize_unit: "()");
@@ -247,7 +278,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-impl<'de> de::VariantAccess<'de> for Probe<'_> {
+impl<'de> de::VariantAccess<'de> for Probe<'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
@@ -273,20 +304,20 @@ struct Elements<'a> {
     probe: Option<Probe<'a>>,
 }
 
-impl Elements<'_> {
-    fn next<'de, T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        match (self.probe.take_if(|_| self.before == 0), &self.probe) {
+impl<'de> Elements<'de> {
+    fn next<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        match (self.probe.take_if(|_| self.before == 0), &mut self.probe) {
             (Some(probe), _) => seed.deserialize(probe),
             (None, Some(probe)) => {
                 self.before -= 1;
-                seed.deserialize(probe.sample)
+                probe.supply(seed)
             }
             (None, None) => give_up(),
         }
     }
 }
 
-impl<'de> de::SeqAccess<'de> for Elements<'_> {
+impl<'de> de::SeqAccess<'de> for Elements<'de> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
@@ -297,7 +328,7 @@ impl<'de> de::SeqAccess<'de> for Elements<'_> {
     }
 }
 
-impl<'de> de::MapAccess<'de> for Elements<'_> {
+impl<'de> de::MapAccess<'de> for Elements<'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
@@ -306,6 +337,18 @@ impl<'de> de::MapAccess<'de> for Elements<'_> {
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         self.next(seed)
+    }
+
+    /// The usual maps ask for both at once, so that their values can be traced without a key.
+    fn next_entry_seed<K: DeserializeSeed<'de>, T: DeserializeSeed<'de>>(
+        &mut self,
+        key: K,
+        value: T,
+    ) -> Result<Option<(K::Value, T::Value)>, Error> {
+        match std::mem::take(&mut self.before) {
+            0 => self.next(key).and_then(|_| give_up()),
+            _ => self.next(value).and_then(|_| give_up()),
+        }
     }
 }
 
@@ -330,7 +373,7 @@ impl Named<'_> {
     }
 }
 
-impl<'de> de::MapAccess<'de> for Named<'_> {
+impl<'de> de::MapAccess<'de> for Named<'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
@@ -342,14 +385,14 @@ impl<'de> de::MapAccess<'de> for Named<'_> {
     }
 }
 
-impl<'de, 'a> de::EnumAccess<'de> for Named<'a> {
+impl<'de> de::EnumAccess<'de> for Named<'de> {
     type Error = Error;
-    type Variant = Probe<'a>;
+    type Variant = Probe<'de>;
 
     fn variant_seed<K: DeserializeSeed<'de>>(
         mut self,
         seed: K,
-    ) -> Result<(K::Value, Probe<'a>), Error> {
+    ) -> Result<(K::Value, Probe<'de>), Error> {
         let identifier = self.identify(seed)?;
         self.probe.map_or_else(give_up, |probe| Ok((identifier, probe)))
     }

@@ -1,4 +1,5 @@
-//! Walks through a value in postcard's encoding, to see whether an older program could read it.
+//! Walks through a value in postcard's encoding, to see whether an older program could read it, or
+//! whether it leads to a part that tracing has not reached.
 
 mod kinds;
 
@@ -12,12 +13,38 @@ enum End {
     UnknownVariant,
     /// The shape does not say how long the next part is.
     Lost,
+    /// The same, and the part follows an element with this encoding.
+    LostBehind(Vec<u8>),
 }
 
 impl Shape {
     /// Whether a value, which a later shape has encoded, has a variant that this one lacks.
     pub fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
         matches!(self.walk(&self.root, &mut value, 0), Err(End::UnknownVariant))
+    }
+
+    /// Returns the first element of a value that is followed by an unknown part.
+    pub(super) fn element_before_unknown(&self, mut value: &[u8]) -> Option<Vec<u8>> {
+        match self.walk(&self.root, &mut value, 0) {
+            Err(End::LostBehind(element)) => Some(element),
+            _ => None,
+        }
+    }
+
+    fn walk_elements<'a>(
+        &self,
+        parts: impl IntoIterator<Item = &'a Part>,
+        bytes: &mut &[u8],
+        depth: usize,
+    ) -> Result<(), End> {
+        let mut previous = *bytes;
+        parts.into_iter().try_for_each(|part| {
+            if *part == Part::Unknown {
+                return Err(End::LostBehind(previous[..previous.len() - bytes.len()].to_vec()));
+            }
+            previous = *bytes;
+            self.walk(part, bytes, depth + 1)
+        })
     }
 
     fn walk(&self, part: &Part, bytes: &mut &[u8], depth: usize) -> Result<(), End> {
@@ -40,8 +67,8 @@ impl Shape {
                 (0..count(bytes)?).try_for_each(|_| inner(part, bytes))
             }
             Part::Map(key, value) => (0..count(bytes)?)
-                .try_for_each(|_| inner(key, bytes).and_then(|()| inner(value, bytes))),
-            Part::Tuple(parts) => parts.iter().try_for_each(|part| inner(part, bytes)),
+                .try_for_each(|_| self.walk_elements([&**key, &**value], bytes, depth)),
+            Part::Tuple(parts) => self.walk_elements(parts, bytes, depth),
             Part::Fields(fields) => fields.iter().try_for_each(|field| inner(&field.part, bytes)),
             Part::Variants(all) => {
                 inner(&all.get(number(bytes)?).ok_or(End::UnknownVariant)?.part, bytes)

@@ -26,6 +26,8 @@ const ASK_EVERY: Duration = Duration::from_millis(25);
 const PROVOKE_EVERY: Duration = Duration::from_millis(250);
 /// How long a leader without a journal waits for the other voters.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// After this time without a leader, a node no longer expects one soon.
+const LEADERLESS_AFTER: Duration = Duration::from_secs(2);
 /// After this time, a node logs what it waits for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 /// How often the hash of the whole state is added if it is missing, and the journal is synced.
@@ -54,12 +56,14 @@ pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
 async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
     let (id, mut asked) = (handle.id(), BTreeSet::new());
     let (mut warning, mut follows_until) = (Some(Instant::now() + WARN_AFTER), Instant::now());
+    let mut led_until = Instant::now();
     while !proof.is_open()
         && let Some(Observation { raft, applied, catching_up }) = handle.observe().await
     {
         let (now, voters, last) = (Instant::now(), raft.configuration.voters(), raft.last_log);
         let leads = raft.role == RoleKind::Leader;
         follows_until = if leads { follows_until } else { now };
+        led_until = if raft.leader.is_some() { now } else { led_until };
         for peer in voters.iter().chain(&raft.leader).filter(|it| **it != id && asked.insert(**it))
         {
             spawn_local(question(proof.clone(), handle.clone(), *peer));
@@ -74,6 +78,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
             last: last.index,
             applied_all,
             has_waited,
+            is_leaderless: now >= led_until + LEADERLESS_AFTER,
         };
         lock(&proof.inquiry).consider(&view);
         handle.tend_machine();

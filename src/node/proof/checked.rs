@@ -1,35 +1,30 @@
 //! Wraps a node's machine on its thread: compares its hashes with the journal and with the evidence of
 //! other nodes, opens the gate, and from then on writes the journal.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::marker::PhantomData;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_actors::{Checkpoint, ExportedChunks, Gate, MachineOpener, OpenMachine};
-use jangada_machine::{AnyMachine, Controls, Recipe, Shapes, describe_entry};
+use jangada_machine::{AnyMachine, Collector, Controls, Recipe, Shapes, describe_entry};
 use jangada_net::lock;
 use jangada_raft::{Index, ServerId};
-use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::difference::{Difference, NEW_RULE, Witness};
 use super::inquiry::Evidence;
 use super::journal::{Journal, Mark};
 use super::program::{Program, Types, fingerprint};
 use super::testimony::{Question, Testimony};
+use super::whole_hash::Marker;
 use super::{Proof, skip_file};
-
-/// Hashing the whole state takes at most one of this many parts of the time, over this period.
-const HASH_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
-
-/// How to change a rule.
-pub(crate) const NEW_RULE: &str = "To change a rule, raise the machine's `VERSION`, and follow the new rule \
-                                   only where `Context::version` says so";
 
 pub(super) struct Opener<M> {
     inner: Arc<dyn MachineOpener>,
@@ -51,9 +46,10 @@ struct Records<M> {
     /// What the directory says, and the types that the cluster is known to have, which may be newer.
     program: Option<Program>,
     types: Option<Types>,
-    /// The marks that the state has not reached yet, and the nodes that they are from, unless that is
-    /// this one.
-    expected: BTreeMap<u64, Vec<(Mark, Option<ServerId>)>>,
+    /// Completes the shape of the command, if a part of it cannot be traced without a real one.
+    commands: Collector,
+    /// The marks that the state has not reached yet.
+    expected: BTreeMap<u64, Vec<(Mark, Witness)>>,
     /// The last command that was applied, or the entry at which the state was opened or restored.
     at: u64,
     /// That command, while the gate is closed.
@@ -61,7 +57,7 @@ struct Records<M> {
     /// The last entry after which the whole state was as expected.
     same_until: u64,
     is_importing: bool,
-    next_whole_hash: Instant,
+    marker: Marker,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -75,7 +71,7 @@ impl<M: AnyMachine> Opener<M> {
     fn load(&self) -> Result<Records<M>, String> {
         let Self { controls, proof, .. } = self;
         let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
-        skip_file::read(&skip_file)?.into_iter().for_each(|skip| _ = controls.skips.add(skip));
+        controls.skips.add(&skip_file::read(&skip_file)?);
         controls.skips.set_file(skip_file);
         if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
             return Err(format!(
@@ -86,17 +82,21 @@ impl<M: AnyMachine> Opener<M> {
             ));
         }
         let program = Program::read(&folder)?;
+        let fingerprint = fingerprint::<M>();
+        let is_same_program = fingerprint.is_some()
+            && program.as_ref().is_some_and(|it| it.fingerprint == fingerprint);
         let types = program.as_ref().map(|it| it.types.clone());
-        if let Some(types) = &types {
-            let checked = types.check::<M>(&format!("in {}", proof.data.display()));
-            checked.map_err(|why| format!("{why}. Nothing was changed"))?;
-            controls.succeed(types.version, &types.shapes);
-        }
+        let source = format!("in {}", proof.data.display());
+        let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
+        checked.map_err(|why| format!("{why}. Nothing was changed"))?;
+        program.iter().for_each(|program| controls.skips.add(&program.skips));
+
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        let (journal, marks) = match created.and_then(|()| Journal::open(&folder)) {
+        let prepared = created.and_then(|()| Journal::finish_salvage(&folder));
+        let (journal, marks) = match prepared.and_then(|()| Journal::open(&folder)) {
             Ok((journal, marks)) => (Some(journal), marks),
             // A node must start on a full disk.
-            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Default::default(),
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
             Err(error) => return Err(format!("cannot use {}: {error}", folder.display())),
         };
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
@@ -104,32 +104,33 @@ impl<M: AnyMachine> Opener<M> {
             version: M::VERSION,
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
-            fingerprint: fingerprint::<M>(),
+            fingerprint: fingerprint.clone(),
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),
         };
-        let is_same = |it: &Program| it.fingerprint.is_some() && it.fingerprint == own.fingerprint;
-        let is_same_program = program.as_ref().is_some_and(is_same);
-        let earlier = program.iter().flat_map(|it| [&it.fingerprint, &it.predecessor]);
-        let predecessor =
-            earlier.flatten().find(|it| Some(*it) != own.fingerprint.as_ref()).cloned();
-        proof.rollout.fingerprints.get_or_init(|| (own.fingerprint.clone(), predecessor));
+        let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
+        proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
         lock(&proof.inquiry).begin(own, is_same_program);
-        Ok(Records {
+        let mut records = Records {
             controls: controls.clone(),
             proof: proof.clone(),
             journal,
             program,
-            types,
-            expected: marks.into_iter().map(|(index, mark)| (index, vec![(mark, None)])).collect(),
+            types: None,
+            commands: controls.examples.in_commands::<M>(),
+            expected: BTreeMap::new(),
             at: 0,
             last_entry: None,
             same_until: 0,
             is_importing: false,
-            next_whole_hash: Instant::now(),
+            marker: Marker::new(),
             machine: PhantomData,
-        })
+        };
+        let version = types.as_ref().map_or(1, |types| types.version);
+        records.expect(marks.into_values(), Witness { node: None, version, is_same_program });
+        types.into_iter().for_each(|types| records.adopt(types, is_same_program));
+        Ok(records)
     }
 }
 
@@ -160,19 +161,16 @@ impl<M: AnyMachine> Checked<M> {
     fn restored(&mut self, index: Index) -> Result<(), String> {
         let records = &mut self.records;
         (records.at, records.same_until, records.last_entry) = (index.0, index.0, None);
+        records.marker = Marker::new();
         self.advance(index.0)
     }
 
     /// Returns the mark of the state. It has the hash of the whole if that `is_needed`, or there is time.
     fn mark(&mut self, is_needed: bool) -> Mark {
-        let (began, next) = (Instant::now(), &mut self.records.next_whole_hash);
-        let whole = (is_needed || began >= *next).then(|| {
-            let (whole, (parts, period)) = (self.inner.whole_hash(), HASH_SHARE);
-            *next = began.checked_sub(period).unwrap_or(began).max(*next) + began.elapsed() * parts;
-            whole
-        });
-        self.records.proof.is_incomplete.store(whole.is_none(), SeqCst);
-        Mark { index: self.records.at, running: self.inner.state_hash(), whole: whole.flatten() }
+        let Records { marker, proof, at, .. } = &mut self.records;
+        let mark = marker.mark(&*self.inner, *at, is_needed);
+        proof.is_incomplete.store(!marker.covers(*at), SeqCst);
+        mark
     }
 
     /// Does what follows when the state is that after this entry.
@@ -198,7 +196,7 @@ impl<M: AnyMachine> Checked<M> {
     fn compare(&mut self, applied: u64) -> Result<(), String> {
         while let Some(next) = self.records.expected.first_entry().filter(|it| *it.key() <= applied)
         {
-            for (expected, from) in next.remove() {
+            for (expected, witness) in next.remove() {
                 if expected.index < self.records.at {
                     continue;
                 }
@@ -206,7 +204,7 @@ impl<M: AnyMachine> Checked<M> {
                 let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
                 let own = self.mark(is_last);
                 if own.contradicts(&expected) {
-                    return Err(self.records.explain_difference(from));
+                    return Err(self.records.difference_from(witness).to_string());
                 }
                 if own.whole.and(expected.whole).is_some() {
                     self.records.same_until = self.records.at;
@@ -232,34 +230,31 @@ impl<M: AnyMachine> Checked<M> {
             }
         }
         records.proof.rollout.applied(mark);
-        let in_force = records.controls.version();
-        if !records.proof.is_open()
-            || records.types.as_ref().is_none_or(|it| it.in_force != in_force)
-        {
-            records.write_program(in_force);
+        if !records.proof.is_open() || records.are_types_outdated() {
+            records.write_program();
         }
     }
 
     fn testify(&self, question: Question) -> Testimony {
-        let Records { controls, proof, journal, program, types, at, .. } = &self.records;
-        let now = |whole| Mark { index: *at, running: self.inner.state_hash(), whole };
-        let mark = match question {
-            Question::Version => None,
+        let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
+        let marks = match question {
+            Question::Version => Vec::new(),
             Question::State(id) => {
                 proof.rollout.expect_a_new_program(id);
-                Some(now(self.inner.whole_hash()))
+                marker.testify(&*self.inner, *at)
             }
             Question::Hash(index) => {
                 let noted = journal.as_ref().and_then(|journal| journal.read(index));
-                noted.or_else(|| (index == *at).then(|| now(None)))
+                let current = || (index == *at).then(|| marker.at_hand(&*self.inner, *at));
+                noted.or_else(current).into_iter().collect()
             }
         };
         Testimony {
             version: M::VERSION,
-            in_force: controls.version(),
+            in_force: controls.effective_version(),
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
-            marks: mark.into_iter().collect(),
+            marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
         }
@@ -271,12 +266,10 @@ impl<M: AnyMachine> Records<M> {
     fn take_evidence(&mut self) -> Result<bool, String> {
         let (evidence, has_enough) = lock(&self.proof.inquiry).take();
         for (from, evidence) in evidence {
-            let marks = match evidence {
-                Evidence::Hash(mark) => vec![mark],
+            let old_release = Witness { node: Some(from), version: 1, is_same_program: false };
+            match evidence {
+                Evidence::Hash(mark) => self.expect([mark], old_release),
                 Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
-            };
-            for mark in marks {
-                self.expected.entry(mark.index).or_default().push((mark, Some(from)));
             }
         }
         if has_enough {
@@ -285,28 +278,35 @@ impl<M: AnyMachine> Records<M> {
         Ok(has_enough)
     }
 
-    fn take_testimony(
-        &mut self,
-        from: ServerId,
-        testimony: Testimony,
-    ) -> Result<Vec<Mark>, String> {
-        let Testimony { marks, types, mut skips, .. } = testimony;
-        if let Some(types) = types {
+    fn take_testimony(&mut self, from: ServerId, testimony: Testimony) -> Result<(), String> {
+        let is_same_program = testimony.is_proven && testimony.fingerprint == fingerprint::<M>();
+        let version = testimony.types.as_ref().map_or(1, |types| types.version);
+        if let Some(types) = testimony.types {
             types.check::<M>(&format!("that {from} has"))?;
-            // The earliest program at the latest version in force has the fewest commands.
-            let rank = |it: &Types| (it.in_force, std::cmp::Reverse(it.version));
-            if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
-                self.controls.succeed(types.version, &types.shapes);
-                self.types = Some(types);
-            }
+            self.adopt(types, is_same_program);
         }
-        skips.retain(|skip| self.controls.skips.add(*skip));
-        if !skips.is_empty() {
-            let file = self.proof.data.join(skip_file::FILE);
-            let added = skip_file::add(&file, &skips);
-            added.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        self.controls.skips.add(&testimony.skips);
+        self.expect(testimony.marks, Witness { node: Some(from), version, is_same_program });
+        Ok(())
+    }
+
+    fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, witness: Witness) {
+        for mark in marks {
+            self.expected.entry(mark.index).or_default().push((mark, witness));
         }
-        Ok(marks)
+    }
+
+    /// Takes the types that the directory or another node has, which fit this program.
+    fn adopt(&mut self, types: Types, is_same_program: bool) {
+        let types = if is_same_program { types } else { types.for_a_successor() };
+        types.shapes.examples.iter().for_each(|example| _ = self.controls.examples.add(example));
+        self.commands = self.controls.examples.in_commands::<M>();
+        // The earliest program at the latest version in force has the fewest commands.
+        let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));
+        if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
+            self.controls.succeed(types.fallback.version, &types.fallback.command);
+            self.types = Some(types);
+        }
     }
 
     /// Fails if the state can never get to this entry.
@@ -321,50 +321,40 @@ impl<M: AnyMachine> Records<M> {
         }
     }
 
-    fn write_program(&mut self, in_force: u32) {
-        let earlier = self.types.take().filter(|it| it.are_earlier::<M>(in_force));
-        let types = earlier.unwrap_or_else(|| Types::of::<M>(in_force));
-        let predecessor = self.proof.rollout.fingerprints.get().and_then(|it| it.1.clone());
+    fn are_types_outdated(&self) -> bool {
+        let now = (self.controls.version(), self.controls.examples.count());
+        self.types.as_ref().is_none_or(|it| (it.in_force, it.shapes.examples.len()) != now)
+    }
+
+    fn write_program(&mut self) {
+        let Self { controls, proof, .. } = self;
+        let fallback = self.types.take().map(|types| types.fallback);
+        let types = Types::of::<M>(controls.version(), controls.examples.all(), fallback);
+        let (fingerprint, predecessor) =
+            proof.rollout.fingerprints.get().cloned().unwrap_or_default();
+        let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
+        let (proven_up_to, skips) =
+            (same.map_or(self.at, |it| it.proven_up_to), controls.skips.all());
         let program =
-            Program { fingerprint: fingerprint::<M>(), predecessor, types: types.clone() };
+            Program { fingerprint, predecessor, proven_up_to, skips, types: types.clone() };
         if self.program.as_ref() != Some(&program)
-            && let Err(error) = program.write(&self.proof.folder())
+            && let Err(error) = program.write(&proof.folder())
         {
-            log::warn!("cannot write to {}: {error}", self.proof.folder().display());
+            log::warn!("cannot write to {}: {error}", proof.folder().display());
         }
         (self.program, self.types) = (Some(program), Some(types));
     }
 
-    fn explain_difference(&self, from: Option<ServerId>) -> String {
-        let Self { at, same_until, .. } = self;
-        let command = self.last_entry.as_ref().map(|it| format!(" ({})", describe_entry::<M>(it)));
-        let (command, name) = (command.unwrap_or_default(), M::NAME);
-        let witness = from.map_or("this node had".to_owned(), |id| format!("{id} had"));
-        let since = match same_until + 1 {
-            first if first < *at => format!(" The first entry that can have caused it is {first}."),
-            _ => String::new(),
-        };
-        let right =
-            from.map_or("the previous program".to_owned(), |id| format!("the program of {id}"));
-        let skipped = match self.controls.skips.all().is_empty() {
-            true => "",
-            false => ", or the file `skip` leaves out a command that was acknowledged",
-        };
-        let otherwise = match from {
-            None => format!(
-                "To accept the changed past instead, stop all nodes, and remove {} on each",
-                self.proof.folder().display()
-            ),
-            Some(_) => {
-                "If this node has diverged before, start it with an empty directory".to_owned()
-            }
-        };
-        format!(
-            "this program would change the past of `{name}`: after entry {at}{command}, its state or its \
-             replies are not those that {witness} acknowledged.{since} Nothing was changed or answered: \
-             start {right} again. {NEW_RULE}. If the program is the same, its arguments \
-             differ, or `apply` is not deterministic{skipped}. {otherwise}"
-        )
+    fn difference_from(&self, witness: Witness) -> Difference {
+        Difference {
+            machine: M::NAME,
+            witness,
+            index: self.at,
+            commands: self.last_entry.as_ref().map(|entry| describe_entry::<M>(entry)),
+            first: self.same_until + 1,
+            has_skips: !self.controls.skips.all().is_empty(),
+            folder: self.proof.folder(),
+        }
     }
 }
 
@@ -379,8 +369,9 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             lock(&self.records.proof.inquiry).is_state_as_stored = false;
             self.records.last_entry = Some(entry.clone());
         }
-        let Records { controls, proof, expected, .. } = &self.records;
-        controls.skips.set_applied_before(!expected.is_empty() || proof.rollout.has_elder());
+        let Records { controls, commands, expected, .. } = &mut self.records;
+        controls.skips.set_applied_before(!expected.is_empty());
+        commands.look_at_entry(entry);
         let outcome = self.inner.apply(index, entry)?;
         self.records.at = index.0;
         self.advance(index.0).map(|()| outcome)
@@ -390,12 +381,14 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
             return Err(format!(
                 "after entry {index}, its state or its replies differ from those of {elder}, which runs \
-                 the previous program: this one has changed a rule without a version. Start the previous program again. {NEW_RULE}"
+                 the previous program: this one has changed a rule without a version. Start the previous \
+                 program again. {NEW_RULE}"
             ));
         }
+        let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
         match self.is_open() {
             _ if self.records.is_importing => Ok(()),
-            true if !self.records.proof.is_incomplete.load(SeqCst) => Ok(()),
+            true if is_complete && !self.records.are_types_outdated() => Ok(()),
             _ => self.advance(applied.0),
         }
     }

@@ -15,6 +15,10 @@ pub(super) struct Inquiry {
     pub(super) own: Option<Testimony>,
     /// Whether it is the same program as before, and has replayed nothing yet.
     pub(super) is_state_as_stored: bool,
+    /// Whether it has had no leader for so long that no replay is to be expected soon.
+    is_leaderless: bool,
+    /// Whether its own journal or that of another node has a hash.
+    has_marks: bool,
     /// Whether no more evidence is needed.
     has_enough: bool,
     /// Whether the commands beyond the journal may be applied: the evidence has been taken, too.
@@ -49,11 +53,14 @@ pub(super) struct View {
     pub(super) applied_all: Option<Index>,
     /// Whether the voters that run have had time to answer since it began to lead.
     pub(super) has_waited: bool,
+    /// Whether it has known no leader for longer than an election takes.
+    pub(super) is_leaderless: bool,
 }
 
 impl Inquiry {
     pub(super) fn begin(&mut self, own: Testimony, is_same_program: bool) {
         (self.has_enough, self.is_released) = (is_same_program, is_same_program);
+        self.has_marks = !own.marks.is_empty();
         (self.own, self.is_state_as_stored) = (Some(own), is_same_program);
         self.found_end = is_same_program.then_some(Index(0));
     }
@@ -68,6 +75,12 @@ impl Inquiry {
         if self.is_released { Index(u64::MAX) } else { self.journal_end() }
     }
 
+    /// A node that starts without a majority can replay nothing. But a state that the same program has
+    /// stored needs no proof, and is all that a stale query asks for.
+    pub(super) fn admits_stale_reads(&self) -> bool {
+        self.is_state_as_stored && self.is_leaderless
+    }
+
     pub(super) fn needs_evidence(&self) -> bool {
         !self.has_enough
     }
@@ -78,6 +91,7 @@ impl Inquiry {
             Answer::Old(index) => _ = self.old.entry(from).or_insert(index),
             Answer::Testimony(testimony) => {
                 self.has_enough = testimony.is_proven;
+                self.has_marks |= !testimony.marks.is_empty();
                 self.old.remove(&from);
                 if self.answered.insert(from) || testimony.is_proven {
                     self.unread.push((from, Evidence::Testimony(testimony)));
@@ -110,7 +124,9 @@ impl Inquiry {
         self.awaited = view.voters.iter().copied().filter(|id| !is_done(id)).collect();
         self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
         self.end_of_log = self.end_of_log.or(view.applied_all);
-        self.has_enough |= self.awaited.is_empty() && !view.voters.is_empty()
+        self.is_leaderless = view.is_leaderless;
+        let has_heard_all = self.awaited.is_empty() && !view.voters.is_empty();
+        self.has_enough |= has_heard_all && (self.has_marks || leads)
             || view.applied_all.is_some()
             || leads && view.has_waited && own.types.is_none();
     }
@@ -152,8 +168,6 @@ impl Inquiry {
 
 #[cfg(test)]
 mod tests {
-    use jangada_machine::Shapes;
-
     use super::*;
     use crate::proof::program::Types;
     use crate::tests::Bank;
@@ -161,7 +175,7 @@ mod tests {
     const S: [ServerId; 4] = [ServerId(0), ServerId(1), ServerId(2), ServerId(3)];
 
     fn testimony(index: u64, is_proven: bool) -> Testimony {
-        let types = Some(Types { in_force: 1, version: 1, shapes: Shapes::of::<Bank>(1) });
+        let types = Some(Types::of::<Bank>(1, Vec::new(), None));
         let marks = vec![Mark { index, running: 0, whole: None }];
         let (fingerprint, skips) = Default::default();
         Testimony { version: 1, in_force: 1, is_proven, fingerprint, marks, types, skips }
@@ -183,6 +197,7 @@ mod tests {
             last: Index(10),
             applied_all: None,
             has_waited: true,
+            is_leaderless: false,
         });
         !inquiry.needs_evidence()
     }
@@ -198,6 +213,23 @@ mod tests {
         inquiry.hear(S[3], Answer::Testimony(testimony(10, false).into()));
         assert!(is_complete(&mut inquiry, 1));
         assert_eq!((inquiry.take().0.len(), inquiry.applies_up_to()), (2, Index(9)));
+    }
+
+    #[test]
+    fn without_any_hash_a_follower_waits_for_a_node_that_serves() {
+        let (mut inquiry, empty) =
+            (Inquiry::default(), Testimony { marks: Vec::new(), ..testimony(0, false) });
+        inquiry.begin(empty.clone(), false);
+        S[2..].iter().for_each(|id| inquiry.hear(*id, Answer::Testimony(empty.clone().into())));
+        assert!(!is_complete(&mut inquiry, 2));
+        assert!(is_complete(&mut inquiry, 1));
+    }
+
+    #[test]
+    fn the_same_program_answers_no_stale_query_while_it_can_replay() {
+        let mut inquiry = Inquiry::default();
+        inquiry.begin(testimony(9, false), true);
+        assert!(is_complete(&mut inquiry, 2) && !inquiry.admits_stale_reads());
     }
 
     #[test]

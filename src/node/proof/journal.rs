@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 /// The name has the number of the format.
 const FILE: &str = "hashes-1";
+/// `salvage` leaves this file, with the index of the last entry that it has saved.
+const SALVAGED: &str = "salvaged";
 const SLOTS: u64 = 1 << 15;
 const SLOT_BYTES: usize = 32;
 const FILE_BYTES: usize = SLOTS as usize * SLOT_BYTES;
@@ -51,24 +53,44 @@ impl Journal {
     }
 
     pub(super) fn write(&self, mark: Mark) -> io::Result<()> {
-        self.0.write_all_at(&mark.encode(), mark.index % SLOTS * SLOT_BYTES as u64)
+        self.0.write_all_at(&mark.encode(), offset_of(mark.index))
     }
 
     /// Returns the mark of an entry, if the journal has it.
     pub(super) fn read(&self, index: u64) -> Option<Mark> {
         let mut slot = [0; SLOT_BYTES];
-        self.0.read_exact_at(&mut slot, index % SLOTS * SLOT_BYTES as u64).ok()?;
+        self.0.read_exact_at(&mut slot, offset_of(index)).ok()?;
         Mark::decode(&slot).filter(|mark| mark.index == index)
     }
 
-    pub(super) fn remove(folder: &Path) -> io::Result<()> {
-        std::fs::remove_file(folder.join(FILE))
+    /// Drops the marks of all entries after this one, durably.
+    pub(super) fn truncate(folder: &Path, last: u64) -> io::Result<()> {
+        let (Self(file), marks) = Self::open(folder)?;
+        for index in marks.into_keys().filter(|index| *index > last) {
+            file.write_all_at(&[0; SLOT_BYTES], offset_of(index))?;
+        }
+        file.sync_data()
+    }
+
+    /// Drops the marks of the entries that a salvage has lost, if the folder comes from one.
+    pub(super) fn finish_salvage(folder: &Path) -> io::Result<()> {
+        let last = match std::fs::read_to_string(folder.join(SALVAGED)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            text => text?.trim().parse().map_err(io::Error::other)?,
+        };
+        Self::truncate(folder, last)?;
+        std::fs::remove_file(folder.join(SALVAGED))?;
+        File::open(folder)?.sync_all()
     }
 
     /// Makes the journal in a folder durable.
     pub(super) fn sync(folder: &Path) -> io::Result<()> {
         File::open(folder.join(FILE))?.sync_data()
     }
+}
+
+fn offset_of(index: u64) -> u64 {
+    index % SLOTS * SLOT_BYTES as u64
 }
 
 impl Mark {
@@ -111,5 +133,11 @@ mod tests {
         journal.0.write_all_at(&[1], 3 * SLOT_BYTES as u64 + 20).unwrap();
         let marks: Vec<_> = Journal::open(folder.path()).unwrap().1.into_values().collect();
         assert_eq!(marks, [1, 4, SLOTS + 2].map(mark));
+
+        std::fs::write(folder.path().join(SALVAGED), "4\n").unwrap();
+        Journal::finish_salvage(folder.path()).unwrap();
+        journal.write(mark(5)).unwrap();
+        Journal::finish_salvage(folder.path()).unwrap();
+        assert!(Journal::open(folder.path()).unwrap().1.into_keys().eq([1, 4, 5]));
     }
 }

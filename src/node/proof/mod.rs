@@ -8,7 +8,8 @@
 //! evidence, which is any of these:
 //!
 //! - the state of a proven node, as of a linearizable read;
-//! - the ends of the journals of all other voters, if none is proven;
+//! - the ends of the journals of all other voters, if none is proven. If all are empty, only the
+//!   leader goes on, because the nodes may begin from different snapshots;
 //! - that it leads, and its log has no such command.
 //!
 //! Nodes of release 0.1.0 keep no journal. A leader of that release is evidence by the hashes that it
@@ -22,17 +23,21 @@
 //! | `testimony.rs` | what nodes tell each other |
 //! | `inquiry.rs` | decides whether the evidence is complete |
 //! | `checked.rs` | compares and records hashes, on the machine's thread |
+//! | `whole_hash.rs` | rations the time for hashing the whole state |
+//! | `difference.rs` | says what to do if a hash differs |
 //! | `attend.rs` | asks the other nodes, on the server's thread |
 //! | `rollout.rs` | confirms replies while the nodes run different programs |
 
 mod attend;
 mod checked;
+mod difference;
 mod inquiry;
 mod journal;
 mod program;
 mod rollout;
 mod skip_file;
 mod testimony;
+mod whole_hash;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -47,7 +52,7 @@ use jangada_raft::{Index, ServerId};
 use tokio::sync::watch;
 
 pub(crate) use attend::attend;
-pub(crate) use checked::NEW_RULE;
+pub(crate) use difference::NEW_RULE;
 use inquiry::Inquiry;
 use journal::Journal;
 use program::Program;
@@ -99,15 +104,16 @@ impl Proof {
         loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
     }
 
-    /// Removes the journal of a node whose state differs from the others': it would refuse the program
-    /// that is right. Whichever program starts next counts as new, and must ask the other nodes.
+    /// Drops the hashes that this program has noted, because its state differs from the others': they would
+    /// refuse the program that is right. Whichever starts next counts as new, and must ask the other nodes.
     pub(crate) fn discard(&self) {
         let folder = self.folder();
-        let forgotten =
-            Program::read(&folder).ok().flatten().map(|it| Program { fingerprint: None, ..it });
-        let written = forgotten.map_or(Ok(()), |program| program.write(&folder));
-        if let Err(error) = written.and_then(|()| Journal::remove(&folder)) {
-            log::warn!("cannot remove the journal in {}: {error}", folder.display());
+        let forget = |it| Program { fingerprint: None, skips: Vec::new(), ..it };
+        let program = Program::read(&folder).ok().flatten().map(forget);
+        let last = program.as_ref().map_or(0, |it| it.proven_up_to);
+        let written = program.map_or(Ok(()), |program| program.write(&folder));
+        if let Err(error) = written.and_then(|()| Journal::truncate(&folder, last)) {
+            log::warn!("cannot shorten the journal in {}: {error}", folder.display());
         }
     }
 
@@ -131,7 +137,7 @@ impl Gate for Proof {
     }
 
     fn admits_stale_reads(&self) -> bool {
-        lock(&self.inquiry).is_state_as_stored
+        lock(&self.inquiry).admits_stale_reads()
     }
 
     fn answer(&self, query: &Bytes) -> Option<Bytes> {

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 
-use jangada_machine::{AnyMachine, Shapes, check_version};
+use jangada_machine::{AnyMachine, Shape, Shapes, Skip, check_version};
 use serde::{Deserialize, Serialize};
 
 /// The name has the number of the format.
@@ -17,8 +17,12 @@ const FILE: &str = "program-1.json";
 pub(super) struct Program {
     /// Tells its executable and its machine from all others, if it could be read.
     pub(super) fingerprint: Option<String>,
-    /// The fingerprint of the program before it.
+    /// The fingerprint of the program that it has replaced, unless it came back in place of that.
     pub(super) predecessor: Option<String>,
+    /// The last command that it has proven when it was new to the node.
+    pub(super) proven_up_to: u64,
+    /// The commands that are left out, so that no replay depends on the operator's file.
+    pub(super) skips: Vec<Skip>,
     pub(super) types: Types,
 }
 
@@ -27,10 +31,18 @@ pub(super) struct Program {
 pub(super) struct Types {
     /// The version in force, for which the state has its shape.
     pub(super) in_force: u32,
-    /// The version of the program whose shapes these are. Until a raise, a newer program keeps those of
-    /// the earlier one, to which the cluster may go back.
+    /// The version of the program whose shapes these are.
     pub(super) version: u32,
     pub(super) shapes: Shapes,
+    pub(super) fallback: Fallback,
+}
+
+/// The program that the cluster may go back to, or else the present one.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Fallback {
+    pub(super) version: u32,
+    /// What it can read. A leader refuses other commands.
+    pub(super) command: Shape,
 }
 
 impl Program {
@@ -48,6 +60,14 @@ impl Program {
                 )
             }),
         }
+    }
+
+    /// Returns the predecessor of the program with this fingerprint, which starts in the directory now.
+    pub(super) fn predecessor_of(&self, own: Option<&String>) -> Option<String> {
+        // Otherwise two nodes could each take the other's program for the previous one.
+        let has_come_back = self.predecessor.as_ref() == own;
+        let last = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
+        last.or(self.predecessor.as_ref()).filter(|_| !has_come_back).cloned()
     }
 
     pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
@@ -71,19 +91,31 @@ pub(super) fn fingerprint<M>() -> Option<String> {
 }
 
 impl Types {
-    pub(super) fn of<M: AnyMachine>(in_force: u32) -> Self {
-        Self { in_force, version: M::VERSION, shapes: Shapes::of::<M>(in_force) }
+    pub(super) fn of<M: AnyMachine>(
+        in_force: u32,
+        examples: Vec<Vec<u8>>,
+        fallback: Option<Fallback>,
+    ) -> Self {
+        let (version, shapes) = (M::VERSION, Shapes::traced_with::<M>(in_force, examples));
+        let fallback = fallback.filter(|it| (in_force..=version).contains(&it.version));
+        let fallback =
+            fallback.unwrap_or_else(|| Fallback { version, command: shapes.command().clone() });
+        Self { in_force, version, shapes, fallback }
     }
 
-    /// Whether they are those of the version in force, and this program has a later one.
-    pub(super) fn are_earlier<M: AnyMachine>(&self, in_force: u32) -> bool {
-        self.version == in_force && self.version < M::VERSION
+    /// Returns them as the next program finds them. Theirs is the one to go back to, unless that is still
+    /// waiting for its raise.
+    pub(super) fn for_a_successor(mut self) -> Self {
+        if self.fallback.version == self.version {
+            self.fallback.command = self.shapes.command().clone();
+        }
+        self
     }
 
     /// Checks that `M` reads what was written with these types. `source` says where that is.
     pub(super) fn check<M: AnyMachine>(&self, source: &str) -> Result<(), String> {
         check_version::<M>(self.in_force)?;
-        Shapes::of::<M>(self.in_force).check_reads(&self.shapes).map_err(|difference| {
+        self.shapes.check_read_by::<M>(self.in_force).map_err(|difference| {
             format!("this program would misread the data of `{}` {source}: {difference}", M::NAME)
         })
     }

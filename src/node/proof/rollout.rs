@@ -88,7 +88,7 @@ impl Rollout {
     }
 
     /// Whether a node still runs the program that this one has replaced.
-    pub(super) fn has_elder(&self) -> bool {
+    fn has_elder(&self) -> bool {
         !self.is_uniform.load(SeqCst)
             && lock(&self.others).values().any(|it| *it == Relation::Predecessor)
     }

@@ -1,7 +1,5 @@
 //! The file `skip` of a data directory, in which an operator lists commands that make the machine panic.
 
-use std::fs::File;
-use std::io::{self, Write};
 use std::path::Path;
 
 use jangada_machine::Skip;
@@ -29,16 +27,6 @@ pub(super) fn read(path: &Path) -> Result<Vec<Skip>, String> {
     (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(parse).collect()
 }
 
-/// Adds commands that another node skips. The file is written anew, in UTF-8.
-pub(super) fn add(path: &Path, skips: &[Skip]) -> io::Result<()> {
-    let (new, before) = (path.with_extension("new"), jangada_text::read(path, MAX_BYTES));
-    let mut file = File::create(&new)?;
-    before.iter().try_for_each(|text| writeln!(file, "{}", text.trim_end()))?;
-    skips.iter().try_for_each(|skip| writeln!(file, "{skip}"))?;
-    file.sync_all()?;
-    std::fs::rename(new, path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,8 +41,6 @@ mod tests {
         };
         let saved = read_as(b"\xef\xbb\xbf# 1 May\r\n 17.1.C0DE \r\n\r\n`20.2.00aa` # twice");
         assert_eq!(saved.unwrap(), ["17.1.c0de", "20.2.00aa"]);
-        add(&path, &["30.1.0001".parse().unwrap()]).unwrap();
-        assert_eq!(read(&path).unwrap().len(), 3);
         assert!(read_as(b"\n17\n").unwrap_err().contains("line 2: \"17\" names no command"));
     }
 }

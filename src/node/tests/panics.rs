@@ -50,7 +50,7 @@ fn a_command_that_panics_is_named_and_can_be_left_out_on_all_nodes() {
     fs::write(&file, format!("4.1.{:04x}\n", !check)).unwrap();
     let again =
         site.alone::<Shares>().start_blocking().map_or_else(|it| it.to_string(), |it| failure(&it));
-    assert_has(&again, &[line]);
+    assert_has(&again, &[line, "has no such line"]);
 
     fs::write(&file, format!("{line}\n")).unwrap();
     let node = site.alone::<Shares>().start_blocking().unwrap();
@@ -61,5 +61,13 @@ fn a_command_that_panics_is_named_and_can_be_left_out_on_all_nodes() {
     let new = joining.start_blocking().unwrap();
     wait(node.add_member(2, new.address())).unwrap();
     catch_up(&new, &node);
-    assert_eq!(fs::read_to_string(site.0.path().join("2/skip")).unwrap().trim(), line);
+
+    // Both remember it without the file.
+    fs::remove_file(file).unwrap();
+    [&new, &node].iter().for_each(|it| it.stop_blocking().unwrap());
+    let node = site.alone::<Shares>().start_blocking().unwrap();
+    let new = site.builder::<Shares>(2).join([(1, node.address())]).listen(ANY);
+    let new = new.start_blocking().unwrap();
+    assert_eq!([&node, &new].map(|it| patient(it).query(1)), [Ok(20), Ok(20)]);
+    catch_up(&new, &node);
 }

@@ -86,7 +86,7 @@ pub(super) fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
 
-fn journal(site: &Site, id: u64) -> PathBuf {
+pub(super) fn journal(site: &Site, id: u64) -> PathBuf {
     site.0.path().join(format!("{id}/applied/hashes-1"))
 }
 
@@ -115,7 +115,7 @@ fn a_changed_rule_stops_a_sole_node_and_loses_nothing() {
 
 /// Its replies show nothing, and its state is hashed for the other servers only every 1,250 commands.
 #[derive(Default, Serialize, Deserialize)]
-struct Quiet<const FACTOR: u32>(Vec<u32>);
+pub(super) struct Quiet<const FACTOR: u32>(Vec<u32>);
 impl<const FACTOR: u32> Machine for Quiet<FACTOR> {
     const NAME: &str = "quiet";
     type Command = u32;
@@ -226,6 +226,8 @@ fn a_leader_acknowledges_nothing_that_a_majority_of_new_programs_would_undo() {
     for node in &new {
         assert_has(&failure(node), &["has changed a rule without a version"]);
     }
+    let hashes = fs::read(journal(&trio.0, 2)).unwrap();
+    assert!(hashes.iter().any(|byte| *byte != 0), "those of the old program are kept");
     // A supervisor starts them again, while the only node that is right is away.
     one.stop_blocking().unwrap();
     let again = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
@@ -233,6 +235,20 @@ fn a_leader_acknowledges_nothing_that_a_majority_of_new_programs_would_undo() {
     again.iter().for_each(|node| node.stop_blocking().unwrap());
     let back = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&back[1]).query(()), Ok(102));
+}
+
+#[test]
+fn a_node_that_has_gone_back_does_not_yield_to_the_program_that_it_has_left() {
+    let mut trio = Trio::new();
+    let (one, new) = mid_rollout(&mut trio);
+    one.stop_blocking().unwrap();
+    let one = trio.start::<Jobs<5>>(1);
+    catch_up(&one, &new[0]);
+    one.stop_blocking().unwrap();
+    let one = trio.start::<Jobs<1000>>(1);
+    catch_up(&one, &new[0]);
+    let program = fs::read_to_string(journal(&trio.0, 1).with_file_name("program-1.json")).unwrap();
+    assert_has(&program, &[r#""predecessor":null"#]);
 }
 
 #[test]
@@ -543,11 +559,15 @@ fn a_new_command_without_a_new_version_is_refused_while_an_old_node_runs() {
     assert_eq!(patient(&one).propose(FirstCommand::Add(1)), Ok(1));
     catch_up(&one, &two);
     one.stop_blocking().unwrap();
-    let one = trio.start::<Hasty>(1);
-    catch_up(&one, &two);
-    wait(one.transfer_leadership(1)).unwrap();
-    assert_eq!(patient(&one).propose(SecondCommand::Add(1)), Ok(2));
-    assert_eq!(patient(&one).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
+    // The second time, its directory names the new program.
+    for sum in [2, 3] {
+        let one = trio.start::<Hasty>(1);
+        catch_up(&one, &two);
+        wait(one.transfer_leadership(1)).unwrap();
+        assert_eq!(patient(&one).propose(SecondCommand::Add(1)), Ok(sum));
+        assert_eq!(patient(&one).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
+        one.stop_blocking().unwrap();
+    }
 }
 
 #[test]

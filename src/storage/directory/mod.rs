@@ -210,8 +210,9 @@ impl DataDir {
                 path: old.to_owned(),
                 error: error.to_string(),
             };
-            let copied =
-                copied.map_err(failed).and_then(|it| carried::copy(old, path).map(|()| it));
+            let copied = copied
+                .map_err(failed)
+                .and_then(|it| carried::copy(old, path, it.last.index).map(|()| it));
             copied.inspect_err(|_| {
                 // An incomplete copy takes up space.
                 carried::remove(path);

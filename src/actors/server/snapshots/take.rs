@@ -96,6 +96,18 @@ impl Server {
         begins
     }
 
+    /// Makes sure that a node which has a snapshot sends that to a new member, and not the whole log: its
+    /// program may no longer have the rules for the first entries.
+    pub(in crate::server) fn drop_first_entries(&mut self, now: Time) {
+        if self.shared.has_gate()
+            && self.node.log_base().index == Index(0)
+            && let Some(meta) = self.snapshots.latest.as_ref().map(|it| it.meta.clone())
+        {
+            // A snapshot that is reported again leaves no tail of the log.
+            self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
+        }
+    }
+
     fn take_snapshot(&mut self) {
         // Until the gate is open, the log is needed to go back to the previous program.
         if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
@@ -184,6 +196,7 @@ impl Server {
         let outdated = previous.map(|previous| previous.meta.last_included.index);
         self.machine.do_send(SnapshotRequest::Saved { outdated });
         self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
+        self.drop_first_entries(now);
         // A full peer had no space for the previous snapshot, or for the log.
         if std::mem::take(&mut self.snapshots.replaces_log) || self.full_peer_needs_snapshot(now) {
             self.snapshots.retire_previous();

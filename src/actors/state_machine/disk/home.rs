@@ -53,7 +53,10 @@ impl MachineHome {
             Self::Directory(directory, thread) => {
                 let (sender, jobs) = mpsc::channel();
                 let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
+                let runtime = tokio::runtime::Handle::current();
                 let work = move || {
+                    // A machine may spawn tasks, as it can on the thread of its server.
+                    let _entered = runtime.enter();
                     thread.get_or_init(|| std::thread::current().id());
                     let work = || serve(&*opener, &directory, cluster, &jobs, &actor);
                     match catch_unwind(AssertUnwindSafe(work)) {

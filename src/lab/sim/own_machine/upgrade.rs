@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use jangada_machine::specimen::{Input, Specimen, Stored, decode, encode, to_json};
-use jangada_machine::{AnyMachine, Blueprint, DiskResult, Shapes};
+use jangada_machine::{AnyMachine, Blueprint, DiskResult, Examples, Shapes};
 
 use super::run::{Finding, Inputs, Review, UPGRADE};
 
@@ -72,7 +72,7 @@ fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
         let evidence = format!("The old program has version {old_version}, the new one {version}.");
         return Some(LOW_VERSION.with(&evidence));
     }
-    if let Err(difference) = new.check_reads(&old) {
+    if let Err(difference) = old.check_read_by::<New>(old_version) {
         return Some(OTHER_TYPES.with(&difference));
     }
     if let Some(variant) = old.command().variants_beyond(new.command()).first() {
@@ -101,12 +101,13 @@ pub(super) fn check_migration<M: AnyMachine>(
     Ok(None)
 }
 
-/// What is done to the second of two copies before each input.
+/// What is done to two copies before each input.
 #[derive(Clone, Copy)]
 enum Treatment {
     Nothing,
+    /// The second is restored from its snapshot.
     Restore,
-    /// It is told that this version is in force.
+    /// Both are told that this version is in force.
     Pretend(u32),
 }
 
@@ -136,9 +137,12 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     let is_raise =
         |(_, input): &(_, Input<'_>)| matches!(input, Input::Raise(to) if *to > Old::VERSION);
     let inputs = &inputs[..inputs.iter().position(is_raise).unwrap_or(inputs.len())];
+    if let Some(finding) = check_hidden_types::<Old, New>(inputs)? {
+        return Ok(Some(finding));
+    }
     let is_same_version = New::VERSION == Old::VERSION;
     let Some(found) = first_difference::<Old, New>(inputs, Treatment::Nothing)? else {
-        return if is_same_version { unreachable_rule::<New>(inputs) } else { Ok(None) };
+        return if is_same_version { unreachable_rule::<Old, New>(inputs) } else { Ok(None) };
     };
     let inputs = &inputs[..found.inputs];
     let is_unknown = matches!(found.what, What::Command);
@@ -172,10 +176,34 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     Ok(Some(mistake.with(&evidence)))
 }
 
-/// Finds a rule that waits for a version which the program does not have.
-fn unreachable_rule<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<Option<Finding>> {
+/// Compares the parts of the types that only real values lead to.
+fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
+    inputs: &Inputs<'_>,
+) -> DiskResult<Option<Finding>> {
+    let (examples, version) = (Examples::default(), Old::VERSION);
+    let (mut commands, mut states) =
+        (examples.in_commands::<Old>(), examples.in_states::<Old>(version));
+    let mut copy = Specimen::<Old>::new()?;
+    for &(index, input) in inputs {
+        match input {
+            _ if commands.is_done() && states.is_done() => break,
+            Input::Command(_, it) if decode::<Old::Command>(it).is_err() => break,
+            Input::Command(_, it) => commands.look_at(it),
+            _ => {}
+        }
+        copy.take(index, input)?;
+        copy.stored(version)?.iter().for_each(|(_, it)| states.look_at(it));
+    }
+    let checked = Shapes::traced_with::<Old>(version, examples.all()).check_read_by::<New>(version);
+    Ok(checked.err().map(|difference| OTHER_TYPES.with(&difference)))
+}
+
+/// Finds a new rule that waits for a version which the program does not have.
+fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
+    inputs: &Inputs<'_>,
+) -> DiskResult<Option<Finding>> {
     let (version, next) = (M::VERSION, M::VERSION.saturating_add(1));
-    let Some(found) = first_difference::<M, M>(inputs, Treatment::Pretend(next))? else {
+    let Some(found) = first_difference::<Old, M>(inputs, Treatment::Pretend(next))? else {
         return Ok(None);
     };
     let evidence = format!(
@@ -215,7 +243,10 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
         match treatment {
             Treatment::Nothing => {}
             Treatment::Restore => second.restore()?,
-            Treatment::Pretend(version) => drop(second.take(index, Input::Found(version))?),
+            Treatment::Pretend(version) => {
+                first.take(index, Input::Found(version))?;
+                second.take(index, Input::Found(version))?;
+            }
         }
         let calls = first.calls();
         if let (Some(one), Some(other)) = (first.take(index, input)?, second.take(index, input)?) {

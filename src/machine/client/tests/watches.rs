@@ -47,7 +47,7 @@ fn a_skipped_command_is_no_change() {
     let commands = [1, 2].map(|number| encode(&Command::Note(number)).unwrap());
     let request = wire::request(1, 1, commands.iter().map(|it| Item::Value(it)));
     let recipe = Recipe::<Diary>::default();
-    recipe.controls.skips.add(Skip::new(Index(2), 1, &request));
+    recipe.controls.skips.add(&[Skip::new(Index(2), 1, &request)]);
     let mut instance = Instance::new(Diary::default(), recipe);
     for (index, entry) in [(1, wire::open("diary")), (2, request)] {
         assert!(instance.apply(Index(index), &entry).is_ok());

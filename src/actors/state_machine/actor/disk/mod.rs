@@ -304,7 +304,11 @@ impl StateMachineActor {
                 }
             }
             Report::Exporting => self.begin_export(),
-            Report::Chunk(chunk) => self.send_chunk(chunk),
+            Report::Chunk(chunk) => {
+                // A node notes what it has learned about its types before the snapshot is complete.
+                self.disk.is_tending_due |= self.shared.has_gate();
+                self.send_chunk(chunk);
+            }
             Report::Imported(index, hash) => {
                 self.shared.record_state_hash(index, hash);
                 self.on_imported(index);

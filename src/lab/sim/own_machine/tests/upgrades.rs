@@ -298,7 +298,7 @@ fn types_that_would_be_misread_are_refused_before_any_world() {
     }
     let misread = "the upgrade of `plain` would misread";
     assert_has(&report::<Plain<Swapped, Two, 3>>(), &[misread, "the field `b` where `a` was"]);
-    assert_has(&report::<Plain<Triple, Two, 3>>(), &[misread, "new field `c`", "`Since<N, _>`"]);
+    assert_has(&report::<Plain<Triple, Two, 3>>(), &[misread, "new field `c`", "`Since<3, _>`"]);
     assert_has(&report::<Plain<Pair, Inserted, 3>>(), &[misread, "the variant `C` where `B` was"]);
     assert_has(&report::<Plain<Pair, Two, 1>>(), &["needs a higher `VERSION`", "has version 2"]);
     let dropped = plain::<Plain<(), Three, 1>, Plain<(), Two, 2>>().check().unwrap_err();
@@ -318,6 +318,26 @@ fn finds_that_the_version_is_not_raised() {
     assert_has(&guarded, &[higher, "something else in version 2"]);
     let command = find_mistake(&plain::<Plain<(), Two, 1>, Plain<(), Three, 1>>());
     assert_has(&command, &[higher, "cannot read `propose \"C\"`"]);
+}
+
+#[test]
+fn a_use_of_the_version_that_both_programs_have_is_no_mistake() {
+    plain::<Plain<(), (), 1, 2>, Plain<(), (), 1, 2>>().seeds(0..1).check().unwrap();
+}
+
+#[test]
+fn finds_swapped_fields_behind_a_type_that_validates_its_input() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(try_from = "String")]
+    struct Blank(String);
+    impl TryFrom<String> for Blank {
+        type Error = &'static str;
+        fn try_from(text: String) -> Result<Self, &'static str> {
+            text.is_empty().then_some(Self(text)).ok_or("it is not blank")
+        }
+    }
+    let simulation = plain::<Plain<(Blank, Pair), (), 1>, Plain<(Blank, Swapped), (), 2>>();
+    assert_has(&find_mistake(&simulation), &["the field `b` where `a` was"]);
 }
 
 #[test]

@@ -1,0 +1,115 @@
+//! Collects real values for types that refuse every sample.
+//!
+//! In `Set(AccountId, Role)`, tracing reaches `Role` only with a valid id. So the first id that a command
+//! or a snapshot has in that place is kept beside the shapes, and the next program is traced with it.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+use jangada_net::lock;
+
+use super::{Part, Shape};
+use crate::fields::as_of;
+use crate::machine::AnyMachine;
+use crate::wire::{Item, Message};
+
+/// The most examples of a machine, and the most bytes of each.
+const MAX_EXAMPLES: usize = 64;
+const MAX_BYTES: usize = 2 << 10;
+
+/// The examples that a machine has met. Clones share them.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Examples(Arc<(Mutex<Vec<Vec<u8>>>, AtomicUsize)>);
+
+/// Looks for examples in the values of one type.
+#[doc(hidden)]
+pub struct Collector {
+    examples: Examples,
+    trace: fn(&[Vec<u8>]) -> Shape,
+    version: u32,
+    /// The shape, as long as a part of it is unknown.
+    incomplete: Option<Shape>,
+}
+
+impl Examples {
+    pub fn all(&self) -> Vec<Vec<u8>> {
+        lock(&self.0.0).clone()
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.1.load(Relaxed)
+    }
+
+    /// Returns whether the example is among them now.
+    pub fn add(&self, example: &[u8]) -> bool {
+        let all = &mut *lock(&self.0.0);
+        let is_known = all.iter().any(|it| it == example);
+        let is_added = !is_known && all.len() < MAX_EXAMPLES && example.len() <= MAX_BYTES;
+        if is_added {
+            all.push(example.to_vec());
+            self.0.1.store(all.len(), Relaxed);
+        }
+        is_known || is_added
+    }
+
+    pub fn in_commands<M: AnyMachine>(&self) -> Collector {
+        self.collector(Shape::of::<M::Command>, M::VERSION)
+    }
+
+    /// Returns a collector for the state or the records, as they are stored in this version.
+    pub fn in_states<M: AnyMachine>(&self, version: u32) -> Collector {
+        self.collector(M::stored_shape, version)
+    }
+
+    pub(super) fn collector(&self, trace: fn(&[Vec<u8>]) -> Shape, version: u32) -> Collector {
+        let shape = as_of(version, || trace(&self.all()));
+        let has_gap =
+            has_unknown(&shape.root) || shape.types.iter().any(|it| has_unknown(&it.part));
+        let incomplete = has_gap.then_some(shape);
+        Collector { examples: self.clone(), trace, version, incomplete }
+    }
+}
+
+impl Collector {
+    /// Whether the whole type is known, so that no value needs to be looked at.
+    pub fn is_done(&self) -> bool {
+        self.incomplete.is_none()
+    }
+
+    /// Takes the examples that the commands of an entry have.
+    pub fn look_at_entry(&mut self, entry: &[u8]) {
+        if !self.is_done()
+            && let Some(Message::Request { commands, .. }) = Message::parse(entry)
+        {
+            for command in commands {
+                if let Item::Value(command) = command {
+                    self.look_at(command);
+                }
+            }
+        }
+    }
+
+    /// Takes the examples that an encoded value has.
+    pub fn look_at(&mut self, value: &[u8]) {
+        while let Some(shape) = &self.incomplete
+            && shape.element_before_unknown(value).is_some_and(|it| self.examples.add(&it))
+        {
+            let traced = self.examples.collector(self.trace, self.version).incomplete;
+            // If an example does not help, tracing again for each value would only cost time.
+            self.incomplete = traced.filter(|traced| traced != shape);
+        }
+    }
+}
+
+fn has_unknown(part: &Part) -> bool {
+    match part {
+        Part::Unknown => true,
+        Part::Plain(_) | Part::Type(_) => false,
+        Part::Option(part) | Part::List(part) => has_unknown(part),
+        Part::Map(key, value) => has_unknown(key) || has_unknown(value),
+        Part::Tuple(parts) => parts.iter().any(has_unknown),
+        Part::Fields(all) | Part::Variants(all) => all.iter().any(|it| has_unknown(&it.part)),
+    }
+}

@@ -1,0 +1,75 @@
+//! Says why a replay may differ from what was acknowledged, and what to do.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use jangada_raft::ServerId;
+
+/// How to change a rule.
+pub(crate) const NEW_RULE: &str = "To change a rule, raise the machine's `VERSION`, and follow the new rule \
+                                   only where `Context::version` says so";
+
+/// Where a hash comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Witness {
+    /// `None` for this node.
+    pub(super) node: Option<ServerId>,
+    /// The `VERSION` of the program that has computed it, and whether that is this program.
+    pub(super) version: u32,
+    pub(super) is_same_program: bool,
+}
+
+/// A hash that the replay has not reached again.
+pub(super) struct Difference {
+    pub(super) machine: &'static str,
+    pub(super) witness: Witness,
+    /// The entry after which it shows, its commands, and the first entry that can have caused it.
+    pub(super) index: u64,
+    pub(super) commands: Option<String>,
+    pub(super) first: u64,
+    pub(super) has_skips: bool,
+    /// The folder of the journal.
+    pub(super) folder: PathBuf,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { machine, index, first, .. } = self;
+        let Witness { node, version, is_same_program } = self.witness;
+        let commands = self.commands.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+        let who = node.map_or("this node".to_owned(), |id| id.to_string());
+        write!(
+            f,
+            "this program would change the past of `{machine}`: after entry {index}{commands}, its state \
+             or its replies are not those that {who} had acknowledged."
+        )?;
+        if first < index {
+            write!(f, " The cause may be any entry from {first} on.")?;
+        }
+        f.write_str(" Nothing was changed or answered")?;
+        match node {
+            _ if is_same_program => f.write_str(". The program is the same, so")?,
+            None => write!(f, ": start the previous program again, which had version {version}")?,
+            Some(id) => write!(f, ": start the program of {id}, which has version {version}")?,
+        }
+        if !is_same_program {
+            write!(f, ". {NEW_RULE}. If neither a rule nor `state_hash` has changed,")?;
+        }
+        f.write_str(" its arguments differ, or `apply` or `migrate` is not deterministic")?;
+        if self.has_skips {
+            f.write_str(", or the file `skip` leaves out a command that was acknowledged")?;
+        }
+        match node {
+            None => write!(
+                f,
+                ". To accept the changed past instead, stop all nodes, and remove {} on each",
+                self.folder.display()
+            ),
+            Some(id) => write!(
+                f,
+                ". To take the state of {id} without a replay, as a program must that has dropped an old \
+                 rule, run `jangada snapshot`, and then start this node with an empty directory"
+            ),
+        }
+    }
+}

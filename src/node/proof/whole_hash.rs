@@ -1,0 +1,71 @@
+//! Rations the time for hashing a whole state, during which its machine does nothing else.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use jangada_actors::OpenMachine;
+use tokio::time::Instant;
+
+use super::journal::Mark;
+
+/// Hashes for the journal take at most one of this many parts of the time, over this period.
+const JOURNAL_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
+/// Hashes for other nodes take at most one of this many parts.
+const TESTIMONY_SHARE: u32 = 10;
+
+/// Makes the marks of a state.
+pub(super) struct Marker {
+    /// The last mark for which the whole state was hashed.
+    latest: Cell<Option<Mark>>,
+    /// When there is time for the next hash of either kind.
+    for_journal: Instant,
+    for_testimony: Cell<Instant>,
+}
+
+impl Marker {
+    pub(super) fn new() -> Self {
+        let now = Instant::now();
+        Self { latest: Cell::new(None), for_journal: now, for_testimony: Cell::new(now) }
+    }
+
+    /// Whether the whole state has been hashed after this entry.
+    pub(super) fn covers(&self, index: u64) -> bool {
+        self.latest.get().is_some_and(|mark| mark.index == index)
+    }
+
+    /// Returns the mark of the state after an entry, without spending time on it.
+    pub(super) fn at_hand(&self, machine: &dyn OpenMachine, index: u64) -> Mark {
+        let latest = self.latest.get().filter(|mark| mark.index == index);
+        latest.unwrap_or_else(|| Mark { index, running: machine.state_hash(), whole: None })
+    }
+
+    /// Returns that mark, with the hash of the whole state if that `is_needed`, or there is time.
+    pub(super) fn mark(&mut self, machine: &dyn OpenMachine, index: u64, is_needed: bool) -> Mark {
+        let (began, (parts, period)) = (Instant::now(), JOURNAL_SHARE);
+        if is_needed || began >= self.for_journal {
+            self.hash(machine, index);
+            let spent = began.checked_sub(period).unwrap_or(began).max(self.for_journal);
+            self.for_journal = spent + began.elapsed() * parts;
+        }
+        self.at_hand(machine, index)
+    }
+
+    /// Returns marks for another node. If that has given up waiting for a slow hash and asks again, it gets
+    /// the same hash at once.
+    pub(super) fn testify(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
+        let began = Instant::now();
+        if began >= self.for_testimony.get() {
+            self.hash(machine, index);
+            self.for_testimony.set(began + began.elapsed() * TESTIMONY_SHARE);
+        }
+        let earlier = self.latest.get().filter(|mark| mark.index < index);
+        earlier.into_iter().chain([self.at_hand(machine, index)]).collect()
+    }
+
+    fn hash(&self, machine: &dyn OpenMachine, index: u64) {
+        if !self.covers(index) {
+            let (running, whole) = (machine.state_hash(), machine.whole_hash());
+            self.latest.set(Some(Mark { index, running, whole }));
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Replays after restarts, salvages and joins, and machines that are not deterministic.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use super::upgrades::{Jobs, Quiet, Trio, assert_has, catch_up, failure, journal, patient};
+use super::*;
+
+#[test]
+fn followers_stop_if_a_migration_gives_each_node_another_state() {
+    static DRAWS: AtomicU64 = AtomicU64::new(1);
+    #[derive(Default, Serialize, Deserialize)]
+    struct Drawn<const VERSION: u32>(Vec<u64>);
+    impl<const V: u32> Machine for Drawn<V> {
+        const NAME: &str = "drawn";
+        const VERSION: u32 = V;
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, (): ()) {
+            // No hash is due for the next 1,250 commands.
+            self.0.resize(10_000, 0);
+        }
+        fn migrate(&mut self, _: &mut Context<Self>) {
+            self.0[0] = DRAWS.fetch_add(1, SeqCst);
+        }
+        fn query(&self, (): ()) {}
+    }
+    let mut trio = Trio::new();
+    let old = [1, 2, 3].map(|id| trio.start::<Drawn<1>>(id));
+    patient(&old[0]).propose(()).unwrap();
+    old.iter().for_each(|node| node.stop_blocking().unwrap());
+    let new = [1, 2, 3].map(|id| trio.start::<Drawn<2>>(id));
+    new.iter().for_each(|node| catch_up(node, &new[0]));
+    let failed = wait(async {
+        tokio::select! {
+            failed = async { _ = new[0].raise_version().await; new[0].failed().await } => failed,
+            failed = new[1].failed() => failed,
+        }
+    });
+    assert_has(&failed.to_string(), &["its state differs", "`migrate` is not deterministic"]);
+}
+
+#[test]
+fn a_restart_hashes_the_whole_state_once_and_keeps_that_hash() {
+    static HASHES: AtomicU64 = AtomicU64::new(0);
+    #[derive(Default, Serialize, Deserialize)]
+    struct Counted(Quiet<1>);
+    impl Machine for Counted {
+        const NAME: &str = "counted";
+        type Command = u32;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, number: u32) {
+            self.0.apply(number);
+        }
+        fn query(&self, (): ()) {}
+        fn state_hash(&self) -> StateHash {
+            HASHES.fetch_add(1, SeqCst);
+            StateHash::of(self)
+        }
+    }
+    let site = Site::new();
+    let node = site.alone::<Counted>().start_blocking().unwrap();
+    [0, 7].into_iter().for_each(|number| patient(&node).propose(number).unwrap());
+    wait(node.snapshot()).unwrap();
+    node.stop_blocking().unwrap();
+    let (noted, before) = (fs::read(journal(&site, 1)).unwrap(), HASHES.load(SeqCst));
+    let node = site.alone::<Counted>().start_blocking().unwrap();
+    patient(&node).query(()).unwrap();
+    assert!(fs::read(journal(&site, 1)).unwrap() == noted);
+    node.stop_blocking().unwrap();
+    assert_eq!(HASHES.load(SeqCst) - before, 1);
+}
+
+#[test]
+fn a_new_member_begins_from_the_snapshot_and_needs_no_rule_before_it() {
+    let site = Site::new();
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!(patient(&old).propose(99), Ok(true));
+    wait(old.snapshot()).unwrap();
+    old.stop_blocking().unwrap();
+    let one = site.alone::<Jobs<5>>().start_blocking().unwrap();
+    assert_eq!(patient(&one).query(()), Ok(99));
+    let two = site.builder::<Jobs<5>>(2).join([(1, one.address())]).listen(ANY);
+    let two = two.start_blocking().unwrap();
+    wait(one.add_member(2, two.address())).unwrap();
+    assert_eq!(patient(&two).query_with((), Consistency::Stale), Ok(99));
+}
+
+#[test]
+fn adding_a_member_fails_if_its_replay_differs() {
+    let site = Site::new();
+    let one = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!(patient(&one).propose(99), Ok(true));
+    let two = site.builder::<Jobs<5>>(2).join([(1, one.address())]).listen(ANY);
+    let two = two.start_blocking().unwrap();
+    assert!(wait(one.add_member(2, two.address())).is_err());
+    assert_has(&failure(&two), &["the program of S1, which has version 1", "`jangada snapshot`"]);
+}
+
+#[test]
+fn a_salvaged_directory_refuses_a_changed_rule() {
+    let (site, cluster) = (Site::new(), uuid::Uuid::from_u128(7));
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    assert_eq!(patient(&old).propose(99), Ok(true));
+    old.stop_blocking().unwrap();
+    let [data, damaged] = ["1", "damaged"].map(|name| site.0.path().join(name));
+    fs::rename(&data, &damaged).unwrap();
+    jangada_storage::DataDir::salvage(&damaged, &data, cluster, |_, _| Ok(())).unwrap();
+    let new = site.alone::<Jobs<5>>().cluster(cluster).start_blocking().unwrap();
+    assert_has(&failure(&new), &["change the past of `jobs`: after entry 3 (99)"]);
+    let old = site.alone::<Jobs<1000>>().cluster(cluster).start_blocking().unwrap();
+    assert_eq!(patient(&old).query(()), Ok(99));
+}
+
+#[test]
+fn the_same_program_without_a_majority_answers_stale_queries_from_its_snapshot() {
+    let mut trio = Trio::new();
+    let nodes = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
+    assert_eq!(patient(&nodes[0]).propose(1), Ok(true));
+    nodes.iter().for_each(|other| catch_up(&nodes[0], other));
+    wait(nodes[0].snapshot()).unwrap();
+    assert_eq!(patient(&nodes[0]).propose(2), Ok(true));
+    nodes.iter().for_each(|other| catch_up(&nodes[0], other));
+    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    let alone = trio.start::<Jobs<1000>>(1);
+    assert_eq!(patient(&alone).query_with((), Consistency::Stale), Ok(1));
+}
+
+#[test]
+fn a_snapshot_before_the_first_command_keeps_the_initial_state_of_a_later_version() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Limited(Since<2, u64>);
+    impl Machine for Limited {
+        const NAME: &str = "limited";
+        const VERSION: u32 = 2;
+        type Command = u64;
+        type Reply = u64;
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, number: u64) -> u64 {
+            number.min(*self.0)
+        }
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    for is_first in [true, false] {
+        let node = site.alone::<Limited>().initial_state(|| Limited(Since(100)));
+        let node = node.start_blocking().unwrap();
+        patient(&node).query(()).unwrap();
+        assert_eq!(wait(node.versions()).unwrap().in_force, 2);
+        if is_first {
+            wait(node.snapshot()).unwrap();
+        }
+        assert_eq!(patient(&node).propose(99), Ok(99));
+        node.stop_blocking().unwrap();
+    }
+}
+
+/// In release cfe76432, a machine ran on the thread of its server.
+#[test]
+fn a_command_can_spawn_a_task() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Spawning;
+    impl Machine for Spawning {
+        const NAME: &str = "spawning";
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        fn apply(&mut self, (): ()) {
+            tokio::spawn(async {});
+        }
+        fn query(&self, (): ()) {}
+    }
+    let site = Site::new();
+    let node = site.alone::<Spawning>().start_blocking().unwrap();
+    assert_eq!(patient(&node).propose(()), Ok(()));
+}
