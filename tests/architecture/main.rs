@@ -2,6 +2,7 @@
 
 mod crates;
 mod dependencies;
+mod links;
 
 use std::fs;
 use std::path::{Path, PathBuf};

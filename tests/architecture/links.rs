@@ -1,0 +1,35 @@
+//! Each link within the manual leads to a file, and to a heading in it.
+
+use std::fs;
+use std::path::Path;
+
+/// Returns the anchors of a page's headings, as GitHub spells them.
+fn anchors(page: &str) -> impl Iterator<Item = String> {
+    page.lines().filter(|line| line.starts_with('#')).map(|line| {
+        let words = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.chars().filter(|it| it.is_alphanumeric() || "-_".contains(*it)).collect()
+    })
+}
+
+fn resolves(link: &str, page: &Path) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    match anchor {
+        "" => target.exists(),
+        _ => fs::read_to_string(target).is_ok_and(|text| anchors(&text).any(|it| it == anchor)),
+    }
+}
+
+#[test]
+fn no_link_of_the_manual_is_dead() {
+    let (root, mut dead) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+    let files = fs::read_dir(root).unwrap().chain(fs::read_dir(root.join("docs")).unwrap());
+    let files = files.map(|file| file.unwrap().path());
+    for page in files.filter(|path| path.extension().is_some_and(|it| it == "md")) {
+        let text = fs::read_to_string(&page).unwrap();
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let broken = links.filter(|link| !link.contains("://") && !resolves(link, &page));
+        dead.extend(broken.map(|link| format!("{}: {link}", page.display())));
+    }
+    assert!(dead.is_empty(), "{dead:#?}");
+}
