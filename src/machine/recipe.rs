@@ -26,13 +26,16 @@ pub struct Arguments<S> {
 #[doc(hidden)]
 pub struct Recipe<M: AnyMachine> {
     pub controls: Arc<Controls>,
+    /// Whether a machine on disk begins from the snapshot, as one in memory does, so that its replay
+    /// can be compared with what was acknowledged.
+    pub rebuilds: bool,
     pub(crate) arguments: Arguments<M::State>,
     pub(crate) observer: Option<Observer<M::State>>,
 }
 
 impl<M: AnyMachine> Recipe<M> {
     pub fn new(arguments: Arguments<M::State>) -> Self {
-        Self { controls: Controls::of::<M>(), arguments, observer: None }
+        Self { controls: Controls::of::<M>(), rebuilds: false, arguments, observer: None }
     }
 
     /// Makes a state as the program says, or else by `default`.
@@ -79,6 +82,6 @@ impl<M: AnyMachine> Default for Recipe<M> {
 impl<M: AnyMachine> Clone for Recipe<M> {
     fn clone(&self) -> Self {
         let (controls, arguments) = (self.controls.clone(), self.arguments.clone());
-        Self { controls, arguments, observer: self.observer.clone() }
+        Self { controls, rebuilds: self.rebuilds, arguments, observer: self.observer.clone() }
     }
 }

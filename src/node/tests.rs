@@ -72,7 +72,7 @@ impl Site {
         self.0.path().display().to_string()
     }
 
-    fn builder<M: Machine>(&self, id: u64) -> Builder<M> {
+    fn builder<M: AnyMachine>(&self, id: u64) -> Builder<M> {
         Node::builder(id, self.0.path().join(id.to_string())).cluster(self.name())
     }
 
@@ -91,7 +91,7 @@ impl Site {
         self.builder(id).join(known).listen(ANY).start_blocking().unwrap()
     }
 
-    fn alone<M: Machine>(&self) -> Builder<M> {
+    fn alone<M: AnyMachine>(&self) -> Builder<M> {
         self.builder(1).members([(1, ANY)])
     }
 }

@@ -235,6 +235,8 @@ impl Server {
         for (server, since) in outvoted {
             match server == self.id {
                 true => self.diverged(since),
+                // No client has the reply yet, and the gate is about to stop this server instead.
+                false if self.shared.yields_to(server) && index > self.shared.confirmed() => {}
                 false => self.network.audit(self.id, server, Audit::Outvoted(since)),
             }
         }

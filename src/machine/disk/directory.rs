@@ -6,6 +6,8 @@
 //! | `state/` | the machine's own files |
 //! | `complete` | an empty file; without it, `state/` is being created, imported or removed |
 //! | `import/` | the same for the state of a backup, while that is imported |
+//! | `previous/` | the machine's own files, while a new program builds `state/` again from the log |
+//! | `obsolete/` | the same, while they are removed |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -14,6 +16,11 @@ use std::path::{Path, PathBuf};
 const LOCK: &str = "lock";
 const STATE: &str = "state";
 const COMPLETE: &str = "complete";
+const PREVIOUS: &str = "previous";
+const OBSOLETE: &str = "obsolete";
+
+/// A larger state is not built again for a new program, because each upgrade would take too long.
+const MAX_REBUILT_BYTES: u64 = 256 << 20;
 
 /// A directory that nobody else uses.
 pub(super) struct Directory {
@@ -21,6 +28,7 @@ pub(super) struct Directory {
     is_complete: bool,
     /// Whether no commit makes it complete.
     is_provisional: bool,
+    has_previous: bool,
     _lock: File,
 }
 
@@ -32,7 +40,44 @@ impl Directory {
         let lock = File::create(path.join(LOCK))?;
         lock.lock()?;
         let is_complete = path.join(COMPLETE).try_exists()? && path.join(STATE).try_exists()?;
-        Ok(Self { path: path.to_owned(), is_complete, is_provisional: false, _lock: lock })
+        let mut directory = Self {
+            path: path.to_owned(),
+            is_complete,
+            is_provisional: false,
+            has_previous: false,
+            _lock: lock,
+        };
+        removed(fs::remove_dir_all(path.join(OBSOLETE)))?;
+        if path.join(PREVIOUS).try_exists()? {
+            directory.replace_state(&path.join(PREVIOUS))?;
+            directory.mark_complete()?;
+        }
+        Ok(directory)
+    }
+
+    /// Moves the state away, unless it is large. It comes back when the directory is locked again
+    /// before [`drop_previous`](Self::drop_previous).
+    pub(super) fn set_aside(&mut self) -> io::Result<()> {
+        // A link may lead to another disk, where the new state would not be.
+        if self.is_complete
+            && !self.state().is_symlink()
+            && bytes_in(&self.state())? <= MAX_REBUILT_BYTES
+        {
+            fs::rename(self.state(), self.path.join(PREVIOUS))?;
+            self.has_previous = true;
+            self.mark_incomplete()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the state that was set aside. It is renamed first, so that no half of it comes back.
+    pub(super) fn drop_previous(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.has_previous) {
+            fs::rename(self.path.join(PREVIOUS), self.path.join(OBSOLETE))?;
+            File::open(&self.path)?.sync_all()?;
+            fs::remove_dir_all(self.path.join(OBSOLETE))?;
+        }
+        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -86,10 +131,39 @@ impl Directory {
     }
 }
 
+/// Returns the length of a file, or of all files below a folder.
+fn bytes_in(path: &Path) -> io::Result<u64> {
+    match fs::symlink_metadata(path)? {
+        it if it.is_dir() => fs::read_dir(path)?.map(|entry| bytes_in(&entry?.path())).sum(),
+        it => Ok(it.len()),
+    }
+}
+
 /// Returns whether there was something to remove.
 fn removed(outcome: io::Result<()>) -> io::Result<bool> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         outcome => outcome.map(|()| true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_small_state_is_set_aside_and_it_comes_back() {
+        for (bytes, stays) in [(MAX_REBUILT_BYTES, false), (MAX_REBUILT_BYTES + 1, true)] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut directory = Directory::lock(folder.path()).unwrap();
+            let file = directory.state().join("tables/rows");
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            File::create(&file).unwrap().set_len(bytes).unwrap();
+            directory.mark_complete().unwrap();
+            directory.set_aside().unwrap();
+            assert_eq!((directory.is_complete(), file.exists()), (stays, stays));
+            drop(directory);
+            assert!(Directory::lock(folder.path()).unwrap().is_complete() && file.exists());
+        }
     }
 }

@@ -43,7 +43,8 @@ pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 ///
 /// **Its directory can always be built again** from the node's log and snapshot, which has a copy
 /// of the state. That happens if it is lost, behind the snapshot, or left from an unfinished
-/// import. One of another cluster or another log is refused.
+/// import. One of another cluster or another log is refused. A node that starts with a new executable
+/// also builds a directory of up to 256 MiB again, to prove that its rules give the same replies.
 ///
 /// **It must be deterministic**, as any machine, and its values are encoded in the same way. What
 /// the machine refuses is a reply; an `Err` is a failure of this node alone. A node whose replies

@@ -163,8 +163,11 @@ impl<D: DiskMachine> Replaceable for Open<D> {
     const IS_ON_DISK: bool = true;
 
     fn open(path: &Path, cluster: Uuid, recipe: Recipe<OnDisk<D>>) -> Result<Self, String> {
-        let directory =
+        let mut directory =
             Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
+        if recipe.rebuilds {
+            directory.set_aside().map_err(failed::<D, _>("set its state aside", path))?;
+        }
         Self::load(directory, cluster, recipe)
     }
 
@@ -239,7 +242,11 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             self.instance.history.begin_after(checkpoint.index);
             self.observe();
         }
-        let marked = self.directory.mark_complete();
+        let mut marked = self.directory.mark_complete();
+        // Entries of the log are committed only when the replay is proven.
+        if checkpoint.fingerprint.is_some() {
+            marked = marked.and_then(|()| self.directory.drop_previous());
+        }
         marked.map_err(failed::<D, _>("commit", self.directory.path()))
     }
 

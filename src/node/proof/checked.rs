@@ -26,11 +26,9 @@ use super::testimony::{Question, Testimony};
 use super::whole_hash::Marker;
 use super::{Proof, skip_file};
 
-pub(super) struct Opener<M> {
-    inner: Arc<dyn MachineOpener>,
-    controls: Arc<Controls>,
+pub(super) struct Opener<M: AnyMachine> {
+    recipe: Recipe<M>,
     proof: Arc<Proof>,
-    machine: PhantomData<fn() -> M>,
 }
 
 struct Checked<M> {
@@ -63,13 +61,12 @@ struct Records<M> {
 
 impl<M: AnyMachine> Opener<M> {
     pub(super) fn new(recipe: Recipe<M>, proof: Arc<Proof>) -> Self {
-        let controls = recipe.controls.clone();
-        Self { inner: M::opener(recipe), controls, proof, machine: PhantomData }
+        Self { recipe, proof }
     }
 
     /// Reads the directory, and refuses a program whose types do not fit.
     fn load(&self) -> Result<Records<M>, String> {
-        let Self { controls, proof, .. } = self;
+        let Self { recipe: Recipe { controls, .. }, proof } = self;
         let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
         controls.skips.add(&skip_file::read(&skip_file)?);
         controls.skips.set_file(skip_file);
@@ -111,6 +108,9 @@ impl<M: AnyMachine> Opener<M> {
         };
         let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
         proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
+        if !is_same_program {
+            proof.rollout.begin();
+        }
         lock(&proof.inquiry).begin(own, is_same_program);
         let mut records = Records {
             controls: controls.clone(),
@@ -138,14 +138,16 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
         let records = self.load();
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
-        let mut checked =
-            Checked { records: records?, inner: self.inner.open(directory, cluster)? };
+        let (records, mut recipe) = (records?, self.recipe.clone());
+        recipe.rebuilds = !records.expected.is_empty()
+            && records.program.as_ref().is_some_and(|it| it.fingerprint != fingerprint::<M>());
+        let mut checked = Checked { records, inner: M::opener(recipe).open(directory, cluster)? };
         checked.restored(checked.inner.checkpoint().index)?;
         Ok(Box::new(checked))
     }
 
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
-        self.inner.temporary_directory()
+        M::opener(self.recipe.clone()).temporary_directory()
     }
 
     fn gate(&self) -> Option<Arc<dyn Gate>> {

@@ -148,7 +148,7 @@ impl Gate for Proof {
     }
 
     fn yields_to(&self, leader: ServerId) -> bool {
-        self.rollout.is_elder(leader)
+        self.rollout.yields_to(leader)
     }
 
     fn confirmed(&self) -> Index {

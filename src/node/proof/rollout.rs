@@ -2,10 +2,12 @@
 //!
 //! A changed rule that no replayed command has met shows only when a new command meets it, and servers
 //! compare their states a few heartbeats after the leader has answered. So while programs differ, a
-//! leader holds each reply back until a majority of the voters has the same hash. That takes two more
-//! round trips, and no write to a disk.
+//! leader holds each reply back until a majority of the voters has the same hash, and also an *elder*
+//! if one answers: a node with the program that the leader has replaced. That takes two more round trips,
+//! and no write to a disk.
 //!
-//! If they do differ, the node that has replaced the other's program is the one that stops.
+//! If they do differ, the node that has replaced the other's program is the one that stops. But not for
+//! an elder that has been away: clients may have got the new program's replies meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -13,13 +15,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use jangada_actors::ReplicaHandle;
+use jangada_actors::{Gate, ReplicaHandle};
 use jangada_machine::Controls;
 use jangada_net::lock;
-use jangada_raft::{Index, ServerId};
+use jangada_raft::{Configuration, Index, ServerId};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Proof;
 use super::journal::Mark;
@@ -29,6 +31,8 @@ use super::testimony::{Answer, Question, ask};
 /// ten times as often while one is unknown or differs, and at once when one asks for evidence.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a reply that a majority has confirmed waits for an elder. Later replies then do not.
+const ELDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The least pause between two polls, and between two attempts to confirm an entry.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -39,6 +43,7 @@ pub(super) struct Rollout {
     pub(super) fingerprints: OnceLock<(Option<String>, Option<String>)>,
     pub(super) controls: OnceLock<Arc<Controls>>,
     others: Mutex<BTreeMap<ServerId, Relation>>,
+    elders: Mutex<Elders>,
     /// Whether no voter was last seen with another program.
     is_uniform: AtomicBool,
     has_news: Notify,
@@ -46,8 +51,7 @@ pub(super) struct Rollout {
     latest: Mutex<Option<Mark>>,
     has_applied: Notify,
     confirmed: AtomicU64,
-    /// An entry for which a node with the replaced program has another hash, if that leads, or no majority
-    /// has this one.
+    /// An entry for which an elder has another hash, if this node is the one to stop.
     pub(super) refuted: OnceLock<(u64, ServerId)>,
 }
 
@@ -61,7 +65,23 @@ enum Relation {
     Other,
 }
 
+/// Whether the elders have all replies that clients have got.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Elders {
+    /// Replies are sent without them.
+    #[default]
+    Away,
+    /// One has agreed again, so replies wait for them. Some may have been sent while it was asked.
+    Back,
+    InStep,
+}
+
 impl Rollout {
+    /// Notes that this program is new to the node, and so has acknowledged nothing here.
+    pub(super) fn begin(&self) {
+        *lock(&self.elders) = Elders::InStep;
+    }
+
     /// Returns the last entry whose reply may be sent.
     pub(super) fn confirmed(&self) -> Index {
         Index(if self.is_uniform.load(SeqCst) { u64::MAX } else { self.confirmed.load(SeqCst) })
@@ -83,8 +103,36 @@ impl Rollout {
         }
     }
 
-    pub(super) fn is_elder(&self, id: ServerId) -> bool {
-        matches!(lock(&self.others).get(&id), Some(Relation::Predecessor | Relation::OldRelease))
+    /// Whether this node is wrong if its state differs from that of another.
+    pub(super) fn yields_to(&self, id: ServerId) -> bool {
+        self.is(id, Relation::OldRelease)
+            || self.is(id, Relation::Predecessor) && self.elders() == Elders::InStep
+    }
+
+    fn is(&self, id: ServerId, relation: Relation) -> bool {
+        lock(&self.others).get(&id) == Some(&relation)
+    }
+
+    fn elders(&self) -> Elders {
+        *lock(&self.elders)
+    }
+
+    /// Notes that an elder has agreed. `asked` is how the elders stood when it was asked.
+    fn note_agreement(&self, asked: Elders) {
+        let elders = &mut *lock(&self.elders);
+        if *elders == asked {
+            *elders = if asked == Elders::Away { Elders::Back } else { Elders::InStep };
+        }
+    }
+
+    /// Stops this node if it yields to the one that has another hash. Returns whether it does.
+    fn note_difference(&self, index: u64, other: ServerId, handle: &ReplicaHandle) -> bool {
+        let yields = self.yields_to(other);
+        if yields {
+            self.refuted.get_or_init(|| (index, other));
+            handle.tend_machine();
+        }
+        yields
     }
 
     /// Whether a node still runs the program that this one has replaced.
@@ -117,10 +165,12 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
                 (id, timeout(POLL_TIMEOUT, ask(&handle, id, Question::Version)).await)
             });
         }
+        let (was_open, mut elders) = (proof.is_open(), Vec::new());
         while let Some(Ok((id, answer))) = asking.join_next().await {
             // One that is down or busy may come back with what it had.
             if let Ok(Some(answer)) = answer {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
+                elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
             }
         }
         let (has_changed, is_complete) = {
@@ -136,10 +186,17 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             handle.tend_machine();
         }
         rollout.controls.get().into_iter().for_each(|it| it.set_elder(rollout.has_elder()));
-        if let Some(leader) =
-            seen.raft.leader.filter(|id| rollout.has_elder() && rollout.is_elder(*id))
-        {
-            compare_with(leader, rollout, &handle).await;
+        match (seen.raft.leader.filter(|_| was_open), elders.first()) {
+            (None, _) => {}
+            (Some(leader), _) if rollout.is(leader, Relation::Predecessor) => {
+                compare_with(leader, true, rollout, &handle).await;
+            }
+            (Some(leader), Some(elder)) => {
+                compare_with(*elder, leader == handle.id(), rollout, &handle).await;
+            }
+            // A leader knows by itself when it replies without an elder.
+            (Some(leader), None) if leader == handle.id() && rollout.has_elder() => {}
+            (Some(_), None) => *lock(&rollout.elders) = Elders::Away,
         }
         sleep(PAUSE).await;
         let wait = if is_complete { POLL_EVERY } else { POLL_EVERY / 10 };
@@ -147,18 +204,25 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     }
 }
 
-/// Stops this node if its state differs from that of a leader with the previous program. The comparison
-/// among servers would notice a difference that no reply shows only many commands later, when this node
-/// may have put it into a snapshot.
-async fn compare_with(leader: ServerId, rollout: &Rollout, handle: &ReplicaHandle) {
-    let Some(own) = *lock(&rollout.latest) else { return };
-    let answer = timeout(POLL_TIMEOUT, ask(handle, leader, Question::Hash(own.index))).await;
-    if let Ok(Some(Answer::Testimony(theirs))) = answer
-        && theirs.is_proven
-        && theirs.marks.iter().any(|mark| mark.contradicts(&own))
-    {
-        rollout.refuted.get_or_init(|| (own.index, leader));
-        handle.tend_machine();
+/// Compares the state with that of an elder. A difference counts if one of the two leads. The comparison
+/// among servers would notice one that no reply shows only many commands later, when this node may have
+/// put it into a snapshot.
+async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handle: &ReplicaHandle) {
+    let (Some(own), elders) = (*lock(&rollout.latest), rollout.elders()) else { return };
+    let answer = timeout(POLL_TIMEOUT, ask(handle, elder, Question::Hash(own.index))).await;
+    match answer.ok().flatten().and_then(|answer| agrees(&answer, own)) {
+        Some(true) => rollout.note_agreement(elders),
+        Some(false) if one_leads => _ = rollout.note_difference(own.index, elder, handle),
+        _ => {}
+    }
+}
+
+/// Returns whether a node that was asked for the hash of an entry has this one, if it knows.
+fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
+    match answer {
+        Answer::Old(_) => Some(true),
+        Answer::Testimony(it) if !it.is_proven => None,
+        Answer::Testimony(it) => it.marks.first().map(|it| !it.contradicts(&own)),
     }
 }
 
@@ -177,38 +241,55 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
             continue;
         };
         let Some(seen) = handle.observe().await else { return };
-        let (voters, mut asking) = (seen.raft.configuration, JoinSet::new());
-        for id in voters.voters().into_iter().filter(|id| *id != own) {
-            let handle = handle.clone();
-            asking.spawn_local(
-                async move { (id, ask(&handle, id, Question::Hash(mark.index)).await) },
-            );
-        }
-        let (mut agree, mut elder) = (vec![own], None);
-        while !voters.reached_by_quorum(|id| agree.contains(&id))
-            && let Some(Ok((id, answer))) = asking.join_next().await
-        {
-            let Some(answer) = answer else { continue };
-            let is_same = match &answer {
-                Answer::Old(_) => Some(true),
-                Answer::Testimony(it) if !it.is_proven => None,
-                Answer::Testimony(it) => it.marks.first().map(|it| !it.contradicts(&mark)),
-            };
-            if is_same == Some(true) {
-                agree.push(id);
-            } else if is_same.is_some() && rollout.relation_to(&answer) == Relation::Predecessor {
-                elder = Some(id);
-            }
-        }
-        if voters.reached_by_quorum(|id| agree.contains(&id)) {
+        if is_confirmed(mark, &seen.raft.configuration, rollout, &handle).await {
             rollout.confirmed.store(mark.index, SeqCst);
             handle.tend_machine();
-            continue;
+        } else {
+            sleep(PAUSE).await;
         }
-        if let Some(elder) = elder {
-            rollout.refuted.get_or_init(|| (mark.index, elder));
-            handle.tend_machine();
-        }
-        sleep(PAUSE).await;
     }
+}
+
+/// Asks the voters once for their hash of an entry. Returns whether its reply may be sent.
+async fn is_confirmed(
+    mark: Mark,
+    cluster: &Configuration,
+    rollout: &Rollout,
+    handle: &ReplicaHandle,
+) -> bool {
+    let (own, elders, mut asking) = (handle.id(), rollout.elders(), JoinSet::new());
+    for id in cluster.voters().into_iter().filter(|id| *id != own) {
+        let handle = handle.clone();
+        asking.spawn_local(async move { (id, ask(&handle, id, Question::Hash(mark.index)).await) });
+    }
+    let is_elder = |id: &ServerId| rollout.is(*id, Relation::Predecessor);
+    let (mut silent, mut agree, mut differ) = (cluster.voters(), vec![own], Vec::new());
+    let deadline = Instant::now() + ELDER_TIMEOUT;
+    loop {
+        let awaits_elder =
+            elders != Elders::Away && silent.iter().any(is_elder) && !agree.iter().any(is_elder);
+        let next = match cluster.reached_by_quorum(|id| agree.contains(&id)) {
+            false => asking.join_next().await,
+            true if awaits_elder => timeout_at(deadline, asking.join_next()).await.ok().flatten(),
+            true => None,
+        };
+        let Some(Ok((id, answer))) = next else { break };
+        silent.retain(|it| *it != id);
+        let Some(answer) = answer else { continue };
+        lock(&rollout.others).insert(id, rollout.relation_to(&answer));
+        match agrees(&answer, mark) {
+            Some(true) => agree.push(id),
+            Some(false) => differ.push(id),
+            None => {}
+        }
+    }
+    let has_majority = cluster.reached_by_quorum(|id| agree.contains(&id));
+    if agree.iter().any(is_elder) {
+        rollout.note_agreement(elders);
+    } else if differ.into_iter().any(|id| rollout.note_difference(mark.index, id, handle)) {
+        return false;
+    } else if has_majority && elders != Elders::Away {
+        *lock(&rollout.elders) = Elders::Away;
+    }
+    has_majority && rollout.refuted.get().is_none()
 }

@@ -1,8 +1,10 @@
 //! Replays after restarts, salvages and joins, and machines that are not deterministic.
 
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use super::upgrades::{Jobs, Quiet, Trio, assert_has, catch_up, failure, journal, patient};
+use super::upgrades::{Jobs, Quiet, Trio, assert_has, catch_up, failure, journal, patient, until};
 use super::*;
 
 #[test]
@@ -91,12 +93,36 @@ fn a_new_member_begins_from_the_snapshot_and_needs_no_rule_before_it() {
 
 #[test]
 fn adding_a_member_fails_if_its_replay_differs() {
+    static MAY_REPLAY: OnceLock<()> = OnceLock::new();
+    #[derive(Default, Serialize, Deserialize)]
+    struct Late(u64);
+    impl Machine for Late {
+        const NAME: &str = "jobs";
+        type Command = u64;
+        type Reply = bool;
+        type Query = ();
+        type Answer = u64;
+        fn apply(&mut self, _: u64) -> bool {
+            MAY_REPLAY.wait();
+            false
+        }
+        fn query(&self, (): ()) -> u64 {
+            self.0
+        }
+    }
     let site = Site::new();
     let one = site.alone::<Jobs<1000>>().start_blocking().unwrap();
     assert_eq!(patient(&one).propose(99), Ok(true));
-    let two = site.builder::<Jobs<5>>(2).join([(1, one.address())]).listen(ANY);
+    let two = site.builder::<Late>(2).join([(1, one.address())]).listen(ANY);
     let two = two.start_blocking().unwrap();
-    assert!(wait(one.add_member(2, two.address())).is_err());
+    let added = std::thread::scope(|scope| {
+        let adding = scope.spawn(|| wait(one.add_member(2, two.address())));
+        // The command was entry 3, and it takes three entries to make a voter.
+        until(|| wait(one.status()).unwrap().last_applied >= 6);
+        MAY_REPLAY.set(()).unwrap();
+        adding.join().unwrap()
+    });
+    assert_has(&added.unwrap_err().to_string(), &["S2 is a member now, but does not serve"]);
     assert_has(&failure(&two), &["the program of S1, which has version 1", "`jangada snapshot`"]);
 }
 
@@ -161,7 +187,8 @@ fn a_snapshot_before_the_first_command_keeps_the_initial_state_of_a_later_versio
 
 /// In release cfe76432, a machine ran on the thread of its server.
 #[test]
-fn a_command_can_spawn_a_task() {
+fn a_command_can_spawn_tasks() {
+    static DONE: AtomicU64 = AtomicU64::new(0);
     #[derive(Default, Serialize, Deserialize)]
     struct Spawning;
     impl Machine for Spawning {
@@ -171,11 +198,73 @@ fn a_command_can_spawn_a_task() {
         type Query = ();
         type Answer = ();
         fn apply(&mut self, (): ()) {
-            tokio::spawn(async {});
+            tokio::spawn(async { DONE.fetch_add(1, SeqCst) });
+            tokio::task::spawn_local(async { DONE.fetch_add(1, SeqCst) });
         }
         fn query(&self, (): ()) {}
     }
     let site = Site::new();
     let node = site.alone::<Spawning>().start_blocking().unwrap();
     assert_eq!(patient(&node).propose(()), Ok(()));
+    until(|| DONE.load(SeqCst) == 2);
+}
+
+/// Adds numbers up to `MAX`, and keeps the sum and its checkpoint in a file.
+struct Filed<const MAX: u64>(PathBuf, (u64, Option<Vec<u8>>));
+
+impl<const MAX: u64> DiskMachine for Filed<MAX> {
+    const NAME: &str = "filed";
+    type Command = u64;
+    type Reply = u64;
+    type Query = ();
+    type Answer = ();
+    type Record = u64;
+    fn open(directory: &Path) -> DiskResult<Self> {
+        let path = directory.join("sum");
+        let saved = fs::read(&path).ok().map(|it| serde_json::from_slice(&it)).transpose()?;
+        Ok(Self(path, saved.unwrap_or_default()))
+    }
+    fn apply(&mut self, number: u64) -> DiskResult<u64> {
+        self.1.0 += number.min(MAX);
+        Ok(self.1.0)
+    }
+    fn query(&self, (): ()) -> DiskResult {
+        Ok(())
+    }
+    fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
+        self.1.1 = Some(checkpoint.to_vec());
+        Ok(fs::write(&self.0, serde_json::to_vec(&self.1)?)?)
+    }
+    fn checkpoint(&self) -> DiskResult<Option<Vec<u8>>> {
+        Ok(self.1.1.clone())
+    }
+    fn export(&self) -> DiskResult<impl Iterator<Item = DiskResult<u64>> + 'static> {
+        Ok([Ok(self.1.0)].into_iter())
+    }
+    fn import(&mut self, sum: u64) -> DiskResult {
+        self.1.0 = sum;
+        Ok(())
+    }
+}
+
+#[test]
+fn a_changed_rule_of_a_machine_on_disk_is_refused_although_its_commands_were_committed() {
+    fn start<const MAX: u64>(site: &Site) -> Node<OnDisk<Filed<MAX>>> {
+        site.alone().start_blocking().unwrap()
+    }
+    let site = Site::new();
+    let previous = site.0.path().join("1/machine/previous");
+    let old = start::<1000>(&site);
+    assert_eq!(patient(&old).propose(1), Ok(1));
+    wait(old.snapshot()).unwrap();
+    assert_eq!(patient(&old).propose(99), Ok(100));
+    old.stop_blocking().unwrap();
+    for _ in 0..2 {
+        assert_has(&failure(&start::<5>(&site)), &["change the past of `filed`", "(99)"]);
+        assert!(fs::read(previous.join("sum")).unwrap().starts_with(b"[100,"));
+    }
+    let harmless = start::<100>(&site);
+    assert_eq!(patient(&harmless).propose(1), Ok(101));
+    harmless.stop_blocking().unwrap();
+    assert!(!previous.exists());
 }

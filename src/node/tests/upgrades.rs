@@ -45,7 +45,7 @@ impl Trio {
     }
 }
 
-pub(super) fn patient<M: Machine>(node: &Node<M>) -> BlockingClient<M> {
+pub(super) fn patient<M: AnyMachine>(node: &Node<M>) -> BlockingClient<M> {
     node.client().with_timeout(PATIENCE).blocking()
 }
 
@@ -78,7 +78,7 @@ pub(super) fn catch_up<M: Machine, O: Machine>(node: &Node<M>, other: &Node<O>) 
     until(|| unready(node).is_none() && wait(node.status()).unwrap().last_applied >= applied);
 }
 
-pub(super) fn failure<M: Machine>(node: &Node<M>) -> String {
+pub(super) fn failure<M: AnyMachine>(node: &Node<M>) -> String {
     wait(node.failed()).to_string()
 }
 
@@ -261,6 +261,48 @@ fn a_new_leader_that_no_majority_confirms_stops_without_a_reply() {
     assert_has(&failure(&two), &["differ from those of S1, which runs the previous program"]);
     let _back = trio.start::<Jobs<1000>>(2);
     assert_eq!(patient(&one).query(()), Ok(102));
+}
+
+#[test]
+fn a_new_leader_with_a_majority_stops_if_the_last_old_node_differs() {
+    let mut trio = Trio::new();
+    let (one, [two, three]) = mid_rollout(&mut trio);
+    wait(one.transfer_leadership(2)).unwrap();
+    assert!(patient(&two).propose(99).is_err());
+    for node in [&two, &three] {
+        assert_has(&failure(node), &["has changed a rule without a version"]);
+    }
+    let _back = trio.start::<Jobs<1000>>(2);
+    assert_eq!(patient(&one).query(()), Ok(102));
+}
+
+#[test]
+fn a_new_leader_with_a_majority_stops_for_a_change_that_no_reply_shows() {
+    let mut trio = Trio::new();
+    let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Quiet<1>>(id));
+    patient(&one).propose(0).unwrap();
+    wait(one.transfer_leadership(1)).unwrap();
+    let [two, _three] = [two, three].map(|old| {
+        catch_up(&old, &one);
+        old.stop_blocking().unwrap();
+        let new = trio.start::<Quiet<2>>(old.id().0);
+        catch_up(&new, &one);
+        new
+    });
+    wait(one.transfer_leadership(2)).unwrap();
+    let _ = patient(&two).propose(7);
+    assert_has(&failure(&two), &["differ from those of S1, which runs the previous program"]);
+}
+
+#[test]
+fn what_was_acknowledged_while_the_last_old_node_was_away_stays() {
+    let mut trio = Trio::new();
+    let (one, [two, _three]) = mid_rollout(&mut trio);
+    wait(one.transfer_leadership(2)).unwrap();
+    one.stop_blocking().unwrap();
+    assert_eq!(patient(&two).propose(99), Ok(false));
+    assert_has(&failure(&trio.start::<Jobs<1000>>(1)), &["its state differs"]);
+    assert_eq!(patient(&two).query(()), Ok(3));
 }
 
 /// Adds numbers like [`Jobs`], and has another field.

@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::rc::Weak;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;
 
-use actix::Recipient;
+use actix::{Recipient, System};
+use tokio::sync::mpsc;
+use tokio::task::LocalSet;
 use uuid::Uuid;
 
 use super::MachineOpener;
@@ -37,7 +39,7 @@ pub(crate) struct SandboxHome {
 pub(crate) enum Runner {
     /// The actor sends the next job when the last is done, so this has one at most, and a
     /// [`Job::Clear`]. The thread closes the machine when this is dropped.
-    Thread(mpsc::Sender<Job>),
+    Thread(mpsc::UnboundedSender<Job>),
     Inline(Weak<SandboxHome>),
 }
 
@@ -51,14 +53,19 @@ impl MachineHome {
     ) -> Result<(Runner, Vec<Report>), String> {
         match self {
             Self::Directory(directory, thread) => {
-                let (sender, jobs) = mpsc::channel();
+                let (sender, mut jobs) = mpsc::unbounded_channel();
                 let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
-                let runtime = tokio::runtime::Handle::current();
+                let (runtime, system) = (tokio::runtime::Handle::current(), System::try_current());
                 let work = move || {
-                    // A machine may spawn tasks, as it can on the thread of its server.
-                    let _entered = runtime.enter();
+                    // A machine may spawn tasks, as it can on the thread of its server. Local ones run
+                    // between two jobs, and the jobs run outside the runtime, so that they may block.
+                    let (_runtime, local) = (runtime.enter(), LocalSet::new());
+                    let _local = local.enter();
+                    system.into_iter().for_each(System::set_current);
+                    let jobs =
+                        std::iter::from_fn(|| runtime.block_on(local.run_until(jobs.recv())));
                     thread.get_or_init(|| std::thread::current().id());
-                    let work = || serve(&*opener, &directory, cluster, &jobs, &actor);
+                    let work = || serve(&*opener, &directory, cluster, jobs, &actor);
                     match catch_unwind(AssertUnwindSafe(work)) {
                         Ok(Ok(())) => {}
                         Ok(Err(reason)) => actor.do_send(Report::Failed(reason)),
@@ -87,7 +94,7 @@ fn serve(
     opener: &dyn MachineOpener,
     directory: &Path,
     cluster: Uuid,
-    jobs: &mpsc::Receiver<Job>,
+    jobs: impl Iterator<Item = Job>,
     actor: &Recipient<Report>,
 ) -> Result<(), String> {
     let mut report = |report| {
