@@ -297,11 +297,17 @@ fn a_new_leader_with_a_majority_stops_for_a_change_that_no_reply_shows() {
 #[test]
 fn what_was_acknowledged_while_the_last_old_node_was_away_stays() {
     let mut trio = Trio::new();
-    let (one, [two, _three]) = mid_rollout(&mut trio);
+    let (one, [two, three]) = mid_rollout(&mut trio);
     wait(one.transfer_leadership(2)).unwrap();
     one.stop_blocking().unwrap();
     assert_eq!(patient(&two).propose(99), Ok(false));
-    assert_has(&failure(&trio.start::<Jobs<1000>>(1)), &["its state differs"]);
+    three.stop_blocking().unwrap();
+    let one = trio.start::<Jobs<1000>>(1);
+    catch_up(&one, &two);
+    // One against one, neither gives way.
+    assert!(two.client().with_timeout(Duration::from_secs(1)).blocking().propose(0).is_err());
+    let _three = trio.start::<Jobs<5>>(3);
+    assert_has(&failure(&one), &["its state differs"]);
     assert_eq!(patient(&two).query(()), Ok(3));
 }
 
