@@ -1,24 +1,47 @@
-// Keeps the files that are shown those of the chosen server, at the present moment.
+// Keeps the files that are shown those of the present moment: of one server, or in a talk of all.
 
+/** @import { Files, Frame, ServerId } from "./protocol.js" */
+import { shownPanel } from "./panel.js";
 import { ask } from "./session.js";
 import { changed, onChange, state } from "./state.js";
+
+/** @type {{ id: ServerId, files?: Files, error?: string }[]} */
+let copies = [];
+
+/** What each server that is shown has answered. */
+export function everyCopy() {
+  return state.files === null ? [] : copies;
+}
 
 export function followFiles() {
   let known = "";
   let asking = false;
   onChange(async () => {
-    const { frame, tab, filesOf } = state;
-    if (tab !== "files" || !frame || asking) return;
-    const server = frame.servers.find(({ id }) => id === filesOf) ?? frame.servers[0];
-    if (!server) return;
+    const { frame } = state;
+    if (!frame || asking) return;
+    const servers = shown(frame);
+    if (!servers[0]) return;
     // While time only runs forwards, files change only as entries are applied.
     const run = state.playing || frame.fingerprint;
-    const mark = [server.id, server.condition, server.log.applied, run].join();
+    const mark = [
+      servers.map(({ id, condition, log }) => [id, condition, log.applied]),
+      run,
+    ].join();
     if (mark === known && state.files !== null) return;
     [known, asking] = [mark, true];
-    if (server.id !== filesOf) changed({ filesOf: server.id });
-    const { files, error } = await ask({ op: "files", server: server.id });
+    changed({ filesOf: servers[0].id });
+    copies = await Promise.all(
+      servers.map(async ({ id }) => ({ id, ...(await ask({ op: "files", server: id })) })),
+    );
     asking = false;
-    changed({ files: files ?? error ?? "" });
+    changed({ files: copies[0]?.files ?? copies[0]?.error ?? "" });
   });
+}
+
+/** @param {Frame} frame */
+function shown({ servers }) {
+  const panel = shownPanel();
+  if ((panel ?? state.tab) !== "files") return [];
+  const chosen = servers.filter(({ id }) => panel || id === state.filesOf);
+  return chosen.length > 0 ? chosen : servers.slice(0, 1);
 }

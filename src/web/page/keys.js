@@ -1,6 +1,7 @@
 // The keys that work everywhere, unless a control has its own use for them.
 
 import { byId } from "./dom.js";
+import { nextPanel } from "./panel.js";
 import { step, toggle } from "./player.js";
 import { deselect } from "./selection.js";
 import { changed, isLive, state } from "./state.js";
@@ -14,6 +15,7 @@ export const KEYS = [
   ["Space", "play or pause"],
   ["← →", "one message back or on; in a talk, one stop"],
   ["Shift ← →", "one event back or on"],
+  ["P", "in a talk, the next panel"],
   ["Tab, Enter", "choose a server, an entry or a button"],
   ["/", "type a line at the prompt"],
   ["Esc", "close a card, or end a talk"],
@@ -45,10 +47,13 @@ function meaning({ key, shiftKey, target }) {
   const within = (/** @type {string} */ selector) =>
     target instanceof Element && target.closest(selector);
   if (key === "Escape") return escape;
-  if (within("input:not([type=range]), textarea, select")) return;
+  // After choosing a panel, a presenter goes on with the same keys as before.
+  const turning = within("#caption select") && key !== " " && key in TURNS;
+  if (!turning && within("input:not([type=range]), textarea, select")) return;
   if (key === " " && within("button, summary, [role=button]")) return;
   if (key === "?") return () => changed({ sheet: "help" });
   const [page, direction] = [TURNS[key], DIRECTIONS[key]];
+  if (state.stop !== null && key.toLowerCase() === "p") return nextPanel;
   if (state.stop !== null) return page && (() => turn(page));
   if (key === "/") return () => byId("line").focus();
   if (isLive()) return;

@@ -6,6 +6,7 @@ import { byId, render } from "./dom.js";
 import { followFiles } from "./files.js";
 import { onKey } from "./keys.js";
 import { followLessons } from "./lessons.js";
+import { followStops, shownPanel } from "./panel.js";
 import { followCluster, onMotion } from "./player.js";
 import { recall } from "./preferences.js";
 import { openFile, openFresh, openLink } from "./runs.js";
@@ -38,6 +39,8 @@ function draw() {
   if (!frame) return;
   dataset.engine = state.hello?.engine;
   dataset.mode = state.stop !== null ? "talk" : frame.lesson ? "lesson" : "free";
+  dataset.panel = shownPanel() ?? "";
+  dataset.tab = state.stop !== null ? "" : state.tab === "why" && state.why ? "answer" : state.tab;
   dataset.now = String(frame.now);
   dataset.fingerprint = frame.fingerprint ?? "";
 
@@ -68,7 +71,7 @@ function draw() {
 
 /** @param {Frame} frame */
 function drawMotion(frame) {
-  render(byId("ring"), ring(frame));
+  render(byId("ring"), ring(frame, byId("ring")));
   render(byId("tape"), tape(frame));
 }
 
@@ -82,9 +85,12 @@ function isAtEnd(box) {
 
 function listen() {
   onChange(draw);
+  followStops();
   followFiles();
   followLessons();
-  onMotion(() => state.frame && drawMotion(state.frame));
+  const redraw = () => state.frame && drawMotion(state.frame);
+  onMotion(redraw);
+  new ResizeObserver(redraw).observe(byId("ring"));
   addEventListener("keydown", onKey);
   addEventListener("resize", () => changed());
   addEventListener("pointerdown", ({ target }) => {

@@ -35,7 +35,7 @@ export function standing(server) {
  * @param {number} term
  */
 export function termClass(term) {
-  return term === 0 ? "term-none" : `term-${(term - 1) % 6}`;
+  return term === 0 ? "term-none" : `term-${(term - 1) % 8}`;
 }
 
 /**

@@ -1,13 +1,14 @@
 // The caption of the talk mode, in large type.
 
 import { h } from "../dom.js";
+import { PANELS, choosePanel, shownPanel } from "../panel.js";
 import { state } from "../state.js";
 import { endTalk, turn } from "../talk.js";
 import { prose } from "../words.js";
 import { iconButton } from "./controls.js";
 
 /** From this many characters on, a caption is set smaller. */
-const LONG = 200;
+const LONG = 230;
 
 export function caption() {
   const { stop, tape } = state;
@@ -19,6 +20,15 @@ export function caption() {
     h(
       "div.row",
       {},
+      h(
+        "select",
+        {
+          "aria-label": "Panel",
+          value: shownPanel(),
+          onchange: ({ target }) => choosePanel(target.value),
+        },
+        Object.entries(PANELS).map(([value, title]) => h("option", { value }, title)),
+      ),
       iconButton("back", "Previous stop", () => turn(-1), { disabled: stop === 0 }),
       h("span.count", {}, `${stop + 1} of ${count}`),
       iconButton("on", "Next stop", () => turn(1), {

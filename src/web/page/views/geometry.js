@@ -1,33 +1,18 @@
 // Where things are in the picture of the ring.
 
-/** @import { Server, ServerId } from "../protocol.js" */
+/** @import { ServerId } from "../protocol.js" */
 
 /** @typedef {{ x: number, y: number }} Point */
-/** @typedef {{ seats: Map<ServerId, Point>, scale: number }} Layout */
+/** @typedef {{ width: number, height: number }} Size */
+/**
+ * `scale` is that of the servers; those of an island are listed clockwise.
+ * @typedef {Size & { centre: Point, seats: Map<ServerId, Point>, scale: number, islands: ServerId[][] }} Layout
+ */
 
-export const WIDTH = 640;
-export const HEIGHT = 580;
 /** Of a server with its timer, at full scale. */
 export const RADIUS = 54;
-export const CENTRE = { x: WIDTH / 2, y: 302 };
-const RING = 200;
-
-/**
- * @param {Server[]} servers
- * @returns {Layout}
- */
-export function layOut(servers) {
-  const count = servers.length;
-  // With an even number, one sits at the very bottom, and needs room for its label.
-  const height = count % 2 === 0 ? 0.92 * RING : RING;
-  const seats = servers.map((server, seat) => {
-    const angle = (2 * Math.PI * seat) / count;
-    const [across, up] = count === 1 ? [0, 0] : [1.12 * RING, height];
-    const point = { x: CENTRE.x + across * Math.sin(angle), y: CENTRE.y - up * Math.cos(angle) };
-    return /** @type {const} */ ([server.id, point]);
-  });
-  return { seats: new Map(seats), scale: Math.min(1, 6.2 / count) };
-}
+/** From a server to the shore of its island. */
+export const BEACH = 8;
 
 /**
  * The way from the edge of one server to that of another, `aside` to the right of the straight one.

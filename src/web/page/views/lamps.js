@@ -20,3 +20,21 @@ export function lamps({ lamps }) {
     ),
   );
 }
+
+/**
+ * The five properties with what they promise; the sixth lamp only if it is red.
+ * @param {Frame} frame
+ */
+export function properties({ lamps }) {
+  return lamps
+    .filter(({ id, violation }) => id !== "other" || violation)
+    .map(({ name, text, violation }) =>
+      h(
+        "div.property",
+        { class: classes({ violated: violation }) },
+        icon(violation ? "close" : "check"),
+        h("b", {}, name, violation && " is violated"),
+        h("small", {}, text),
+      ),
+    );
+}

@@ -3,12 +3,14 @@
 /** @import { Entry, Frame, Log, Server } from "../protocol.js" */
 import { classes, h } from "../dom.js";
 import { selects } from "../selection.js";
-import { isLive } from "../state.js";
+import { isLive, state } from "../state.js";
 import { names, standing, termClass } from "../words.js";
 
 import { SHAPES } from "./ring-server.js";
 
-const FEWEST_COLUMNS = 10;
+const FEWEST_COLUMNS = { talk: 4, otherwise: 10 };
+/** Beyond this, a talk is short of room to say what each entry is. */
+const ROOMY = { columns: 6, rows: 5 };
 
 /** @param {Frame} frame */
 export function logs(frame) {
@@ -30,8 +32,10 @@ let revealed = "";
 export function revealFrontier() {
   const column = document.querySelector(".frontier");
   const box = column?.closest(".scrolls");
-  if (!column || !box || column.textContent === revealed) return;
-  revealed = column.textContent;
+  if (!column || !box) return;
+  const mark = `${column.textContent} ${box.clientWidth}`;
+  if (mark === revealed) return;
+  revealed = mark;
   box.scrollLeft += column.getBoundingClientRect().right - box.getBoundingClientRect().right;
 }
 
@@ -65,7 +69,7 @@ function columns(servers) {
   const shown = servers.flatMap(({ log }) => [log.base, ...log.entries.map(({ index }) => index)]);
   const indexes = [...new Set(shown)].filter((index) => index > 0).sort((a, b) => a - b);
   do indexes.push((indexes.at(-1) ?? 0) + 1);
-  while (indexes.length < FEWEST_COLUMNS);
+  while (indexes.length < FEWEST_COLUMNS[state.stop === null ? "otherwise" : "talk"]);
   return indexes;
 }
 
@@ -96,7 +100,11 @@ function table({ servers, leader }) {
   });
   return h(
     "table.logs",
-    {},
+    {
+      class: classes({ dense: indexes.length > ROOMY.columns, tall: servers.length > ROOMY.rows }),
+      "--columns": indexes.length,
+      "--rows": servers.length,
+    },
     h("thead", {}, h("tr", {}, h("th", { scope: "col" }, h("small", {}, "index")), head)),
     h(
       "tbody",
@@ -126,7 +134,7 @@ function name(server) {
       `svg.server.${role}.${termClass(server.term)}`,
       {
         class: server.stale && "stale",
-        viewBox: "-52 -52 104 104",
+        viewBox: "-58 -58 116 116",
         role: "img",
         "aria-label": standing(server),
       },

@@ -16,7 +16,6 @@ const TOUR = {
 
 /** @param {Frame} frame */
 export function moves(frame) {
-  if (state.hello?.engine === "recording") return null;
   const { leader, servers, links, calls } = frame;
   const down = servers.filter(({ role }) => role === null).map(({ id }) => id);
   const next = Math.max(0, ...servers.map(({ id }) => id)) + 1;

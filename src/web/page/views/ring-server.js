@@ -1,41 +1,63 @@
 // A server: its role is a shape and a word, its term a colour and a number, its timer a ring.
 
 /** @import { Frame, Role, Server } from "../protocol.js" */
-/** @import { Layout } from "./geometry.js" */
+/** @import { Layout, Point, Size } from "./geometry.js" */
+/** @import { Room } from "./labels.js" */
 import { classes, h } from "../dom.js";
 import { selects } from "../selection.js";
 import { state } from "../state.js";
 import { standing, termClass } from "../words.js";
 import { pressable } from "./controls.js";
-import { CENTRE, RADIUS, translate } from "./geometry.js";
+import { BEACH, RADIUS } from "./geometry.js";
+import { LINE, clearance, measure } from "./labels.js";
 
-const DIAMOND = "M0-47L47 0 0 47-47 0z";
+const DIAMOND = "M0-49Q29-29 49 0 29 29 0 49-29 29-49 0-29-29 0-49z";
 
 /** @type {Record<Role | "down", string>} */
 export const SHAPES = {
-  follower: "M0-42a42 42 0 1 0 0 84 42 42 0 0 0 0-84z",
+  follower: "M0-45a45 45 0 1 0 0 90 45 45 0 0 0 0-90z",
   "pre-candidate": DIAMOND,
   candidate: DIAMOND,
-  leader: "M0-46L40-23V23L0 46-40 23V-23z",
-  down: "M-34-34h68v68h-68z",
+  leader: "M0-53L47-27V27L0 53-47 27V-27z",
+  down: "M-42-37h84v74h-84z",
 };
+
+/**
+ * @param {Frame} frame
+ * @param {Layout} layout
+ * @param {Room} room
+ */
+export function servers(frame, layout, room) {
+  // Where room is short, the followers go without their word.
+  const plain = (/** @type {Server} */ each) => Number(standing(each) === "follower");
+  const drawn = new Map(
+    frame.servers
+      .toSorted((a, b) => plain(a) - plain(b))
+      .map((each) => [each, server(each, frame, layout, room)]),
+  );
+  return frame.servers.map((each) => drawn.get(each));
+}
 
 /**
  * @param {Server} server
  * @param {Frame} frame
  * @param {Layout} layout
+ * @param {Room} room
  */
-export function server(server, frame, { seats, scale }) {
+function server(server, frame, layout, room) {
   const { id, term } = server;
-  const seat = seats.get(id) ?? CENTRE;
+  const { seats, scale, centre } = layout;
+  const seat = seats.get(id) ?? centre;
   const role = server.role ?? "down";
-  const [word, detail] = [standing(server), details(server, frame)];
-  const top = seat.y < CENTRE.y - 1 ? -RADIUS - (detail ? 28 : 11) : RADIUS + 23;
+  // A new server is a learner before it has heard so itself.
+  const learns = standing(server) === "follower" && frame.members.learners.includes(id);
+  const [word, more] = [learns ? "learner" : standing(server), details(server, frame)];
+  const [first, ...others] = label([word, ...more], seat, layout, room);
   const { selection } = state;
   const looks = classes({
     stale: server.stale,
     paused: server.condition === "paused",
-    outside: server.membership === "none" || server.membership === "learner",
+    outside: server.membership === "none" || server.membership === "learner" || learns,
     selected: selection?.kind === "server" && selection.id === id,
   });
   return h(
@@ -43,21 +65,68 @@ export function server(server, frame, { seats, scale }) {
     {
       key: id,
       class: looks,
-      transform: `${translate(seat)} scale(${scale})`,
-      ...pressable([`S${id}`, word, `term ${term}`, detail].filter(Boolean).join(", ")),
+      "--x": `${seat.x.toFixed(1)}px`,
+      "--y": `${seat.y.toFixed(1)}px`,
+      ...pressable([`S${id}`, word, `term ${term}`, ...more].join(", ")),
       ...selects({ kind: "server", id }),
     },
-    h("circle.halo", { r: RADIUS + 6 }),
-    timer(server),
-    h("path.shape", { key: "shape", d: SHAPES[role] }),
-    h("text.name", { y: 1 }, `S${id}`),
-    " ",
-    h("text.word", { y: top }, word),
-    " ",
-    h("text.term", { y: 20 }, `term ${term}`),
-    " ",
-    h("text.detail", { y: top + 18 }, detail),
+    h(
+      "g",
+      { transform: `scale(${scale})` },
+      h("circle.halo", { r: RADIUS + 6 }),
+      timer(server),
+      h("path.shape", { key: "shape", d: SHAPES[role] }),
+    ),
+    h("text.name", { y: -4, "font-size": 27 * scale }, `S${id}`),
+    [first, h("text.term", { y: 7 + 10 * scale }, `term ${term}`), ...others].map((it) => [
+      " ",
+      it,
+    ]),
   );
+}
+
+/**
+ * A word and its details beside a server, or as many of them as there is room for.
+ * @param {string[]} parts
+ * @param {Point} seat
+ * @param {Layout} layout
+ * @param {Room} room
+ * @returns {import("../dom.js").Shape[]}
+ */
+function label(parts, seat, layout, room) {
+  const [word, detail] = [parts[0], parts.slice(1).join(" · ")];
+  if (!word) return [];
+  const width = Math.max(measure(word, 600).width, measure(detail).width);
+  const size = { width, height: detail ? 2 * LINE : LINE };
+  const place = room.find(size, around(seat, size, layout));
+  if (!place) return label(parts.slice(0, -1), seat, layout, room);
+  const [x, y] = [place.x - seat.x, place.y - seat.y - size.height / 2 + 15];
+  return [h("text.word", { x, y }, word), h("text.detail", { x, y: y + LINE }, detail)];
+}
+
+/**
+ * The places for a label that leave no doubt whose it is, those outside the ring first.
+ * @param {Point} seat
+ * @param {Size} size
+ * @param {Layout} layout
+ */
+function around(seat, { width, height }, { centre, scale, islands, seats }) {
+  const reach = RADIUS * scale + 3 + (islands.length > 1 ? BEACH : 0);
+  const out = seat.x < centre.x - 1 ? -1 : 1;
+  const down = seat.y < centre.y - 1 && seats.size > 1 ? -1 : 1;
+  const others = [...seats.values()].filter((other) => other !== seat);
+  return [0, 15, 30, 50, 90, 130, 160, 180, -20, -90, -120, -60, -150]
+    .map((degrees) => {
+      const [sin, cos] = [Math.sin((degrees * Math.PI) / 180), Math.cos((degrees * Math.PI) / 180)];
+      const side = (/** @type {number} */ part) => Math.max(-1, Math.min(1, 1.8 * part)) / 2;
+      return {
+        x: seat.x + out * (reach * sin + width * side(sin)),
+        y: seat.y + down * (reach * cos + height * side(2 * cos)),
+      };
+    })
+    .filter((place) =>
+      others.every((other) => clearance(other, place, { width, height }) > reach + 6),
+    );
 }
 
 /** @param {Server} server */
@@ -78,10 +147,14 @@ function timer({ timer, condition }) {
  */
 function details(server, frame) {
   const { votes, votedFor, membership, speed, latency, notes } = server;
+  // In a large cluster, the votes of an election that is over would crowd the picture.
+  const old = frame.servers.length > 5 && (server.follows !== null || server.role === null);
   const vote = votes
     ? `${votes.granted.length} of ${frame.members.voters.length} votes`
-    : votedFor !== null && server.role !== "leader" && `voted S${votedFor}`;
+    : votedFor !== null && server.role !== "leader" && !old && `voted S${votedFor}`;
   const changing = (membership === "joining" || membership === "leaving") && membership;
   const slowed = latency > 0 && (speed === "fast" ? `+${latency} ms` : `${speed} speed`);
-  return [vote, changing, slowed, notes.length > 0 && "faulty"].filter(Boolean).join(" · ");
+  return [changing, slowed, notes.length > 0 && !changing && "faulty", vote].filter(
+    (part) => part !== false,
+  );
 }

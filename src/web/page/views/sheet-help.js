@@ -44,7 +44,7 @@ export function help() {
       "ul.key",
       {},
       ROLES.map(([role, text]) =>
-        item(`server.${role}`, 104, h("path.shape", { d: SHAPES[role] }), text),
+        item(`server.${role}`, 116, h("path.shape", { d: SHAPES[role] }), text),
       ),
       MESSAGES.map(([message, text]) =>
         item(message.reply ? "message.reply" : "message", 36, glyph(message), text),
@@ -53,6 +53,7 @@ export function help() {
     h(
       "p",
       {},
+      "Servers on different islands cannot reach each other. A dotted link is cut, and an arrow works one way only. ",
       "Each term has a colour. The number in a box of the log is the term of that entry. At the prompt, ",
       h("code", {}, "help term"),
       " explains a word, and ",

@@ -4,27 +4,31 @@
 import { h } from "../dom.js";
 import { goTo } from "../player.js";
 import { isLive, state } from "../state.js";
-import { seconds } from "../words.js";
+import { inline, seconds } from "../words.js";
 import { button } from "./controls.js";
+import { termsSoFar } from "./terms.js";
 
 const EVENTS_SHOWN = 100;
 
 /** @param {Frame} frame */
-export function events({ headline, now }) {
+export function events(frame, most = EVENTS_SHOWN) {
+  const { headline, now } = frame;
   const { story, tape } = state;
   // Of time that was skipped and not played, only the tape tells.
   const told = new Set(story.map(({ at }) => at));
-  const elections = tape.terms.flatMap(({ term, leader, elected }) =>
+  const elections = termsSoFar(frame).flatMap(({ term, leader, elected }) =>
     elected === null ? [] : { at: elected, text: `S${leader} leads term ${term}.` },
   );
+  // In a talk, a mark of this very instant may still lie ahead.
+  const marks = tape.marks.filter(({ at }) => at < now || state.stop === null);
   const skipped = new Map(
-    [...elections, ...tape.marks, ...(headline ? [headline] : [])]
+    [...elections, ...marks, ...(headline ? [headline] : [])]
       .filter(({ at }) => at <= now && !told.has(at))
       .map((event) => [event.at, event]),
   );
   const all = [...story, ...skipped.values()].sort((a, b) => a.at - b.at);
   if (all.length === 0) return h("p.quiet", {}, "Nothing has happened yet.");
-  return moments(all.slice(-EVENTS_SHOWN).reverse());
+  return moments(all.slice(-most).reverse());
 }
 
 /** @param {{ at: Time, text: string }[]} list */
@@ -33,7 +37,7 @@ export function moments(list) {
     "div.list",
     {},
     list.map(({ at, text }) =>
-      button([h("time", {}, seconds(at)), h("span", {}, text)], () => goTo(at), {
+      button([h("time", {}, seconds(at)), h("span", {}, inline(text))], () => goTo(at), {
         disabled: isLive(),
       }),
     ),

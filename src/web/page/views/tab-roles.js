@@ -1,94 +1,131 @@
 // The state diagram (figure 4): who is in which role, and the transition that was taken last.
 
-/** @import { Frame, Happening, Role } from "../protocol.js" */
+/** @import { Frame, Role } from "../protocol.js" */
 import { classes, h } from "../dom.js";
 import { state } from "../state.js";
 import { names } from "../words.js";
 import { SHAPES } from "./ring-server.js";
+import { termsSoFar } from "./terms.js";
 
 /** @typedef {Role | "down"} Place */
 
-/** @type {[Place, number, number][]} */
-const PLACES = [
-  ["down", 36, 104],
-  ["follower", 170, 104],
-  ["pre-candidate", 280, 48],
-  ["candidate", 390, 104],
-  ["leader", 560, 104],
-];
+const BOX = { width: 150, height: 56 };
+const NAMES_SHOWN = 5;
+
+/**
+ * The top left corner of each box.
+ * @param {number} low where the lower row begins
+ * @returns {[Place, number, number][]}
+ */
+function places(low) {
+  return [
+    ["pre-candidate", 125, -80],
+    ["follower", 0, 0],
+    ["candidate", 270, 0],
+    ["down", 0, low],
+    ["leader", 270, low],
+  ];
+}
 
 /**
  * From, to, the path, the label and its place. A crash leads to `down` from every role.
- * @type {[Place | "any", Place, string, string, number, number][]}
+ * @param {number} low
+ * @returns {[Place | "any", Place, string, string, number, number][]}
  */
-const ARROWS = [
-  ["follower", "candidate", "M200 99H356", "times out", 280, 93],
-  ["candidate", "follower", "M358 112H202", "yields", 280, 128],
-  ["follower", "pre-candidate", "M184 79Q205 48 248 45", "", 0, 0],
-  ["pre-candidate", "follower", "M250 56Q218 60 196 86", "", 0, 0],
-  ["pre-candidate", "candidate", "M312 45Q355 48 376 80", "", 0, 0],
-  ["candidate", "pre-candidate", "M366 88Q344 60 312 56", "", 0, 0],
-  ["candidate", "candidate", "M397 77C404 36 452 54 416 90", "times out", 466, 54],
-  ["candidate", "leader", "M423 104H528", "wins", 474, 97],
-  ["leader", "follower", "M534 124C470 192 260 192 200 124", "steps down", 366, 193],
-  ["any", "down", "M138 112H64", "crashes", 101, 128],
-  ["down", "follower", "M62 99H138", "starts", 101, 93],
-];
+function arrows(low) {
+  const [between, end] = [(BOX.height + low) / 2 + 5, low - 7];
+  return [
+    ["follower", "candidate", "M156 20H262", "times out", 208, 10],
+    ["candidate", "follower", "M264 36H158", "yields", 212, 56],
+    ["follower", "pre-candidate", "M62-6Q66-60 117-62", "", 0, 0],
+    ["pre-candidate", "follower", "M119-44Q86-42 82-8", "", 0, 0],
+    ["pre-candidate", "candidate", "M281-62Q322-58 324-8", "", 0, 0],
+    ["candidate", "pre-candidate", "M306-6Q306-38 283-44", "", 0, 0],
+    ["candidate", "candidate", "M358-6C350-40 402-40 394-8", "times out", 374, -39],
+    ["candidate", "leader", `M345 62V${end}`, "wins", 376, between],
+    ["leader", "follower", `M264 ${low + 16}Q200 ${low} 154 60`, "steps down", 210, low + 38],
+    ["any", "down", `M78 62V${end}`, "crashes", 35, between],
+    ["down", "follower", `M94 ${end}V63`, "starts", 128, between],
+  ];
+}
 
 /** @param {Frame} frame */
-export function roles(frame) {
-  const last = [frame.latest, frame.headline, ...state.story.toReversed()].find(changesRole);
+export function largeRoles(frame) {
+  return [roles(frame, 170), h("p.transition", {}, lastChange(frame)?.text)];
+}
+
+/** @param {Frame} frame */
+export function roles(frame, low = 102) {
+  const last = lastChange(frame);
   const { from, to } = last?.transition ?? {};
   const said = last ? `; last, S${last.server} went from ${from} to ${to}` : "";
+  const preVote =
+    !state.tape.orders.some(({ line }) => line === "raft paper") ||
+    [from, ...frame.servers.map(({ role }) => role)].includes("pre-candidate");
+  const exists = (/** @type {unknown[]} */ row) => preVote || !row.includes("pre-candidate");
+  const top = preVote ? -83 : -56;
   return h(
     "svg.roles",
-    { viewBox: "0 0 600 200", role: "img", "aria-label": `The roles of figure 4${said}` },
-    h(
-      "marker",
-      {
-        id: "tip",
-        viewBox: "0 0 8 8",
-        refX: 6,
-        refY: 4,
-        markerUnits: "userSpaceOnUse",
-        markerWidth: 10,
-        markerHeight: 10,
-        orient: "auto",
-      },
-      h("path", { d: "M0 0L8 4 0 8z" }),
-    ),
-    ARROWS.map(([start, end, d, label, x, y]) =>
-      h(
-        "g.arrow",
-        {
-          class: classes({
-            taken: end === to && (start === from || start === "any"),
-            extra: start === "pre-candidate" || end === "pre-candidate",
-          }),
-        },
-        h("path", { d, "marker-end": "url(#tip)" }),
-        h("text", { x, y }, label),
-      ),
-    ),
-    PLACES.map(([place, x, y]) => {
-      const ids = frame.servers
-        .filter(({ role }) => (role ?? "down") === place)
-        .map(({ id }) => id);
-      const above = place === "pre-candidate";
-      return h(
-        `g.place.${place}`,
-        { class: classes({ empty: ids.length === 0 }), transform: `translate(${x} ${y})` },
-        h("title", {}, names(ids)),
-        h("path", { d: SHAPES[place], transform: "scale(.58)" }),
-        h("text.count", { y: 6 }, ids.length),
-        h("text", { y: above ? -32 : 45 }, place),
-      );
-    }),
+    {
+      viewBox: `-3 ${top} 426 ${low + BOX.height + 3 - top}`,
+      role: "img",
+      "aria-label": `The roles of figure 4${said}`,
+    },
+    ["tip", "taken-tip"].map(tip),
+    arrows(low)
+      .filter(exists)
+      .map(([start, end, d, label, x, y]) => {
+        const taken = end === to && (start === from || start === "any");
+        return h(
+          "g.arrow",
+          { class: classes({ taken }) },
+          h("path", { d, "marker-end": taken ? "url(#taken-tip)" : "url(#tip)" }),
+          h("text", { x, y }, label),
+        );
+      }),
+    places(low)
+      .filter(exists)
+      .map(([place, x, y]) => {
+        const ids = frame.servers.flatMap(({ id, role }) => ((role ?? "down") === place ? id : []));
+        const shaped = place !== "pre-candidate";
+        return h(
+          `g.place.${place}`,
+          {
+            class: classes({ empty: ids.length === 0, reached: place === to }),
+            transform: `translate(${x} ${y})`,
+          },
+          h("rect", { ...BOX, rx: 12 }),
+          shaped && h("path", { d: SHAPES[place], transform: "translate(19 18) scale(.2)" }),
+          h("text.role", { x: shaped ? 80 : 75, y: 24 }, place),
+          h(
+            "text",
+            { x: 75, y: 46 },
+            ids.length > NAMES_SHOWN ? `${ids.length} servers` : names(ids),
+          ),
+        );
+      }),
   );
 }
 
-/** @param {Happening | null} happening */
-function changesRole(happening) {
-  const { from, to } = happening?.transition ?? {};
-  return from !== to || to === "candidate";
+/** @param {string} id */
+function tip(id) {
+  const size = { markerUnits: "userSpaceOnUse", markerWidth: 13, markerHeight: 13 };
+  return h(
+    "marker",
+    { id, viewBox: "0 0 8 8", refX: 5, refY: 4, orient: "auto", ...size },
+    h("path", { d: "M0 0L8 4 0 8z" }),
+  );
+}
+
+/** @param {Frame} frame */
+function lastChange(frame) {
+  const seen = [frame.latest, frame.headline, ...state.story.toReversed()].find((happening) => {
+    const { from, to } = happening?.transition ?? {};
+    return from !== to || to === "candidate";
+  });
+  // Of time that was skipped and not played, the tape still has the elections.
+  const { term, leader, elected = null } = termsSoFar(frame).at(-1) ?? {};
+  if (elected === null || leader !== frame.leader || (seen && seen.at >= elected)) return seen;
+  const transition = { from: "candidate", to: "leader" };
+  return { server: leader, text: `S${leader} has won the election of term ${term}.`, transition };
 }

@@ -6,10 +6,28 @@ import { state } from "../state.js";
 import { inline } from "../words.js";
 
 /** @param {Frame} frame */
-export function rules({ latest, headline }) {
+function firing({ latest, headline }) {
+  // A talk is about what is notable, and not about the last heartbeat.
+  const candidates = state.stop === null ? [latest, headline] : [headline, latest];
+  const happening = candidates.find((happening) => happening?.rule);
+  return { happening, fired: state.hello?.rules.find(({ id }) => id === happening?.rule) };
+}
+
+/** @param {Frame} frame */
+export function firedRule(frame) {
+  const { happening, fired } = firing(frame);
+  if (!fired) return h("p.quiet", {}, "No rule has fired yet.");
+  return [
+    h("h3", {}, `${fired.box} · §${fired.section}`),
+    h("p.rule", {}, inline(fired.text)),
+    h("p.quiet", {}, happening?.text),
+  ];
+}
+
+/** @param {Frame} frame */
+export function rules(frame) {
   const rules = state.hello?.rules ?? [];
-  const happening = [latest, headline].find((happening) => happening?.rule);
-  const fired = rules.find(({ id }) => id === happening?.rule);
+  const { happening, fired } = firing(frame);
   const boxes = [...Map.groupBy(rules, ({ box }) => box)];
   return [
     h(

@@ -4,6 +4,7 @@
 /** @import { Frame } from "../protocol.js" */
 /** @import { Tab } from "../state.js" */
 import { byId, h } from "../dom.js";
+import { shownPanel } from "../panel.js";
 import { changed, state } from "../state.js";
 import { button } from "./controls.js";
 import { events } from "./tab-events.js";
@@ -13,6 +14,7 @@ import { network } from "./tab-network.js";
 import { roles } from "./tab-roles.js";
 import { rules } from "./tab-rules.js";
 import { why } from "./tab-why.js";
+import { talkPanel } from "./talk-panel.js";
 
 /** @type {{ id: Tab, label: string, view: (frame: Frame) => Child, not?: string[] }[]} */
 const TABS = [
@@ -22,11 +24,13 @@ const TABS = [
   { id: "files", label: "Files", view: files, not: ["recording"] },
   { id: "locks", label: "Locks", view: locks, not: ["cluster", "recording"] },
   { id: "events", label: "Events", view: events },
-  { id: "why", label: "Causes", view: why, not: ["recording"] },
+  { id: "why", label: "Causes", view: why },
 ];
 
 /** @param {Frame} frame */
 export function tabs(frame) {
+  const panel = shownPanel();
+  if (panel) return talkPanel(panel, frame);
   const shown = TABS.filter(({ not }) => !not?.includes(state.hello?.engine ?? ""));
   const current = shown.findIndex(({ id }) => id === state.tab);
   /** @param {KeyboardEvent} event */

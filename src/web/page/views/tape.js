@@ -5,16 +5,20 @@ import { classes, h } from "../dom.js";
 import { destination, goTo, seek } from "../player.js";
 import { isSandbox, state } from "../state.js";
 import { seconds, termClass } from "../words.js";
+import { icon } from "./controls.js";
+import { termsSoFar } from "./terms.js";
 
 /** Of things closer to each other than this part of the tape, one is drawn. */
 const GRAIN = 1 / 400;
 
 /** @param {Frame} frame */
 export function tape(frame) {
-  const { tape, why } = state;
-  const end = Math.max(frame.end, state.clock);
+  const { why, stop } = state;
+  // A talk does not give away what comes next.
+  const tape = stop === null ? state.tape : soFar(frame);
+  const end = Math.max(stop === null ? frame.end : 0, state.clock);
   const span = isSandbox() ? spanOf(frame.end) : Math.max(100, Math.ceil(frame.end));
-  const now = Math.min(destination(), end);
+  const now = Math.min(destination(), Math.max(end, frame.end));
   /** @type {(from: Time, to?: Time) => Record<string, string>} */
   const place = (from, to = from) => ({
     "--from": (from / span).toFixed(4),
@@ -47,11 +51,18 @@ export function tape(frame) {
   /** @param {{ target: HTMLInputElement }} event */
   const chosen = ({ target }) =>
     (target.valueAsNumber = Math.min(target.valueAsNumber, Math.ceil(frame.end)));
+  const past = isSandbox() && frame.now < frame.end;
   return [
     h(
       "div.lanes",
       { "aria-hidden": true },
-      ticks(span).map((at) => h("span.tick", place(at), `${at / 1000} s`)),
+      ticks(span).map((at) =>
+        h(
+          "span.tick",
+          { class: past && at > 0.55 * span && "covered", ...place(at) },
+          `${at / 1000} s`,
+        ),
+      ),
       thinned(terms(tape, end)).map(({ term, at, elected, to, leader }) => [
         h(
           `span.election.${termClass(term)}`,
@@ -66,14 +77,16 @@ export function tape(frame) {
             h("span", {}, `leads term ${term}`),
           ),
       ]),
-      orders.map(({ at, line, cause }, i) =>
-        h(
+      orders.map(({ at, line, cause }, i) => {
+        // The label of a cause takes the room of the other orders.
+        const next = orders.slice(i + 1).find((other) => other.cause || !cause);
+        return h(
           "span.order",
-          { class: classes({ cause }), ...place(at, orders[i + 1]?.at ?? span) },
+          { class: classes({ cause }), ...place(at, next?.at ?? span) },
           h("code", {}, line),
-        ),
-      ),
-      thinned(violations).map(({ at }) => h("span.violation", place(at), "✕ violated")),
+        );
+      }),
+      thinned(violations).map(({ at }) => h("span.violation", place(at), icon("close"))),
       why?.chain.map(({ at }) => h("span.step", place(at))),
       h("span.future", { key: "future", ...place(now, end) }),
       h("span.handle", {
@@ -91,10 +104,14 @@ export function tape(frame) {
       oninput: (event) => seek(chosen(event)),
       onchange: (event) => goTo(chosen(event)),
     }),
-    isSandbox() &&
-      frame.now < frame.end &&
-      h("p.past", {}, "An order given now replaces what follows."),
+    past && h("p.past", {}, "An order given now replaces what follows."),
   ];
+}
+
+/** @param {Frame} frame */
+function soFar(frame) {
+  const marks = state.tape.marks.filter(({ at }) => at <= frame.now);
+  return { ...state.tape, terms: termsSoFar(frame), marks };
 }
 
 /**
