@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -211,7 +211,7 @@ impl PackedAttributes {
 
     /// Restores them from what [`encoded`](Self::encoded) has returned.
     pub(super) fn restored(modified: Option<Timestamp>, attributes: &[u8], layout: &[u8]) -> Self {
-        if enabled(Bug::SnapshotWithoutAttributes) {
+        if is_on(Bug::SnapshotWithoutAttributes) {
             return Self { modified, others: None };
         }
         let layout = (!layout.is_empty()).then(|| layout.into());

@@ -1,6 +1,6 @@
 //! Commands with conditions, and batches of commands.
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
 use super::command::BatchPart;
@@ -17,7 +17,7 @@ impl Files {
             Err(Refusal::NoSuchFile { .. }) => 0,
             Err(refusal) => return Err(refusal),
         };
-        if enabled(Bug::ConditionTakesLaterRevisions) && found > expected {
+        if is_on(Bug::ConditionTakesLaterRevisions) && found > expected {
             return Ok(());
         }
         if found != expected {
@@ -71,7 +71,7 @@ impl Files {
         self.begin();
         let done = self.execute_all(entry, parts);
         let mut stands = done.is_ok();
-        if enabled(Bug::BatchNotUndone) {
+        if is_on(Bug::BatchNotUndone) {
             stands = true;
         }
         if stands {

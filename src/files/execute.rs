@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
 use super::access_keys::AccessKeys;
@@ -98,7 +98,7 @@ impl Files {
                 self.remove(entry.index, self.held(token, entry.cluster)?.uuid)
             }
             Command::IfLock { token, command } => {
-                if enabled(Bug::FenceIgnoresHolder) {
+                if is_on(Bug::FenceIgnoresHolder) {
                     return self.execute(entry, *command);
                 }
                 self.held(token, entry.cluster)?;
@@ -116,7 +116,7 @@ impl Files {
                 self.set_attributes(entry, &file, *attributes)
             }
             Command::When { conditions, command } => {
-                if enabled(Bug::ConditionBeforeCommit) && !command.uploads().is_empty() {
+                if is_on(Bug::ConditionBeforeCommit) && !command.uploads().is_empty() {
                     return self.execute(entry, *command);
                 }
                 let is_done = self.completed_before(command.innermost()).is_some();
@@ -308,7 +308,7 @@ impl Files {
 
     pub(super) fn remove(&mut self, index: u64, uuid: Uuid) -> Reply {
         let file = self.catalogue.remove(uuid).ok_or(Refusal::Gone { uuid })?;
-        if enabled(Bug::CopyDiesWithSource) {
+        if is_on(Bug::CopyDiesWithSource) {
             let shares = |other: &File| other.content().hash() == file.content().hash();
             let copy = self.catalogue.after(None).find(|(_, other)| shares(other));
             if let Some((copy, _)) = copy {

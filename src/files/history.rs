@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -256,7 +256,7 @@ impl History {
         let mut changes: Vec<Change> = Vec::new();
         let mut next = after;
         for ChangeRecord { change, .. } in self.records.range(first..) {
-            if enabled(Bug::WatchSplitsEntry) && changes.len() >= limit {
+            if is_on(Bug::WatchSplitsEntry) && changes.len() >= limit {
                 return Ok((changes, next));
             }
             if changes.len() >= limit && change.index != next {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use smallvec::SmallVec;
 
 use super::checksum;
@@ -83,7 +83,7 @@ impl IdempotencyKeys {
         if kept.fingerprint != fingerprint {
             return refuse(Refusal::KeyReused { serial });
         }
-        if enabled(Bug::AppliesRetries) {
+        if is_on(Bug::AppliesRetries) {
             return None;
         }
         Some(kept.reply.clone())

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::checksum;
 use super::command::Request;
@@ -113,7 +113,7 @@ impl Session {
 
     /// Returns the position of the answer to a request that was applied before.
     fn known(&self, serial: u64) -> Option<usize> {
-        if enabled(Bug::AppliesRetries) {
+        if is_on(Bug::AppliesRetries) {
             return None;
         }
         self.place_of(serial).ok()

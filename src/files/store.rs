@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use blake3::Hasher;
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
 use super::active_reads::ActiveReads;
@@ -403,7 +403,7 @@ impl FileStore {
             Err(refusal) => return encode_inline(&Err(refusal)),
         }
         let Request { session, serial, command, .. } = request;
-        if enabled(Bug::KeyEndsWithSession) {
+        if is_on(Bug::KeyEndsWithSession) {
             key = key.map(|key| IdempotencyKey { client: key.client ^ session << 8, ..key });
         }
         let known = key.and_then(|key| self.keys.admit(index, key, &self.files.limits));

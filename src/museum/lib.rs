@@ -1,10 +1,13 @@
 //! Known bugs of Raft implementations, and those that students make, which can be put back on
 //! purpose: what the simulation does not catch, it does not check.
 //!
-//! The code asks `enabled` wherever a bug would change its behaviour. In a normal build that is a
-//! constant `false`, and the check is compiled out. With the feature `museum`, each thread can have
-//! one bug enabled. The environment variable `JANGADA_BUG` sets the initial one, `switch_on`
-//! another. The order `bug` of a sandbox enables one for that run alone.
+//! The code asks wherever a bug would change its behaviour. Without a feature, the answer is a constant
+//! `false`, and the check is compiled out.
+//!
+//! - With the feature `lessons`, the order `bug` of a sandbox in virtual time enables one bug for that run
+//!   alone. Nothing else does, so no server that has a real clock can have one.
+//! - With the feature `museum`, each thread can have one bug enabled, too. The environment variable
+//!   `JANGADA_BUG` sets the initial one, `switch_on` another.
 //!
 //! [`Bug`] lists them. "TRAPS 8" refers to a known mistake of other implementations, which the
 //! tests named `trap_08_...` would catch.
@@ -42,19 +45,21 @@ pub const FOUND_BY_TEST: &str = "a test";
 #[error("there is no bug `{0}` in the museum; docs/museum.md lists them")]
 pub struct UnknownBug(pub String);
 
-/// The warning to show if `JANGADA_BUG` is set but this build has no bugs: otherwise, the
+/// The warning to show if `JANGADA_BUG` is set but this build ignores it: otherwise, the
 /// simulation would seem to miss it.
 pub fn unavailable() -> Option<&'static str> {
     let asked = std::env::var_os("JANGADA_BUG").is_some_and(|name| !name.is_empty());
     (asked && !cfg!(feature = "museum")).then_some(
-        "JANGADA_BUG is set, but this program was built without the museum of bugs: build it with \
+        "JANGADA_BUG is set, but this program has bugs only for the order `bug`: build it with \
          `cargo build --release --features museum`, or run `unset JANGADA_BUG`",
     )
 }
 
-/// Whether this build has the bugs.
+/// Whether a sandbox of this build can have a bug.
 #[doc(hidden)]
-pub const IS_BUILT_IN: bool = cfg!(feature = "museum");
+pub const fn is_available(in_virtual_time: bool) -> bool {
+    cfg!(feature = "museum") || cfg!(feature = "lessons") && in_virtual_time
+}
 
 thread_local! {
     static OF_RUN: Cell<Option<Bug>> = const { Cell::new(None) };
@@ -67,7 +72,17 @@ pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
     OF_RUN.replace(bug)
 }
 
-/// Whether this bug is enabled.
+/// Whether the code that this thread is executing has this bug.
+#[doc(hidden)]
+#[inline(always)]
+pub fn is_on(bug: Bug) -> bool {
+    match cfg!(feature = "museum") {
+        true => enabled(bug),
+        false => cfg!(feature = "lessons") && OF_RUN.get() == Some(bug),
+    }
+}
+
+/// Whether this bug is enabled outside a sandbox, which takes the feature `museum`.
 #[cfg(not(feature = "museum"))]
 #[inline(always)]
 pub const fn enabled(_: Bug) -> bool {

@@ -314,3 +314,15 @@ fn a_node_that_cannot_start_says_why_and_leaves_nothing_behind() {
     assert!(other.contains("`bank`") && other.contains("`other`"), "{other}");
     assert_eq!(client(&site.alone().start_blocking().unwrap()).query(()), Ok(1));
 }
+
+#[test]
+fn the_bug_of_a_sandbox_does_not_reach_a_node_that_its_thread_starts() {
+    use jangada_museum::{Bug, is_on, replace_bug_of_run};
+    let has_bug = || Bug::ALL.iter().copied().any(is_on);
+    replace_bug_of_run(Some(Bug::VotesTwice));
+    let site = Site::new();
+    assert!(site.alone::<Bank>().setting("bug", "votes-twice").start_blocking().is_err());
+    let node = site.alone::<Bank>().start_blocking().unwrap();
+    let at_server = wait(operator::beside(node.server(), async move |_| Some(has_bug())));
+    assert_eq!((has_bug(), at_server), (true, Ok(false)));
+}

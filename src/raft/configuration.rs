@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -229,7 +229,7 @@ impl Configuration {
     /// election is won (section 5.2).
     pub fn reached_by_quorum<T: Ord + Copy + Default>(&self, value: impl Fn(ServerId) -> T) -> T {
         let new = reached_by_majority(&self.voters, &value);
-        if enabled(Bug::NewMajorityAloneDecides) {
+        if is_on(Bug::NewMajorityAloneDecides) {
             return new;
         }
         if self.outgoing.is_empty() {
@@ -300,7 +300,7 @@ impl fmt::Display for Configuration {
 /// The smallest majority of this many servers (TRAPS 10).
 #[doc(hidden)]
 pub fn majority(servers: usize) -> usize {
-    if enabled(Bug::HalfIsAMajority) {
+    if is_on(Bug::HalfIsAMajority) {
         return servers.div_ceil(2);
     }
     servers / 2 + 1

@@ -1,6 +1,6 @@
 //! Elections (sections 5.2 and 5.4.1), with pre-vote and leader stickiness (thesis 9.6 and 4.2.3).
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::node::{Context, Node};
 use super::role::Role;
@@ -70,7 +70,7 @@ impl Node {
         let vote = self.reason_to_refuse(from, &request, stickiness_refusal).map_or(Ok(()), Err);
         let (granted, pre_vote) = (vote.is_ok(), request.pre_vote);
         let mut binds = granted && !pre_vote;
-        if enabled(Bug::PreVoteIsAVote) {
+        if is_on(Bug::PreVoteIsAVote) {
             binds = granted;
         }
         if binds {
@@ -111,7 +111,7 @@ impl Node {
             return stickiness_refusal;
         }
         let mut is_behind = self.is_ahead_of(request.last_log);
-        if enabled(Bug::VotesForAnyLog) {
+        if is_on(Bug::VotesForAnyLog) {
             is_behind = false;
         }
         if is_behind {
@@ -121,7 +121,7 @@ impl Node {
             let past = request.term <= self.current_term;
             return past.then_some(VoteRefusal::StaleTerm);
         }
-        if enabled(Bug::VotesTwice) {
+        if is_on(Bug::VotesTwice) {
             return None;
         }
         match self.voted_for {
@@ -134,7 +134,7 @@ impl Node {
     /// 5.4.1).
     fn is_ahead_of(&self, last_log: Position) -> bool {
         let own = self.log.last();
-        if enabled(Bug::ComparesLengthFirst) {
+        if is_on(Bug::ComparesLengthFirst) {
             return (own.index, own.term) > (last_log.index, last_log.term);
         }
         own > last_log
@@ -166,7 +166,7 @@ impl Node {
         }
         let term = self.current_term;
         let mut pre_vote = reply.pre_vote;
-        if enabled(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
+        if is_on(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
             pre_vote = false;
         }
         let (campaign, mut asked_for) = match &mut self.role {
@@ -174,7 +174,7 @@ impl Node {
             Role::Candidate(campaign) if !pre_vote => (campaign, term),
             _ => return,
         };
-        if enabled(Bug::CountsVotesOfEarlierTerms) {
+        if is_on(Bug::CountsVotesOfEarlierTerms) {
             asked_for = reply.term;
         }
         if reply.vote.is_ok() && reply.term != asked_for {
@@ -194,7 +194,7 @@ impl Node {
         let configuration = self.log.configuration();
         let granted = |voter| campaign.vote_of(voter) == Some(true);
         let mut has_won = configuration.reached_by_quorum(granted);
-        if enabled(Bug::CountsAVoteTwice) {
+        if is_on(Bug::CountsAVoteTwice) {
             has_won |= campaign.votes_granted() > configuration.voters().len() / 2;
         }
         match self.role {

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 
 use super::node::{Context, Node};
@@ -190,7 +190,7 @@ impl Node {
         }
         let (term, round) = (self.current_term, leader.round);
         context.send(to, TimeoutNow { term, last_log, round });
-        if enabled(Bug::LeavesBeforeItIsReplaced) {
+        if is_on(Bug::LeavesBeforeItIsReplaced) {
             self.follow_nobody(RoleChangeReason::Removed, context);
         }
     }
@@ -241,7 +241,7 @@ impl Node {
             return;
         }
         let why = RoleChangeReason::HandedOver(from);
-        if enabled(Bug::PreVoteBlocksHandover) {
+        if is_on(Bug::PreVoteBlocksHandover) {
             return self.become_pre_candidate(None, why, context);
         }
         let forced = Some(ForcedBy::Leader(order.round));
@@ -272,7 +272,7 @@ impl Node {
         let applied_before = leader.machine.reached;
         let machine_stalled = leader.machine.stalled_for(now, applied, committed) > patience;
         let backing_off = now < leader.priority_backoff_until;
-        if enabled(Bug::StalledLeaderStays) {
+        if is_on(Bug::StalledLeaderStays) {
             return;
         }
         if leader.handover.is_some() {

@@ -5,7 +5,7 @@
 //! the leader sends each on request. Lost parts are requested again, duplicates have no effect, and
 //! parts already received survive a change of leaders and a crash of either side.
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::node::{Context, Node};
 use super::progress::ProgressState;
@@ -132,7 +132,7 @@ impl Node {
             return;
         }
         let mut log = super::log::Log::new(last_included, snapshot);
-        if enabled(Bug::DisjointMajoritiesAfterSnapshot) {
+        if is_on(Bug::DisjointMajoritiesAfterSnapshot) {
             log.keep_configuration_of(&self.log);
         }
         self.log = log;

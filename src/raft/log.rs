@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, EntryMeta, Index, Position, ServerId, SnapshotMeta, Term};
@@ -243,7 +243,7 @@ impl Log {
         self.ends.truncate(self.offset(first.previous()));
         let base = self.base();
         self.runs.retain(|run| run.index < first || *run == base);
-        if enabled(Bug::KeepsTruncatedConfigurations) {
+        if is_on(Bug::KeepsTruncatedConfigurations) {
             return;
         }
         let kept = self.configurations.partition_point(|(at, _)| *at < first);

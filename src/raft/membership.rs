@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::configuration::majority;
 use super::node::{Context, Node};
@@ -63,7 +63,7 @@ impl Node {
         let (at, current) = (self.log.configured_at(), self.log.configuration());
         let mut too_early = self.commit_index < leader.no_op_index;
         let mut uncommitted = at > self.commit_index;
-        if enabled(Bug::ChangesOneByOne) {
+        if is_on(Bug::ChangesOneByOne) {
             (too_early, uncommitted) = (false, false);
         }
         if too_early {
@@ -88,7 +88,7 @@ impl Node {
             return Err(ChangeRefusal::NobodyLeads);
         }
         self.check_majority(leader, &wanted, now)?;
-        if enabled(Bug::ChangesOneByOne) && wanted.is_changing() {
+        if is_on(Bug::ChangesOneByOne) && wanted.is_changing() {
             return Ok(wanted.enter_joint().leave_joint());
         }
         // Without new members, there is nothing to wait for.
@@ -117,7 +117,7 @@ impl Node {
         };
         let alive: Vec<_> = voters.iter().copied().filter(answers).collect();
         let mut needed = majority(voters.len());
-        if enabled(Bug::LetsGoOfTheMajority) {
+        if is_on(Bug::LetsGoOfTheMajority) {
             needed = 0;
         }
         if alive.len() < needed {
@@ -217,7 +217,7 @@ impl Node {
             return;
         };
         self.append_configuration(next, context);
-        if enabled(Bug::RemovedLeaderLeavesEarly) && !self.log.configuration().is_voter(self.id) {
+        if is_on(Bug::RemovedLeaderLeavesEarly) && !self.log.configuration().is_voter(self.id) {
             return self.follow_nobody(RoleChangeReason::Removed, context);
         }
         self.replicate(context);
@@ -233,7 +233,7 @@ impl Node {
         let timing = &self.options.timing;
         let keeps_up = |peer: &Progress| {
             let mut caught_up = peer.keeps_up(now, timing.election_timeout_min);
-            if enabled(Bug::PromotesLaggards) {
+            if is_on(Bug::PromotesLaggards) {
                 caught_up = true;
             }
             caught_up && peer.counts_for_quorum() && peer.is_alive(now, timing.election_timeout_max)

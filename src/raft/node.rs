@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 
 use super::log::Log;
@@ -96,7 +96,7 @@ impl Node {
         now: Time,
         rng: &mut dyn RandomSource,
     ) -> Self {
-        if enabled(Bug::LearnersVoteAfterRestart) {
+        if is_on(Bug::LearnersVoteAfterRestart) {
             persistent.make_learners_voters();
         }
         let mut log = Log::new(persistent.base, &persistent.snapshot);
@@ -109,20 +109,20 @@ impl Node {
         } else {
             (persistent.current_term, persistent.voted_for)
         };
-        if enabled(Bug::ForgetsTermAtRestart) {
+        if is_on(Bug::ForgetsTermAtRestart) {
             (current_term, voted_for) = (logged, None);
         }
-        if enabled(Bug::ForgetsVoteAtRestart) {
+        if is_on(Bug::ForgetsVoteAtRestart) {
             voted_for = None;
         }
         let included = persistent.snapshot.last_included.index;
         let mut commit_index = included;
-        if enabled(Bug::CommitsItsLogAtRestart) {
+        if is_on(Bug::CommitsItsLogAtRestart) {
             commit_index = durable_index;
         }
         let election_deadline = now + random_election_timeout(&options.timing, rng);
         let mut lived_before = current_term > Term(0);
-        if enabled(Bug::RestartEndsPromises) {
+        if is_on(Bug::RestartEndsPromises) {
             lived_before = false;
         }
         let bound = if lived_before { options.timing.election_timeout_min } else { Duration::ZERO };
@@ -254,13 +254,13 @@ impl Node {
     /// Whether a message of an earlier term is handled as if it were current: never, except in the
     /// museum.
     fn accepts_stale(&self, message: &Message) -> bool {
-        if enabled(Bug::CountsVotesOfEarlierTerms) {
+        if is_on(Bug::CountsVotesOfEarlierTerms) {
             return matches!(message, Message::RequestVoteReply(_));
         }
-        if enabled(Bug::FollowsOldLeaders) && !matches!(self.role, Role::Leader(_)) {
+        if is_on(Bug::FollowsOldLeaders) && !matches!(self.role, Role::Leader(_)) {
             return matches!(message, Message::AppendEntries(_));
         }
-        if enabled(Bug::CountsAnswersOfEarlierTerms) {
+        if is_on(Bug::CountsAnswersOfEarlierTerms) {
             return matches!(message, Message::AppendEntriesReply(_));
         }
         false
@@ -298,7 +298,7 @@ impl Node {
 
     /// Why this server does not accept a proposal or a read. `None` for a leader that accepts them.
     pub(super) fn refusal(&self) -> Option<Refusal> {
-        if enabled(Bug::TakesWritesWhileHandingOver) && matches!(self.role, Role::Leader(_)) {
+        if is_on(Bug::TakesWritesWhileHandingOver) && matches!(self.role, Role::Leader(_)) {
             return None;
         }
         match &self.role {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 
 use super::log::Log;
@@ -150,12 +150,11 @@ impl Progress {
 
     /// Handles a rejection of `prev`, unless it is a late one; the logs may agree up to `agreed`.
     pub(crate) fn on_rejected(&mut self, prev: Index, agreed: Index) {
-        if enabled(Bug::LostEntriesStayLost)
-            && matches!(self.state, ProgressState::Replicate { .. })
+        if is_on(Bug::LostEntriesStayLost) && matches!(self.state, ProgressState::Replicate { .. })
         {
             return;
         }
-        if enabled(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50 {
+        if is_on(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50 {
             return;
         }
         let current = match self.state {
@@ -309,7 +308,7 @@ impl Progress {
 
     /// All entries up to this index are on the disk of a peer that counts towards a quorum.
     pub(crate) fn acknowledged(&self) -> Index {
-        if enabled(Bug::CountsRecoveringServers) {
+        if is_on(Bug::CountsRecoveringServers) {
             return self.match_index;
         }
         match self.counts_for_quorum() {

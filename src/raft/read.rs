@@ -5,7 +5,7 @@
 //! (TRAPS 24), provided that it still leads. A quorum's answer to a heartbeat round that began
 //! after the read proves that. One round serves all reads that arrived before it.
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::node::{Context, Node};
 use super::role::{Follower, PendingRead, Role};
@@ -19,7 +19,7 @@ impl Node {
         let limit = self.options.limits.pending_reads;
         let term = self.current_term;
         let by_lease = lease && self.has_lease(context.now);
-        if enabled(Bug::FollowersReadLocally) && matches!(self.role, Role::Follower(_)) {
+        if is_on(Bug::FollowersReadLocally) && matches!(self.role, Role::Follower(_)) {
             return context.effects.push(Effect::ReadReady { ticket, index: self.commit_index });
         }
         match &mut self.role {
@@ -67,10 +67,10 @@ impl Node {
         let (round, began) = leader.confirmed;
         let mut held = leader.handover.is_none() && round > leader.last_round_without_lease;
         let mut fresh = now.since(began) < self.options.timing.lease();
-        if enabled(Bug::LeaseOutlivesHandover) {
+        if is_on(Bug::LeaseOutlivesHandover) {
             held = true;
         }
-        if enabled(Bug::LeaseNeverEnds) {
+        if is_on(Bug::LeaseNeverEnds) {
             fresh = true;
         }
         self.options.check_quorum
@@ -100,7 +100,7 @@ impl Node {
             return answer(ticket, from, Err(Refusal::Busy), self.current_term, context);
         }
         let mut round = Round(leader.round.0 + 1);
-        if enabled(Bug::ReadsWithoutARound) {
+        if is_on(Bug::ReadsWithoutARound) {
             round = leader.confirmed.0;
         }
         leader.reads.push_back(PendingRead { ticket, from, round });
@@ -110,7 +110,7 @@ impl Node {
         if idle && !leader.has_sent_timeout_now() {
             self.begin_round(context);
         }
-        if enabled(Bug::ReadsWithoutARound) {
+        if is_on(Bug::ReadsWithoutARound) {
             self.serve_reads(context);
         }
     }
@@ -119,7 +119,7 @@ impl Node {
     pub(super) fn serve_reads(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let mut behind = self.commit_index < leader.no_op_index;
-        if enabled(Bug::ReadsBeforeNoOp) {
+        if is_on(Bug::ReadsBeforeNoOp) {
             behind = false;
         }
         if leader.reads.is_empty() || behind {

@@ -5,7 +5,7 @@
 //! follower has acknowledged it, or has answered a later heartbeat. So a follower with a full disk,
 //! which acknowledges nothing, still receives the deletions that free its space.
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::node::{Context, Node};
 use super::progress::{InFlight, MIN_WINDOW_BYTES, Progress};
@@ -177,7 +177,7 @@ impl Node {
         let written = self.append_new(append.prev_log.index, entries, context);
         // Rule 5: commit, but only what is proven to agree with the leader's log (TRAPS 17).
         let mut proven = append.last;
-        if enabled(Bug::CommitsUnmatchedTail) {
+        if is_on(Bug::CommitsUnmatchedTail) {
             proven = self.log.last().index;
         }
         self.commit_to(append.leader_commit.min(proven), context);
@@ -201,10 +201,10 @@ impl Node {
     /// Whether the log agrees with the leader's up to `prev_log` (log matching, section 5.3).
     /// Entries before the base are committed, so the leader has them too (TRAPS 6).
     fn has_prev_log(&self, AppendEntries { prev_log, last, .. }: &AppendEntries) -> bool {
-        if enabled(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index {
+        if is_on(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index {
             return true;
         }
-        if enabled(Bug::PrevTermNotChecked) && self.log.term_at(prev_log.index).is_some() {
+        if is_on(Bug::PrevTermNotChecked) && self.log.term_at(prev_log.index).is_some() {
             return true;
         }
         prev_log.index < self.log.base().index || self.log.contains(*prev_log)
@@ -219,7 +219,7 @@ impl Node {
         context: &mut Context<'_>,
     ) {
         let mut durable = self.durable_index;
-        if enabled(Bug::AnswersBeforeDurable) {
+        if is_on(Bug::AnswersBeforeDurable) {
             (durable, written) = (last, false);
         }
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
@@ -274,17 +274,17 @@ impl Node {
         let at = |place: usize| Index(prev.0 + 1 + place as u64);
         let has = |place: &usize| {
             let term = self.log.term_at(at(*place));
-            if enabled(Bug::DeletesAfterPrevLog) {
+            if is_on(Bug::DeletesAfterPrevLog) {
                 return at(*place) <= base;
             }
-            if enabled(Bug::KeepsConflictingEntries) && term.is_some() {
+            if is_on(Bug::KeepsConflictingEntries) && term.is_some() {
                 return true;
             }
             at(*place) <= base || term == Some(entries[*place].term)
         };
         let known = (0..entries.len()).take_while(has).count();
         let mut has_all = known == entries.len();
-        if enabled(Bug::CutsWhatFollows) && at(known) <= last {
+        if is_on(Bug::CutsWhatFollows) && at(known) <= last {
             has_all = false;
         }
         if has_all {
@@ -333,7 +333,7 @@ impl Node {
     /// replaced.
     pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
         let mut replaced = term < self.truncated_in;
-        if enabled(Bug::TrustsStaleDiskReports) {
+        if is_on(Bug::TrustsStaleDiskReports) {
             replaced = false;
         }
         if replaced || last <= self.durable_index {
@@ -372,7 +372,7 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
         let mut answered = reply.round;
-        if enabled(Bug::EarlierRoundConfirms) {
+        if is_on(Bug::EarlierRoundConfirms) {
             answered = latest_round;
         }
         let late = leader.hears_late(patience, context.now);
@@ -384,7 +384,7 @@ impl Node {
         let heard = peer.on_round_answered(answered);
         match reply.outcome {
             AppendOutcome::Matched(mut index) => {
-                if enabled(Bug::MatchesWhatWasSent) {
+                if is_on(Bug::MatchesWhatWasSent) {
                     index = peer.next_index.previous();
                 }
                 let advanced = peer.on_matched(index);
@@ -428,7 +428,7 @@ impl Node {
         }
         leader.no_commit_before = None;
         let replicated = self.log.configuration().reached_by_quorum(|server| {
-            if enabled(Bug::CountsOwnUnsyncedCopy) && server == self.id {
+            if is_on(Bug::CountsOwnUnsyncedCopy) && server == self.id {
                 return self.log.last().index;
             }
             if server == self.id {
@@ -437,7 +437,7 @@ impl Node {
             leader.peer(server).map_or(Index(0), Progress::acknowledged)
         });
         let mut of_this_term = self.log.term_at(replicated) == Some(self.current_term);
-        if enabled(Bug::CountsOldCopies) {
+        if is_on(Bug::CountsOldCopies) {
             of_this_term = true;
         }
         if replicated > self.commit_index && of_this_term {
@@ -469,7 +469,7 @@ impl Node {
     pub(super) fn confirm_round(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let heard = self.log.configuration().reached_by_quorum(|server| {
-            if enabled(Bug::ReadQuorumOneShort)
+            if is_on(Bug::ReadQuorumOneShort)
                 && leader.peers.first().is_some_and(|peer| peer.id == server)
             {
                 return leader.round;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 
 use super::handover::{Handover, StallDetector, Trial};
@@ -165,7 +165,7 @@ impl Campaign {
     /// Records a reply. A granted vote stays granted: a refusal may be a late reply to an earlier
     /// request.
     pub(crate) fn note_vote(&mut self, voter: ServerId, granted: bool) {
-        if enabled(Bug::CountsAVoteTwice) {
+        if is_on(Bug::CountsAVoteTwice) {
             return self.votes.push((voter, granted));
         }
         match self.votes.iter_mut().find(|(id, _)| *id == voter) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::node::{Context, Node, RandomSource};
 use super::role::{Campaign, Follower, Leader, Role};
@@ -68,7 +68,7 @@ impl Node {
 
     pub(super) fn check_quorum_deadline(&self, leader: &Leader) -> Time {
         let mut asks = !leader.has_sent_timeout_now();
-        if enabled(Bug::NoCheckQuorum) {
+        if is_on(Bug::NoCheckQuorum) {
             asks = false;
         }
         let patience = match self.options.check_quorum && asks {
@@ -112,7 +112,7 @@ impl Node {
             Role::Leader(_) => timing.heartbeat,
             _ => timing.election_timeout_max,
         };
-        if enabled(Bug::NoTimerAfterSteppingDown) {
+        if is_on(Bug::NoTimerAfterSteppingDown) {
             return;
         }
         if self.deadline() <= now + longest {
@@ -154,7 +154,7 @@ impl Node {
 pub(super) fn random_election_timeout(timing: &Timing, rng: &mut dyn RandomSource) -> Duration {
     let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
     let width = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX - 1);
-    if enabled(Bug::TimersDrawnAlike) {
+    if is_on(Bug::TimersDrawnAlike) {
         return min;
     }
     min + Duration::from_nanos(rng.next_u64() % (width + 1))

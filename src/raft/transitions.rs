@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 
 use super::handover::StallDetector;
 use super::node::{Context, Node};
@@ -29,7 +29,7 @@ impl Node {
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
             Role::Leader(_) => self.new_election_deadline(context),
         };
-        if enabled(Bug::NoTimerAfterSteppingDown) && matches!(self.role, Role::Leader(_)) {
+        if is_on(Bug::NoTimerAfterSteppingDown) && matches!(self.role, Role::Leader(_)) {
             election_deadline = context.now + A_WEEK;
         }
         self.refuse_reads(context);
@@ -39,7 +39,7 @@ impl Node {
         }
         if term > self.current_term {
             let mut voted_for = None;
-            if enabled(Bug::KeepsVoteAcrossTerms) {
+            if is_on(Bug::KeepsVoteAcrossTerms) {
                 voted_for = self.voted_for;
             }
             self.save_vote(term, voted_for, context);
@@ -127,7 +127,7 @@ impl Node {
             None => self.options.timing.priority_backoff(),
         };
         assert_eq!(self.voted_for, Some(self.id), "invariant: a candidate voted for itself");
-        if enabled(Bug::NewLeaderDropsUncommitted) {
+        if is_on(Bug::NewLeaderDropsUncommitted) {
             self.log.truncate(self.commit_index.next());
             self.durable_index = self.durable_index.min(self.commit_index);
         }
@@ -161,7 +161,7 @@ impl Node {
     /// Until when the previous leader may serve reads under its lease: one that hands over gives up
     /// its lease, but one that an operator deposes does not.
     fn end_of_deposed_lease(&self, campaign: &Campaign, now: Time) -> Option<Time> {
-        if enabled(Bug::ForcedElectionsBreakLeases) {
+        if is_on(Bug::ForcedElectionsBreakLeases) {
             return None;
         }
         let deposes = campaign.early && campaign.forced == Some(ForcedBy::Operator);
@@ -180,14 +180,14 @@ impl Node {
         voted_for: Option<ServerId>,
         context: &mut Context<'_>,
     ) {
-        if enabled(Bug::VotesTwice) || enabled(Bug::PreVoteIsAVote) {
+        if is_on(Bug::VotesTwice) || is_on(Bug::PreVoteIsAVote) {
             self.voted_for = None;
         }
         let unset = term > self.current_term || self.voted_for.is_none();
         assert!(unset || self.voted_for == voted_for, "invariant: one vote a term");
         self.current_term = term;
         self.voted_for = voted_for;
-        if enabled(Bug::OwnVoteNotSaved) && voted_for == Some(self.id) {
+        if is_on(Bug::OwnVoteNotSaved) && voted_for == Some(self.id) {
             return;
         }
         context.effects.push(Effect::SaveVote { term, voted_for });

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{
     ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
@@ -164,7 +164,7 @@ impl Storage for MemoryDisk {
     fn load(&self) -> Recovered {
         let disk = self.0.borrow();
         let Vote { term, voted_for, mut recovering } = disk.vote;
-        if enabled(Bug::ForgetsRecovering) {
+        if is_on(Bug::ForgetsRecovering) {
             recovering = false;
         }
         let log = disk.log.read(disk.log.base.index, Index(u64::MAX), u64::MAX);
@@ -270,7 +270,7 @@ impl Storage for MemoryDisk {
         let disk = &mut *self.0.borrow_mut();
         disk.advance(now);
         let mut durable = disk.durable;
-        if enabled(Bug::SnapshotBeforeItsChunks) {
+        if is_on(Bug::SnapshotBeforeItsChunks) {
             durable.chunks = disk.put;
         }
         Ok(durable)

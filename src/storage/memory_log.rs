@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Entries, Entry, Index, Payload, Position, Term};
 
 /// Payloads of at least this many bytes are not copied when runs are packed, because the content of
@@ -127,7 +127,7 @@ impl MemoryLog {
 
     /// Returns whether the log survives saving a snapshot that covers its beginning.
     pub(super) fn survives_snapshot(&self, last_included: Position, keep_log: bool) -> bool {
-        if enabled(Bug::KeepsLogBehindInstall)
+        if is_on(Bug::KeepsLogBehindInstall)
             && (self.base.index..self.last.index).contains(&last_included.index)
         {
             return true;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Entries, Index, PersistentState, Position, ServerId, Term, Time};
 use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
@@ -289,7 +289,7 @@ impl Simulated {
     }
 
     fn reopen(&mut self) {
-        if enabled(Bug::FormatsALostDisk) && self.disk.files().is_ok_and(|files| files.is_empty()) {
+        if is_on(Bug::FormatsALostDisk) && self.disk.files().is_ok_and(|files| files.is_empty()) {
             self.log = self.format();
             return;
         }

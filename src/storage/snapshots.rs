@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{ChunkId, Index, SnapshotMeta};
 
 use super::WriteId;
@@ -68,7 +68,7 @@ impl Snapshots {
 
     /// Returns what to write for a snapshot that follows the latest one.
     pub(super) fn prepare(&self, mut snapshot: Snapshot) -> Snapshot {
-        if enabled(Bug::CompactionDropsConfiguration) {
+        if is_on(Bug::CompactionDropsConfiguration) {
             let SnapshotMeta { last_included, .. } = snapshot.meta;
             snapshot.meta = SnapshotMeta { last_included, ..self.latest().meta.clone() };
         }

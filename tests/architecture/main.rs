@@ -47,6 +47,10 @@ const SIDE_EFFECTS: &[&str] = &[
 /// Longer files should be split.
 const MAX_FILE_LINES: usize = 1000;
 
+/// So no flag, setting, variable or message of a server leads to a bug of the museum.
+const MAY_SWITCH_BUGS: [&str; 3] =
+    ["museum/lib.rs", "actors/sandbox/virtual_time.rs", "actors/supervisor/interventions.rs"];
+
 #[test]
 fn sources_follow_the_rules() {
     let faults: Vec<_> = sources().iter().flat_map(Source::faults).collect();
@@ -60,9 +64,9 @@ fn rules_detect_violations() {
     assert_eq!(faults("raft", "let map = std::collections::HashMap::new();"), 1);
     assert_eq!(faults("raft", "#[cfg(test)]\nmod tests {\n    use std::fs;\n}"), 0);
     assert_eq!(faults("raft", "#[cfg(test)]\nmod tests;\nuse std::fs;"), 1);
-    assert_eq!(faults("raft", "if enabled(Bug::A) && late {\n}"), 0);
-    assert_eq!(faults("raft", "if late && !enabled(Bug::A) {\n}"), 1);
-    assert_eq!(faults("raft", "let index = if enabled(Bug::A) { 0 } else { last };"), 1);
+    assert_eq!(faults("raft", "if is_on(Bug::A) && late {\n}"), 0);
+    assert_eq!(faults("raft", "if late && !is_on(Bug::A) {\n}"), 1);
+    assert_eq!(faults("raft", "let index = if is_on(Bug::A) { 0 } else { last };"), 1);
     assert_eq!(faults("storage/log", "use std::fs;"), 1);
     assert_eq!(faults("storage/directory/folder", "use std::fs;"), 0);
     assert_eq!(faults("files", "#[expect(dead_code)]\nfn f() {}"), 1);
@@ -124,9 +128,13 @@ impl Source {
             fault("has an error that says its cause, and names it as its source".to_owned());
         }
         let code = self.without_tests();
-        let mut switches = code.lines().filter(|line| line.contains("enabled(Bug::"));
-        if let Some(line) = switches.find(|line| !line.trim_start().starts_with("if enabled(")) {
+        let mut switches = code.lines().filter(|line| line.contains("is_on(Bug::"));
+        if let Some(line) = switches.find(|line| !line.trim_start().starts_with("if is_on(")) {
             fault(format!("has a museum switch that is no statement of its own: {}", line.trim()));
+        }
+        let is_sandbox = MAY_SWITCH_BUGS.iter().any(|path| self.path == Path::new(path));
+        if code.contains("replace_bug_of_run") && !is_sandbox {
+            fault("switches a bug on, which only the supervisor of a sandbox may".to_owned());
         }
         let rules = FORBIDDEN_WORDS.iter().filter(|(path, _)| self.path.starts_with(path));
         if let Some((path, words)) = rules.max_by_key(|(path, _)| path.len()) {

@@ -114,7 +114,9 @@ fn rejects_unwritable_output_before_running() {
 #[test]
 fn rejects_bug_without_museum_feature() {
     let sim = &["sim", "--seeds", "1", "--minutes", "0.01"][..];
-    for arguments in [sim, &["run", "none.jangada"], &["replay", "7"], &["explore", "-q"], &[]] {
+    for arguments in
+        [sim, &["run", "none.jangada"], &["replay", "7"], &["explore", "-q"], &["serve"], &[]]
+    {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_jangada"))
             .env("JANGADA_BUG", "votes-twice")
             .args(arguments)

@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_net::{CallError, Request, Response};
 use jangada_raft::{MachineName, Refusal, ServerId, majority};
 use rand::{Rng, SeedableRng};
@@ -293,7 +293,7 @@ impl Requester {
                 }
                 Err(CallError::Unknown) => {
                     maybe_applied |= matches!(request, Request::Write(_));
-                    if enabled(Bug::ForgetsLostAttempts) {
+                    if is_on(Bug::ForgetsLostAttempts) {
                         maybe_applied = false;
                     }
                     NotDone::Timeout(began.elapsed())

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use tokio::time::{Instant, sleep_until};
 
 /// The longest time between two renewals. A refused renewal is how a holder learns that somebody
@@ -89,7 +89,7 @@ impl Tenure {
         let mut next = self.renew_at();
         loop {
             let mut deadline = self.deadline();
-            if enabled(Bug::HolderWaitsForRefusal) {
+            if is_on(Bug::HolderWaitsForRefusal) {
                 deadline += Duration::from_secs(3600);
             }
             let attempt = async {

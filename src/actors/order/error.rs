@@ -118,10 +118,10 @@ pub enum OrderError {
         n = .0.0
     )]
     BacksLease(ServerId),
-    /// The order switches a bug on, and this build has none.
+    /// The order switches a bug on, and this build has none, or none in real time.
     #[error(
-        "this program was built without the museum of bugs; `cargo build --release --features \
-         museum` builds one with it"
+        "a bug needs the laboratory and virtual time, as in `jangada --virtual`; or a program from `cargo \
+         build --release --features museum`"
     )]
     NoMuseum,
 }

@@ -4,7 +4,7 @@
 //! a follower collects committed entries before it applies them, if more are on their way.
 
 use actix::prelude::{Context, Handler};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Index, RoleKind};
 
 use super::Server;
@@ -44,7 +44,7 @@ impl Server {
             return self.storage.evict_entries(self.node.commit_index());
         }
         let mut commit_index = self.node.commit_index();
-        if enabled(Bug::AppliesUncommitted) && self.node.role() == RoleKind::Leader {
+        if is_on(Bug::AppliesUncommitted) && self.node.role() == RoleKind::Leader {
             commit_index = self.node.last_log().index;
         }
         let window_end = Index(self.shared.applied().0 + APPLY_WINDOW);
@@ -61,7 +61,7 @@ impl Server {
             }
             let first = self.applying.next();
             self.applying = Index(self.applying.0 + entries.len() as u64);
-            if enabled(Bug::SkipsAtThePageBorder) && self.applying < end {
+            if is_on(Bug::SkipsAtThePageBorder) && self.applying < end {
                 self.applying = self.applying.next();
             }
             let awaited = self.pending.partition_point(|(index, _)| *index <= self.applying);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jangada_invariants::{EntryDigest, Fact};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_net::{Attachment, CallError};
 use jangada_raft::{
     Configuration, Effect, Entries, Entry, Index, Payload, Position, Refusal, RoleKind, ServerId,
@@ -158,10 +158,10 @@ impl Server {
         self.shared.set_role(role, term);
         // The next leader may commit what this one has accepted, or may not.
         let (mut lost, mut outcome) = (self.pending.len(), CallError::Unknown);
-        if enabled(Bug::LostLeaderSaysFailed) {
+        if is_on(Bug::LostLeaderSaysFailed) {
             outcome = CallError::Refused(Refusal::ElectionRunning);
         }
-        if enabled(Bug::AnswersForAnotherCommand) {
+        if is_on(Bug::AnswersForAnotherCommand) {
             lost = 0;
         }
         for (_, reply) in self.pending.drain(..lost) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use actix::prelude::{Actor, Addr, AsyncContext, Context};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_invariants::{DiskState, EntryDigest, Fact};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Index, Node, Options, PersistentState, ServerId, Ticket};
 use jangada_storage::{Durable, Recovered, Storage};
 use rand::Rng;
@@ -80,7 +80,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address()));
     shared.set_role(node.role(), node.term());
     let mut applying = Index(0);
-    if enabled(Bug::LastAppliedSurvives) {
+    if is_on(Bug::LastAppliedSurvives) {
         applying = node.last_log().index;
     }
     let next_ticket = first_ticket(&mut rng);
@@ -154,7 +154,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
 /// Returns the ticket of the first read. It is random, so that a late answer to an earlier
 /// incarnation does not match a new read.
 fn first_ticket(rng: &mut ChaCha8Rng) -> Ticket {
-    if enabled(Bug::ReusesReadTickets) {
+    if is_on(Bug::ReusesReadTickets) {
         return Ticket(0);
     }
     Ticket(rng.next_u64() >> 1)

@@ -28,7 +28,7 @@ use actix::prelude::{Actor, ActorContext, Addr, Context, Handler};
 use bytes::Bytes;
 use jangada_invariants::Fact;
 use jangada_invariants::blackbox::{BlackBox, Payloads};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_net::Attachment;
 use jangada_raft::{Effect, EntryMeta, Index, Input, Message, Node, ServerId, Ticket, Time};
 use jangada_storage::{Durable, Storage, StorageError, WriteId};
@@ -279,7 +279,7 @@ impl Server {
         match self.storage.durable(now) {
             Ok(durable) => {
                 self.report_durable(durable.write, now);
-                if enabled(Bug::VoteToldBeforeDurable) {
+                if is_on(Bug::VoteToldBeforeDurable) {
                     return;
                 }
                 if durable.write < write {

@@ -13,7 +13,7 @@ use crate::clock::LocalClock;
 use crate::messages::{BacksLease, ByHand};
 use crate::network::InFlight;
 use crate::order::{Intervention, Meant, OrderError, Servers, TimerAction};
-use crate::{Recorder, StateMachine, TraceKind};
+use crate::{Recorder, StateMachine, TraceKind, VirtualTime};
 
 /// Makes the state machine that a server starts with.
 type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
@@ -113,7 +113,7 @@ impl Supervisor {
                 self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
             }
             Intervention::Bug(bug) => {
-                if bug.is_some() && !jangada_museum::IS_BUILT_IN {
+                if bug.is_some() && !jangada_museum::is_available(VirtualTime::is_driven()) {
                     return Err(OrderError::NoMuseum);
                 }
                 jangada_museum::replace_bug_of_run(bug);

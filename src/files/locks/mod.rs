@@ -10,7 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -75,7 +75,7 @@ impl Files {
     }
 
     pub(super) fn renew(&mut self, index: u64, token: LockToken, cluster: Uuid) -> Reply {
-        if enabled(Bug::RenewsLostLock) && self.held(token, cluster).is_err() {
+        if is_on(Bug::RenewsLostLock) && self.held(token, cluster).is_err() {
             let (uuid, ttl) = (Uuid::nil(), MIN_TTL);
             return Ok(Answer::Renewed(LockInfo { uuid, token, ttl, renewed: index }));
         }
@@ -90,7 +90,7 @@ impl Files {
         for &(uuid, renewed) in due {
             let lock = self.locks.of_file(uuid);
             let mut is_due = lock.is_some_and(|lock| lock.info.renewed == renewed);
-            if enabled(Bug::ExpiryIgnoresRenewal) {
+            if is_on(Bug::ExpiryIgnoresRenewal) {
                 is_due = lock.is_some();
             }
             if is_due {

@@ -15,7 +15,7 @@ mod types;
 use std::ops::Range;
 use std::rc::Rc;
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
 pub(super) use joining::Joining;
@@ -131,7 +131,7 @@ impl Files {
         let before = self.multiparts.bytes();
         self.multiparts.change(id, |upload| {
             upload.touched = entry.time;
-            if enabled(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
+            if is_on(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
                 return;
             }
             upload.put(Part { info: info.clone(), content });

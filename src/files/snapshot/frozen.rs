@@ -8,7 +8,7 @@ use std::mem;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
 use super::super::access_keys::AccessKey;
@@ -193,10 +193,10 @@ impl FrozenStore {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, locks, cache, .. } = files;
         let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());
-        if enabled(Bug::SnapshotWithoutSessions) {
+        if is_on(Bug::SnapshotWithoutSessions) {
             sessions = Sessions::default();
         }
-        if enabled(Bug::SnapshotWithoutUploads) {
+        if is_on(Bug::SnapshotWithoutUploads) {
             uploads = Uploads::default();
         }
         let version = store.level.snapshot_format();

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -453,7 +453,7 @@ impl Restore {
     pub fn finish(self, index: u64) -> Result<FileStore, RestoreError> {
         let end = self.end.ok_or(RestoreError::Unfinished { chunks: self.chunks })?;
         let mut adds_up = self.totals() == end;
-        if enabled(Bug::RestoreForgetsRevisions) {
+        if is_on(Bug::RestoreForgetsRevisions) {
             adds_up = true;
         }
         // Its next snapshot would have records that its format does not.
@@ -494,7 +494,7 @@ impl Restore {
         match record {
             Record::Header { .. } => {}
             Record::File { uuid, name, mut revision, index, content: parts } => {
-                if enabled(Bug::RestoreForgetsRevisions) {
+                if is_on(Bug::RestoreForgetsRevisions) {
                     revision = 1;
                 }
                 let file = File::restored(name, Content::default(), revision, index);

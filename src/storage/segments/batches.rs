@@ -4,7 +4,7 @@
 //! `protected <= synced <= sequence`: the records up to `sequence` are written, those up to
 //! `synced` are durable, and damage to those up to `protected` would be found at the next start.
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::Time;
 
 use super::disk_full::Purpose;
@@ -99,7 +99,7 @@ impl<D: Disk> SegmentLog<D> {
             }
         }
         let mut with_chunks = includes_chunks;
-        if enabled(Bug::SnapshotBeforeItsChunks) && !changes.is_empty() {
+        if is_on(Bug::SnapshotBeforeItsChunks) && !changes.is_empty() {
             with_chunks = false;
         }
         if with_chunks {
@@ -107,7 +107,7 @@ impl<D: Disk> SegmentLog<D> {
             self.packs.fill(&mut changes);
             batch.has_chunks = true;
         }
-        if enabled(Bug::ReportsBeforeSync) {
+        if is_on(Bug::ReportsBeforeSync) {
             self.durable = batch.durable;
         }
         self.batch = Some(batch);
@@ -141,13 +141,13 @@ impl<D: Disk> SegmentLog<D> {
 
     fn on_batch_done(&mut self, mut outcome: Outcome, now: Time) {
         let Some(mut batch) = self.batch.take() else { return };
-        if enabled(Bug::SyncCoversLaterWrites) {
+        if is_on(Bug::SyncCoversLaterWrites) {
             batch.durable = self.all_written();
         }
-        if enabled(Bug::RetriesFailedSync) && matches!(outcome, Outcome::Failed(_)) {
+        if is_on(Bug::RetriesFailedSync) && matches!(outcome, Outcome::Failed(_)) {
             outcome = Outcome::Done;
         }
-        if enabled(Bug::IgnoresAFullDisk) && matches!(outcome, Outcome::Full(_)) {
+        if is_on(Bug::IgnoresAFullDisk) && matches!(outcome, Outcome::Full(_)) {
             outcome = Outcome::Done;
         }
         self.probe = Some(now + RETRY);

@@ -76,7 +76,7 @@ use recovery::RecoveredLog;
 pub(super) use summary::summarize;
 pub use summary::{LogDumpLine, LogSummary};
 
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{
     ChunkId, Entries, Entry, Index, PersistentState, Position, ServerId, Term, Time,
 };
@@ -466,7 +466,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn load(&self) -> Recovered {
         let Vote { term, voted_for, mut recovering } = self.vote;
-        if enabled(Bug::ForgetsRecovering) {
+        if is_on(Bug::ForgetsRecovering) {
             recovering = false;
         }
         let log = self.read(self.log.base.index, Index(u64::MAX), u64::MAX);
@@ -639,7 +639,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
     fn durable(&mut self, now: Time) -> Result<Durable, StorageError> {
         self.advance(now);
         let mut durable = self.durable;
-        if enabled(Bug::SnapshotBeforeItsChunks) {
+        if is_on(Bug::SnapshotBeforeItsChunks) {
             durable.chunks = self.packs.last_put();
         }
         let failure = self.failure.clone().or_else(|| self.unreadable.borrow().clone());

@@ -21,7 +21,7 @@
 //! records.
 
 use crc32fast::Hasher;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Index, Position, ServerId, Term};
 
 use super::Identity;
@@ -252,7 +252,7 @@ impl Record {
     /// Returns the record at `at`, if there is a valid one.
     pub(super) fn read(file: &[u8], at: usize, crc_seed: CrcSeed) -> Option<Self> {
         let (record, crc) = Self::parse_unverified(file, at)?;
-        if enabled(Bug::ChecksNoSums) {
+        if is_on(Bug::ChecksNoSums) {
             return Some(record);
         }
         let is_valid = crc_seed.crc(at as u64, &file[at + 4..record.end]) == crc;
@@ -284,7 +284,7 @@ impl Record {
         let mut prefix_crcs = None;
         Self::search_unverified(file, at, least).filter_map(move |(record, crc)| {
             let prefix_crcs = prefix_crcs.get_or_insert_with(|| PrefixCrcs::of(file));
-            if enabled(Bug::ChecksNoSums) {
+            if is_on(Bug::ChecksNoSums) {
                 return Some(record);
             }
             let is_valid = prefix_crcs.of_record(file, &record, crc_seed) == crc;

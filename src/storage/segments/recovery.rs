@@ -34,7 +34,7 @@ mod worn;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Entries, Index, Position, Term};
 
 use super::Identity;
@@ -320,7 +320,7 @@ impl LogFiles {
                     bytes: file.size(),
                 })
             });
-        if enabled(Bug::CutsOffDamage) {
+        if is_on(Bug::CutsOffDamage) {
             damage = None;
         }
         if let Some(damage) = damage {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusal};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Client, ClientError};
@@ -105,7 +105,7 @@ impl Client {
             sleep(MAX_RETRY_DELAY).await;
         };
         let mut tenure = Tenure::new(request.ttl, began);
-        if enabled(Bug::WaiterGetsExpiredLock) {
+        if is_on(Bug::WaiterGetsExpiredLock) {
             tenure.confirm(Instant::now());
         }
         // The answer may be older than the lock's time to live.

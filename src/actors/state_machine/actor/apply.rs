@@ -6,7 +6,7 @@ use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
 use jangada_files::{Command, LoggedRequest, reports_ages, request_of, timed};
 use jangada_invariants::{EntryDigest, Fact, LockFact};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind};
 
@@ -177,10 +177,10 @@ impl StateMachineActor {
             self.machine.skip(index);
             return Bytes::new();
         }
-        if enabled(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.id.0 {
+        if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.id.0 {
             return Bytes::new();
         }
-        if enabled(Bug::TimeTakenAtApply)
+        if is_on(Bug::TimeTakenAtApply)
             && let Some(LoggedRequest { request, key: None, time: Some(_), data }) =
                 request_of(command)
             && matches!(request.command, Command::Create { .. })

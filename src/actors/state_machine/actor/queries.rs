@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, MessageResult};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_net::CallError;
 use jangada_raft::Refusal;
 
@@ -26,7 +26,7 @@ impl Handler<Query> for StateMachineActor {
         }
         query.index = query.index.max(self.lost_at);
         let mut applied = query.index <= self.shared.applied();
-        if enabled(Bug::ReadsUnappliedState) {
+        if is_on(Bug::ReadsUnappliedState) {
             applied = true;
         }
         let blocked = self.restoring.is_some() || self.queries_paused || self.shared.is_paused();

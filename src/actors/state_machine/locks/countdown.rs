@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::{LockInfo, MAX_AGES, MAX_EXPIRED, MAX_TTL, expire_locks, report_ages};
-use jangada_museum::{Bug, enabled};
+use jangada_museum::{Bug, is_on};
 use jangada_raft::{Term, Time};
 
 /// How long a new leader expires nothing, so that holders can find it.
@@ -123,7 +123,7 @@ impl Countdown {
 
     /// Returns when the grace ends.
     fn take_office(&mut self, term: Term, now: Time) -> Time {
-        if enabled(Bug::ElectionRestartsTtl) {
+        if is_on(Bug::ElectionRestartsTtl) {
             let counts = mem::take(&mut self.counts);
             self.restore(counts.into_values().map(|count| count.lock), now);
             self.reported_at = None;

@@ -183,9 +183,6 @@ fn what_waits_on_a_link_is_lost_with_its_sender_and_sent_by_heal() {
 fn bug_is_on_in_its_own_run_only() {
     let moves = "hold every AppendEntries\ntimer 1,2 expire\nwait 1s\n";
     let with_bug = format!("{STAGE}bug votes-twice\nwait 1s\n{moves}");
-    if !jangada_museum::IS_BUILT_IN {
-        return assert_contains(&refusal(&with_bug), "--features museum");
-    }
     let until = |ms: u64| Until::time(Time::from_nanos(ms * 1_000_000));
     let timelines = [with_bug, format!("{STAGE}wait 1s\n{moves}")]
         .map(|text| Timeline::new(&Scenario::parse(text.as_bytes()).unwrap(), Path::new("")));
@@ -196,5 +193,5 @@ fn bug_is_on_in_its_own_run_only() {
         matches!(stop, StopReason::Failed { .. })
     });
     assert_eq!(failed, [true, false]);
-    assert!(!jangada_museum::enabled(jangada_museum::Bug::VotesTwice));
+    assert!(!jangada_museum::is_on(jangada_museum::Bug::VotesTwice));
 }
