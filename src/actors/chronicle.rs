@@ -1,13 +1,16 @@
 //! What has become of entries and elections in a run, which no status shows afterwards.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
+use jangada_files::checksum;
 use jangada_invariants::Fact;
-use jangada_raft::{Index, Position, RoleKind, ServerId, Term};
+use jangada_raft::{Index, Position, RoleKind, ServerId, Term, majority};
 
 /// The most elections that are kept, and the most stretches of overwritten entries.
 const MAX_KEPT: usize = 4096;
+/// A repeated command is recognised within this many others.
+const MAX_ANSWERS: usize = 64;
 
 /// The past of a cluster, from the facts that its monitor is told.
 #[derive(Default)]
@@ -18,12 +21,20 @@ pub struct Chronicle {
     committed: Terms,
     overwritten: VecDeque<(Term, RangeInclusive<Index>)>,
     elections: BTreeMap<Term, Election>,
+    running: BTreeSet<ServerId>,
+    /// The last entry that a server has applied, and checksums of the answers to the latest commands.
+    applied: Index,
+    answers: VecDeque<u64>,
+    has_repeated: bool,
 }
 
 #[derive(Default)]
 struct Election {
     candidates: u32,
     won: bool,
+    /// For whom each server has voted.
+    votes: BTreeMap<ServerId, ServerId>,
+    is_tied: bool,
 }
 
 /// The terms of a log from index 1 on: the last entry of each.
@@ -84,12 +95,34 @@ impl Chronicle {
         ended.find(|(_, it)| it.candidates > 1 && !it.won).map(|(term, _)| *term)
     }
 
+    /// Whether the votes of a term were so divided that those of the other running servers could give no
+    /// candidate a majority of all servers.
+    pub fn has_tied_vote(&self) -> bool {
+        self.elections.values().any(|it| it.is_tied && !it.won)
+    }
+
+    /// Whether a second entry with a client's command was answered without being executed again.
+    pub fn has_repeated_command(&self) -> bool {
+        self.has_repeated
+    }
+
     pub(crate) fn observe(&mut self, fact: &Fact<'_>) {
         match *fact {
             Fact::Started { server, disk } => {
                 let mut log = self.snapshot(disk.base);
                 log.append(disk.log.iter().map(|entry| entry.term));
                 self.logs.insert(server, log);
+                self.running.insert(server);
+            }
+            Fact::Ended { server } => _ = self.running.remove(&server),
+            Fact::WroteVote { server, term, voted_for: Some(candidate), .. } => {
+                self.count_vote(term, server, candidate);
+            }
+            Fact::Applied { index, answer, request, .. } if index > self.applied => {
+                self.applied = index;
+                if !self.has_repeated && !answer.is_empty() {
+                    self.note_answer(checksum::of(answer), request.is_some());
+                }
             }
             Fact::WroteEntries { server, first, entries, .. } => {
                 let terms = entries.iter().map(|entry| entry.term);
@@ -118,6 +151,24 @@ impl Chronicle {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn count_vote(&mut self, term: Term, voter: ServerId, candidate: ServerId) {
+        let Election { votes, is_tied, .. } = self.elections.entry(term).or_default();
+        votes.insert(voter, candidate);
+        let open = self.running.iter().filter(|id| !votes.contains_key(id)).count();
+        let of = |candidate| votes.values().filter(|it| *it == candidate).count();
+        let most = votes.values().map(of).max().unwrap_or(0);
+        *is_tied |= most < votes.len() && most + open < majority(self.logs.len());
+    }
+
+    fn note_answer(&mut self, answer: u64, was_executed: bool) {
+        if was_executed {
+            self.answers.push_front(answer);
+            self.answers.truncate(MAX_ANSWERS);
+        } else {
+            self.has_repeated = self.answers.contains(&answer);
         }
     }
 

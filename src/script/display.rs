@@ -302,6 +302,8 @@ impl Display for ClusterState {
             Self::Committed(entry) => write!(f, "entry {entry} committed"),
             Self::Overwritten(entry) => write!(f, "entry {entry} overwritten"),
             Self::SplitVote => f.write_str("split vote"),
+            Self::TiedVote => f.write_str("tied vote"),
+            Self::RepeatedCommand => f.write_str("repeated command"),
             Self::StaleRead => f.write_str("stale read"),
             Self::Violated(None) => f.write_str("violated"),
             Self::Violated(Some(property)) => write!(f, "violated {property}"),

@@ -53,6 +53,22 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         grammar: Grammar::Statement(|c| after(c, "vote", ClusterState::SplitVote)),
     },
     Keyword {
+        names: &["tied"],
+        usage: "expect tied vote [within DURATION]",
+        help: "The votes of a term were so divided that no candidate could win it any more",
+        example: "expect tied vote within 1s",
+        arguments: "vote within",
+        grammar: Grammar::Statement(|c| after(c, "vote", ClusterState::TiedVote)),
+    },
+    Keyword {
+        names: &["repeated"],
+        usage: "expect repeated command [within DURATION]",
+        help: "A client has sent a command again, which is in the log twice, and was executed once",
+        example: "expect repeated command within 1s",
+        arguments: "command within",
+        grammar: Grammar::Statement(|c| after(c, "command", ClusterState::RepeatedCommand)),
+    },
+    Keyword {
         names: &["role"],
         usage: "expect role SERVERS follower|pre-candidate|candidate|leader|stale|dead \
                 [within DURATION]",

@@ -443,6 +443,10 @@ pub enum ClusterState {
     Overwritten(Position),
     /// A term with several candidates has ended without a leader.
     SplitVote,
+    /// The votes of a term were so divided that no candidate could win it any more.
+    TiedVote,
+    /// A command was in the log twice, and was executed once.
+    RepeatedCommand,
     /// A read has missed a change that was acknowledged before it began.
     StaleRead,
     /// This property was violated, or any.
@@ -520,7 +524,12 @@ impl ClusterState {
 
     fn needs_monitor(&self) -> bool {
         match self {
-            Self::Committed(_) | Self::Overwritten(_) | Self::SplitVote | Self::Violated(_) => true,
+            Self::Committed(_)
+            | Self::Overwritten(_)
+            | Self::SplitVote
+            | Self::TiedVote
+            | Self::RepeatedCommand
+            | Self::Violated(_) => true,
             Self::Not(state) => state.needs_monitor(),
             _ => false,
         }

@@ -123,7 +123,9 @@ impl Replayer {
         // may wait for what it sees. A needless one changes nothing.
         let asks_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
-            ["entry", "split", "violated", "submit"].iter().any(|word| text.contains(word))
+            ["entry", "split", "tied", "repeated", "violated", "submit"]
+                .iter()
+                .any(|word| text.contains(word))
         };
         options.monitor = listener.is_none() || timeline.steps.iter().any(asks_monitor);
         let trace_sink = TraceSink::new(checkpoints, listener);

@@ -149,6 +149,14 @@ impl<C: Cluster> Runner<C> {
                 self.chronicle(|it| it.split_term().is_some())?,
                 "no term with several candidates has ended without a leader",
             ),
+            ClusterState::TiedVote => holds(
+                self.chronicle(|it| it.has_tied_vote())?,
+                "in every term, a candidate could have got a majority of the votes",
+            ),
+            ClusterState::RepeatedCommand => holds(
+                self.chronicle(|it| it.has_repeated_command())?,
+                "no command of a client was committed twice",
+            ),
             ClusterState::StaleRead => holds(
                 self.calls.borrow().stale_reads.first().is_some(),
                 "no read has missed a change that was acknowledged before it",
