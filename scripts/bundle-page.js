@@ -1,12 +1,15 @@
-// Joins the page and its engine in one file: bundle-page.js MODULE.wasm OUT.html. `scripts/page` runs it.
+// Joins the page and its engine in one file, with the lessons of a teacher. `scripts/page` runs it:
+// bundle-page.js MODULE.wasm OUT.html [--exam] [LESSON...]
 
 import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, parse } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
+import { load } from "../src/web/page/engines/wasm.js";
+import { decodeText } from "../src/web/page/text.js";
 
-const [module, out] = process.argv.slice(2);
+const [module, out, ...rest] = process.argv.slice(2);
 const folder = join(import.meta.dirname, "../src/web/page");
 
 const singleFileEngine = {
@@ -30,6 +33,26 @@ async function bundle(file, format) {
   });
   return outputFiles[0].text;
 }
+
+/** Has the engine check each lesson, and returns them as the page gets them. */
+async function lessons(paths, exam) {
+  const [engine, found] = [await load(readFileSync(module)), new Map()];
+  for (const path of paths) {
+    const [{ name }, text] = [parse(path), decodeText(readFileSync(path))];
+    const { error, hello } = JSON.parse(engine(JSON.stringify({ op: "add_lesson", name, text })));
+    if (error) throw new Error(error);
+    if (found.has(name.toLowerCase())) throw new Error(`${path}: another lesson has this name`);
+    const lesson = hello.lessons.find((it) => it.name === name);
+    found.set(name.toLowerCase(), { name, text: exam ? lesson.exam : text });
+  }
+  return [...found.values()];
+}
+
+const paths = rest.filter((argument) => argument !== "--exam");
+const own = await lessons(paths, rest.includes("--exam")).catch(({ message }) => {
+  console.error(`scripts/page: ${message}`);
+  process.exit(2);
+});
 
 let html = readFileSync(join(folder, "index.html"), "utf8");
 const sheets = /\s*<link rel="stylesheet" href="([^"]+)" \/>/g;
@@ -61,6 +84,7 @@ const head = [
 const data = [
   `<script type="text/plain" id="engine-worker">${worker}</script>`,
   `<script type="text/plain" id="engine-module">${engine}</script>`,
+  `<script type="text/plain" id="engine-lessons">${JSON.stringify(own).replaceAll("<", "\\u003c")}</script>`,
 ];
 // Functions, because `$` means something in a replacement that is a string.
 html = html

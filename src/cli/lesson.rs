@@ -21,6 +21,9 @@ pub(crate) struct Arguments {
     /// The name of a lesson, or a file with one; `list` shows the course
     #[arg(value_name = "NAME|FILE|list", default_value = "list")]
     lesson: String,
+    /// Print the file without its solution, hints, moral and comments, to give it to students
+    #[arg(long)]
+    exam: bool,
     #[command(flatten)]
     session: SessionOptions,
 }
@@ -36,6 +39,12 @@ pub(crate) struct Grade {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    if arguments.exam {
+        let text = read(Path::new(&arguments.lesson))?;
+        find(&arguments.lesson)?;
+        print_result(Lesson::for_exam(&text).as_bytes()).map_err(failed)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if !arguments.lesson.eq_ignore_ascii_case("list") {
         return Ok(jangada_console::lesson(find(&arguments.lesson)?, arguments.session));
     }
@@ -51,7 +60,9 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
     print_row(["file", "lesson", "result", "goals_met", "goals", "orders", "reason"])?;
     for file in &arguments.files {
         let text = jangada_text::read(file, jangada_script::MAX_BYTES as u64);
-        let graded = text.map_err(|error| error.to_string()).and_then(|text| lesson.grade(&text));
+        let graded = text
+            .map_err(|error| error.to_string())
+            .and_then(|text| jangada_console::grade(&lesson, &text));
         all_passed &= graded.as_ref().is_ok_and(|verdict| verdict.passed);
         let [result, met, goals, orders, reason] = match graded {
             Ok(verdict) => columns(&verdict),
@@ -63,20 +74,22 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
     Ok(if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Finds a lesson of the course, or else reads one, and tries whether this build can run it.
+/// Finds a lesson of the course, or else reads one, and tries its set-up.
 fn find(name: &str) -> Result<Lesson, super::Failure> {
     let path = Path::new(name);
     let lesson = match Lesson::named(name) {
         Err(_) if path.exists() || path.extension().is_some() => {
-            let text = jangada_text::read(path, Lesson::MAX_BYTES as u64);
-            let text = text.map_err(|error| invalid_file(path, error))?;
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            Lesson::parse(&name, &text).map_err(|error| invalid_file(path, error))?
+            Lesson::parse(&name, &read(path)?).map_err(|error| invalid_file(path, error))?
         }
         named => named.map_err(invalid)?,
     };
     lesson.try_setup().map_err(invalid)?;
     Ok(lesson)
+}
+
+fn read(path: &Path) -> Result<String, super::Failure> {
+    jangada_text::read(path, Lesson::MAX_BYTES as u64).map_err(|error| invalid_file(path, error))
 }
 
 fn columns(Verdict { passed, goals, orders, .. }: &Verdict) -> [String; 5] {

@@ -1,10 +1,11 @@
 //! `jangada web`: the laboratory in a browser.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Args;
 use jangada::client::{self, Endpoint};
+use jangada_lab::lesson::Lesson;
 use jangada_web::{Server, Subject};
 
 use super::{Outcome, failed, invalid, print, print_error};
@@ -17,7 +18,7 @@ loopback interface only, and its address has a secret. From another machine, use
 #[derive(Args)]
 #[command(after_help = DETAILS)]
 pub(crate) struct Arguments {
-    /// A scenario to begin with; or data directories of servers, to step through their recordings
+    /// A scenario or lessons to begin with; or data directories of servers, to step through their recordings
     #[arg(value_name = "FILE|DIR")]
     subject: Vec<PathBuf>,
     /// Show a cluster of processes: the addresses of some servers, as `http://HOST:PORT`
@@ -31,6 +32,9 @@ pub(crate) struct Arguments {
     /// token in JANGADA_TOKEN]
     #[arg(long, value_name = "FILE", requires = "connect")]
     token_file: Option<PathBuf>,
+    /// Leave the solutions, hints, morals and comments out of these lessons
+    #[arg(long, requires = "subject")]
+    exam: bool,
     /// The port to listen on [default: a free one]
     #[arg(long, value_name = "N")]
     port: Option<u16>,
@@ -71,14 +75,24 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     }
     match &subject[..] {
         [] => Ok(Subject::default()),
-        folders if folders.iter().any(|path| path.is_dir()) => {
+        folders if !arguments.exam && folders.iter().any(|path| path.is_dir()) => {
             Subject::recordings(folders).map_err(invalid)
         }
-        [file] => Subject::scenario(file).map_err(invalid),
-        _ => {
-            Err(invalid("only one scenario at a time; several arguments must be data directories"))
+        files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
+            Subject::lessons(files, arguments.exam).map_err(invalid)
         }
+        [file] => Subject::scenario(file).map_err(invalid),
+        _ => Err(invalid(
+            "only one scenario at a time; several arguments must be data directories or lessons",
+        )),
     }
+}
+
+/// Some editors add `.txt` to the name.
+fn is_lesson(file: &Path) -> bool {
+    let text = || jangada_text::read(file, Lesson::MAX_BYTES as u64);
+    file.extension().is_some_and(|it| it.eq_ignore_ascii_case("lesson"))
+        || file.is_file() && text().is_ok_and(|text| Lesson::is_in(&text))
 }
 
 /// Has the desktop open the page. Some browsers return only when they are closed.

@@ -19,6 +19,7 @@
 
 #[cfg(unix)]
 pub mod fleet;
+mod grade;
 #[cfg(unix)]
 mod helper;
 mod logs;
@@ -48,6 +49,7 @@ mod virtual_session;
 #[cfg(unix)]
 mod wall_clock;
 
+pub use grade::grade;
 pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};

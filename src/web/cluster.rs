@@ -248,6 +248,9 @@ impl Engine for ClusterEngine {
             Request::Complete { .. } => {
                 Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
             }
+            Request::Stop { .. } | Request::AddLesson(_) | Request::Recall { .. } => {
+                Err("talks and lessons need a sandbox: run `jangada web` alone".to_owned())
+            }
             Request::Goto { .. }
             | Request::Play { .. }
             | Request::Step { .. }

@@ -13,14 +13,30 @@ fn scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().filter_map(|(file, text)| Some((file.strip_suffix(".jangada")?, *text)))
 }
 
-/// Lists them, each with its first comment line.
+/// The talks are `talks/01_NAME.jangada` and so on, in their order.
+fn scenarios_of_talks() -> impl Iterator<Item = (&'static str, &'static str)> {
+    scenarios()
+        .filter_map(|(path, text)| Some((path.strip_prefix("talks/")?.split_once('_')?.1, text)))
+}
+
+/// Gives a scenario its first comment line as a title.
+fn titled((name, text): (&'static str, &'static str)) -> Example {
+    let comment = text.lines().next().and_then(|line| line.strip_prefix("# "));
+    Example { name, title: comment.unwrap_or(name).trim_start_matches("title: ") }
+}
+
+pub(crate) fn talks() -> Vec<Example> {
+    scenarios_of_talks().map(titled).collect()
+}
+
+/// Lists the other scenarios. A talk takes the place of one that has its name.
 pub(crate) fn list() -> Vec<Example> {
-    let title = |text: &'static str| text.lines().next()?.strip_prefix('#').map(str::trim);
-    scenarios().map(|(name, text)| Example { name, title: title(text).unwrap_or(name) }).collect()
+    let is_talk = |name: &str| name.contains('/') || scenarios_of_talks().any(|it| it.0 == name);
+    scenarios().filter(|(name, _)| !is_talk(name)).map(titled).collect()
 }
 
 pub(crate) fn named(name: &str) -> Result<&'static str, String> {
-    let found = scenarios().find(|(known, _)| *known == name);
+    let found = scenarios_of_talks().chain(scenarios()).find(|(known, _)| *known == name);
     found.map(|(_, text)| text).ok_or_else(|| format!("there is no example `{name}`"))
 }
 

@@ -64,6 +64,15 @@ pub(crate) enum Request {
         #[serde(default)]
         back: bool,
     },
+    Stop {
+        stop: usize,
+        #[serde(default)]
+        end: bool,
+    },
+    AddLesson(LessonFile),
+    Recall {
+        work: String,
+    },
     Frame,
     Why {
         question: String,
@@ -87,6 +96,21 @@ pub(crate) struct Open {
     pub(crate) lesson: Option<String>,
     pub(crate) seed: Option<u64>,
     pub(crate) at: Option<Moment>,
+}
+
+/// A lesson of a teacher.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LessonFile {
+    pub(crate) name: String,
+    pub(crate) text: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ListedLesson {
+    #[serde(flatten)]
+    pub(crate) lesson: jangada_lab::lesson::Lesson,
+    pub(crate) file: Option<String>,
+    pub(crate) exam: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -169,10 +193,10 @@ impl Output {
 pub(crate) struct Hello {
     pub(crate) engine: &'static str,
     pub(crate) version: &'static str,
-    pub(crate) museum: bool,
     pub(crate) subject: Option<String>,
     pub(crate) examples: Vec<Example>,
-    pub(crate) lessons: Vec<jangada_lab::lesson::Lesson>,
+    pub(crate) talks: Vec<Example>,
+    pub(crate) lessons: Vec<ListedLesson>,
     pub(crate) rules: &'static [Rule],
     pub(crate) limits: Limits,
 }
@@ -180,8 +204,8 @@ pub(crate) struct Hello {
 impl Hello {
     pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
         let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
-        let (examples, lessons) = (Vec::new(), Vec::new());
-        Self { engine, version, museum: false, subject, examples, lessons, rules: RULES, limits }
+        let (examples, talks, lessons) = Default::default();
+        Self { engine, version, subject, examples, talks, lessons, rules: RULES, limits }
     }
 }
 
@@ -448,9 +472,12 @@ pub(crate) struct Mark {
     pub(crate) text: String,
 }
 
-#[derive(Clone, PartialEq, Serialize)]
+#[derive(Clone, PartialEq, Default, Serialize)]
 pub(crate) struct Caption {
     pub(crate) text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) panel: Option<&'static str>,
+    pub(crate) expects: Vec<String>,
     pub(crate) from: Moment,
     pub(crate) to: Moment,
 }
@@ -516,12 +543,15 @@ impl File {
 pub(crate) struct Attempt {
     pub(crate) name: String,
     pub(crate) hints_shown: usize,
+    pub(crate) prediction: Option<char>,
     pub(crate) verdict: Option<Verdict>,
+    pub(crate) later: Option<Verdict>,
 }
 
 #[derive(Serialize)]
 pub(crate) struct Verdict {
     pub(crate) passed: bool,
+    pub(crate) at: Moment,
     pub(crate) goals: Vec<Goal>,
 }
 

@@ -387,6 +387,9 @@ impl Engine for RecordingEngine {
             }
             Request::Frame => self.jump(self.now).map(|answer| self.with_tape(answer)),
             Request::Goto { at } => self.jump(at.0),
+            Request::Stop { .. } | Request::AddLesson(_) | Request::Recall { .. } => {
+                Err("talks and lessons need a sandbox: run `jangada web` alone".to_owned())
+            }
             Request::Play { to } => self.show(to.0),
             Request::Step { by, back: true } => self.jump(self.stop(by, true)),
             Request::Step { by, back: false } => self.show(self.stop(by, false)),

@@ -33,7 +33,7 @@ fn what_students_save_at_the_prompt_is_graded() {
     );
     assert!(text(&ana.stdout).contains("Solved."), "{}{}", text(&ana.stdout), text(&ana.stderr));
     let ben = work("timer 2 expire\nplay 1s\ncheck\nsave ben.jangada\n");
-    assert!(text(&ben.stdout).contains("  no   expect split vote"), "{}", text(&ben.stdout));
+    assert!(text(&ben.stdout).contains("  no   expect tied vote"), "{}", text(&ben.stdout));
 
     let output = jangada_in(folder.path(), &documented("jangada grade"));
     let csv = text(&output.stdout);
@@ -72,11 +72,36 @@ fn a_teacher_writes_a_lesson() {
 
 #[test]
 fn a_lesson_that_cannot_be_used_says_what_to_do() {
-    let mut cases = vec![("figure-9", "`jangada lesson list`")];
-    cases.extend((!cfg!(feature = "museum")).then_some(("figure-8", "--features museum")));
-    for (name, advice) in cases {
-        let output = jangada(&["lesson", name]);
-        assert!(text(&output.stderr).contains(advice), "{}", text(&output.stderr));
-        assert_eq!(output.status.code(), Some(2));
+    let output = jangada(&["lesson", "figure-9"]);
+    assert!(text(&output.stderr).contains("`jangada lesson list`"), "{}", text(&output.stderr));
+    assert_eq!(output.status.code(), Some(2));
+}
+
+#[test]
+fn the_exam_of_a_lesson_is_that_lesson_without_its_solution() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_, rest) = TEACHING.split_once("```text\n").unwrap();
+    fs::write(folder.path().join("quorum.lesson"), rest.split("```").next().unwrap()).unwrap();
+    let exam = jangada_in(folder.path(), &documented("jangada lesson --exam")[..3]);
+    fs::write(folder.path().join("exam.lesson"), exam.stdout).unwrap();
+    let sat = console(folder.path(), &["lesson", "exam.lesson"], "solution\ncrash 1,2\nsave a\n");
+    assert!(text(&sat.stdout).contains("comes without its solution"), "{sat:?}");
+    assert!(jangada_in(folder.path(), &["grade", "quorum.lesson", "a"]).status.success());
+}
+
+/// tests/architecture checks that only the order `bug` can switch one on.
+#[cfg(not(feature = "museum"))]
+#[test]
+fn a_bug_is_for_virtual_time_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("a"), "servers 1\nbug votes-twice\n").unwrap();
+    assert!(jangada_in(folder.path(), &["run", "a"]).status.success());
+    for (arguments, why) in [
+        (&["run", "--real", "a"][..], "a bug needs the laboratory and virtual time"),
+        (&["run", "--cluster", "servers", "a"], "one process"),
+        (&["serve", "--bug", "votes-twice"], "unexpected argument '--bug'"),
+    ] {
+        let output = jangada_in(folder.path(), arguments);
+        assert!(!output.status.success() && text(&output.stderr).contains(why), "{output:?}");
     }
 }

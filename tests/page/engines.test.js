@@ -30,14 +30,14 @@ async function both(request) {
   return answer;
 }
 
-test("the single file has at most 2 MB when it is compressed", () => {
-  assert(gzipSync(html).length <= 2e6);
+test("the single file has at most 2.5 MB when it is compressed", () => {
+  assert(gzipSync(html).length <= 2.5e6);
 });
 
 test("every example has the same fingerprint", async (t) => {
-  const { examples } = wasm({ op: "hello" }).hello;
+  const { examples, talks } = wasm({ op: "hello" }).hello;
   assert(examples.length > 20);
-  for (const { name } of examples) {
+  for (const { name } of [...examples, ...talks]) {
     await t.test(name, async () => {
       const { frame, output } = await both({ op: "open", example: name });
       assert(!output.some(({ kind }) => kind === "error"), JSON.stringify(output));

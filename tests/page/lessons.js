@@ -1,9 +1,25 @@
 // Every lesson is solved on the page, and what is handed in is graded at the command line.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
-import { ENGINES, PROGRAM, address, visit } from "./support.js";
+import { pathToFileURL } from "node:url";
+import { decode } from "../../src/web/page/fragment.js";
+import { ENGINES, PROGRAM, ROOT, address, folder, serve, visit } from "./support.js";
+
+const OWN = `== title Down </script>
+== setup
+servers 3
+wait leader
+== allowed crash
+== goal
+expect role 1 dead
+== hint A secret.
+== solution crash 1 # A secret.
+== moral A secret.
+`;
 
 for (const engine of ENGINES) {
   test(`${engine}: every lesson is unsolved at first, and solved by its solution`, async (t) => {
@@ -47,20 +63,21 @@ for (const engine of ENGINES) {
     await user.sees(1, "leader");
     await user.tell(1, "Crash");
     await user.type("play 1s");
-    const { path } = await user.download("Hand in");
-    const grades = execFileSync(PROGRAM, ["grade", "new-leader", path], { encoding: "utf8" });
-    assert.match(grades, /new-leader\.jangada,.*\bpass/);
+    assert.equal(await grade(user, "new-leader"), "pass");
     await user.press("Leave the lesson");
     await user.button("Write").waitFor();
   });
 
-  test(`${engine}: a prediction is wrong, then right, and can be watched`, async (t) => {
+  test(`${engine}: the first prediction counts, and can be watched`, async (t) => {
     const user = await visit(t, `${await address(engine)}#lesson=does-it-survive`);
     const asked = await user.moment();
     await user.press(/S2 deletes it/);
     await user.reads(".verdict", "not what happens");
     await user.press(/It is committed/);
-    await user.reads(".verdict", "Solved");
+    await user.reads(
+      ".verdict",
+      "Your last choice is right. You hand in your first prediction, a.",
+    );
     const end = await user.moment();
     assert(end.now > asked.now);
     await user.page.getByLabel("Pace").selectOption("3× slower");
@@ -68,5 +85,76 @@ for (const engine of ENGINES) {
     await user.reads("#prompt", "goto");
     await user.button("Play").waitFor();
     assert.deepEqual(await user.moment(), end);
+    await reopen(user, "does-it-survive");
+    await user.press(/It is committed/);
+    assert.equal(await grade(user, "does-it-survive"), "fail");
   });
+
+  test(`${engine}: what is called solved passes, whatever is tried afterwards`, async (t) => {
+    const user = await visit(t, `${await address(engine)}#lesson=two-leaders`);
+    await user.type("partition 1", "play 1s", "check", "heal", "play 200ms", "check");
+    await user.reads(".verdict", /^Solved.*It does not hold/);
+    assert.equal(await grade(user, "two-leaders"), "pass");
+    await reopen(user, "two-leaders");
+    assert.equal(await grade(user, "two-leaders"), "pass");
+    await user.press("Lessons");
+    await user.press("Forget my work");
+    await reopen(user, "two-leaders");
+    assert.equal(await grade(user, "two-leaders"), "fail");
+    await user.reads("#notice", "would not pass");
+  });
+
+  test(`${engine}: a teacher's lesson is dropped, and sent as an exam`, async (t) => {
+    const teacher = await visit(t, await address(engine));
+    await teacher.drop("week 3.lesson", `\ufeff${OWN.replaceAll("\n", "\r\n")}`);
+    await teacher.reads("#lessonPanel", "Solution");
+    await teacher.press("Share");
+    await teacher.page.getByLabel("The link opens").selectOption("exam");
+    await teacher.page.waitForFunction(
+      () => !document.getElementById("link").value.includes("run="),
+    );
+    const link = await teacher.page.locator("#link").inputValue();
+    assert.doesNotMatch((await decode(link, 1e5)).own.text, /secret/);
+    await sitExam(await visit(t, (await address(engine)) + link));
+  });
+
+  test(`${engine}: the page comes with a teacher's exam`, async (t) => {
+    if (engine === "native") return sitExam(await visit(t, await serve("--exam", ownFile())));
+    const page = join(folder(), "exam.html");
+    execFileSync(join(ROOT, "scripts/page"), ["--exam", "--output", page, ownFile()], {
+      stdio: "pipe",
+    });
+    assert.doesNotMatch(readFileSync(page, "utf8"), /A secret/);
+    await sitExam(await visit(t, `${pathToFileURL(page)}#lesson=week%203`));
+  });
+}
+
+function ownFile() {
+  const path = join(folder(), "week 3.lesson");
+  writeFileSync(path, OWN);
+  return path;
+}
+
+/** Solves the teacher's lesson, and hands it in after a reload. */
+async function sitExam(student) {
+  await student.reads("#lessonPanel h2", "Down </script>");
+  await student.type("solution", "hint", "crash 1", "check");
+  assert.doesNotMatch(await student.text("main"), /secret|Solution/);
+  await student.page.waitForURL(/run=/);
+  await student.page.reload();
+  await student.reads(".verdict", "Solved");
+  assert.equal(await grade(student, ownFile()), "pass");
+}
+
+async function reopen(user, lesson) {
+  await user.press("Lessons");
+  await user.page.locator(`[data-lesson=${lesson}]`).click();
+  await user.idle();
+}
+
+/** Hands in, and returns the result in the teacher's table. */
+async function grade(user, lesson) {
+  const { path } = await user.download("Hand in");
+  const { stdout } = spawnSync(PROGRAM, ["grade", lesson, path], { encoding: "utf8" });
+  return stdout.split("\n")[1].split(",")[2];
 }

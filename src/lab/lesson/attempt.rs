@@ -1,13 +1,20 @@
 //! A student at work on a lesson, at the prompt or on the page.
+//!
+//! The first prediction, or the last run that has passed a `check`, is what the student hands in. What
+//! was tried afterwards follows it as comments, so that it opens again and changes no grade.
 
 use jangada_script::{Scenario, Statement, TimeTravel};
 
 use super::file::{scenario, timeline};
-use super::grade::{HandIn, Verdict};
+use super::grade::Verdict;
 use super::moves::Move;
 use super::{Kind, Lesson, letter};
 use crate::replay::{Debugger, StopReason, Until};
 use crate::run::Failure;
+
+/// The comment below a run that has passed a `check`, and how the lines of a later run begin.
+const CHECKED: &str = "# This is the run that was checked.\n";
+const LATER: &str = "#> ";
 
 /// How far a student has come. The run itself is that of a [`Debugger`].
 #[derive(Debug)]
@@ -16,8 +23,14 @@ pub struct Attempt {
     /// The first steps of the timeline.
     setup: Scenario,
     hints_shown: usize,
+    /// The first prediction.
     prediction: Option<usize>,
-    verdict: Option<Verdict>,
+    /// The run that has solved the lesson.
+    solution: Option<String>,
+    /// The verdict on one of these two, which nothing takes back.
+    settled: Option<Verdict>,
+    /// The result of the last `check` or `predict`.
+    latest: Option<Verdict>,
     /// The moves on the servers with the bug, once `mend` has put the right code in their place.
     before_mending: Option<String>,
 }
@@ -26,7 +39,7 @@ impl Attempt {
     /// Sets the lesson up, in place of the debugger's run.
     ///
     /// # Errors
-    /// If the set-up fails, as it does with a bug that this build does not have.
+    /// If the set-up fails.
     pub fn begin(lesson: Lesson, debugger: &mut Debugger) -> Result<Self, Failure> {
         let mut attempt = Self::new(lesson)?;
         attempt.again(debugger)?;
@@ -36,24 +49,48 @@ impl Attempt {
     /// Opens what [`hand_in`](Self::hand_in) gave, at time zero, in place of the debugger's run.
     ///
     /// # Errors
-    /// If it is not a scenario, or names no lesson of the course.
-    pub fn resume(text: &str, debugger: &mut Debugger) -> Result<Self, Failure> {
-        let hand_in = HandIn::parse(text).map_err(Failure::Other)?;
-        let lesson = Lesson::named(hand_in.lesson.unwrap_or_default()).map_err(Failure::Other)?;
-        let prediction = hand_in.prediction.and_then(|choice| lesson.choice(choice).ok());
-        debugger.restart(timeline(&hand_in.scenario)).map_err(other)?;
-        Ok(Self { prediction, ..Self::new(lesson)? })
+    /// If it is not a scenario, or breaks the rules of the lesson.
+    pub fn resume(lesson: Lesson, text: &str, debugger: &mut Debugger) -> Result<Self, Failure> {
+        let later: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(LATER)).collect();
+        let present = if later.is_empty() { text } else { &later.join("\n") };
+        let run = match lesson.kind {
+            Kind::Predict => Scenario::parse(present.as_bytes()).map_err(other)?,
+            Kind::Make | Kind::Break => lesson.run_of(present).map_err(other)?,
+        };
+        debugger.restart(timeline(&run)).map_err(other)?;
+        let mut attempt = Self::new(lesson)?;
+        attempt.recall(text);
+        Ok(attempt)
     }
 
     fn new(lesson: Lesson) -> Result<Self, Failure> {
         Ok(Self {
-            setup: scenario(&[&lesson.setup]).map_err(Failure::Other)?,
+            setup: scenario(&[&lesson.setup]).map_err(other)?,
             lesson,
             hints_shown: 0,
             prediction: None,
-            verdict: None,
+            solution: None,
+            settled: None,
+            latest: None,
             before_mending: None,
         })
+    }
+
+    /// Takes the prediction or the solution of earlier work, if it has one that counts.
+    pub fn recall(&mut self, text: &str) {
+        let prediction = self.lesson.read(text).ok().and_then(|work| work.prediction);
+        if prediction.is_none() && !text.contains(CHECKED.trim_end()) {
+            return;
+        }
+        match (self.lesson.grade(text), self.lesson.run_of(text)) {
+            (Ok(verdict), _) if prediction.is_some() => {
+                (self.prediction, self.settled) = (prediction, Some(verdict));
+            }
+            (Ok(verdict), Ok(run)) if verdict.passed && self.solution.is_none() => {
+                (self.solution, self.settled) = (Some(run.to_string()), Some(verdict));
+            }
+            _ => {}
+        }
     }
 
     /// The lesson.
@@ -61,9 +98,19 @@ impl Attempt {
         &self.lesson
     }
 
-    /// The result of the last `check` or `predict`.
+    /// The verdict on what is handed in, as of the last `check` or `predict`.
     pub fn verdict(&self) -> Option<&Verdict> {
-        self.verdict.as_ref()
+        self.settled.as_ref().or(self.latest.as_ref())
+    }
+
+    /// The result of the last `check` or `predict`, if it is not the one that counts.
+    pub fn later_verdict(&self) -> Option<&Verdict> {
+        self.latest.as_ref().filter(|latest| Some(*latest) != self.verdict())
+    }
+
+    /// The letter of the first prediction.
+    pub fn prediction(&self) -> Option<char> {
+        self.prediction.map(letter)
     }
 
     /// How many hints were asked for.
@@ -76,57 +123,66 @@ impl Attempt {
     /// # Errors
     /// If the run cannot be written as a scenario.
     pub fn hand_in(&self, debugger: &Debugger) -> Result<String, Failure> {
-        match &self.before_mending {
-            Some(text) => Ok(text.clone()),
-            None => {
-                let predicted = self.prediction.map(|it| format!("# predict {}\n", letter(it)));
-                let (name, predicted) = (&self.lesson.name, predicted.unwrap_or_default());
-                Ok(format!("# lesson {name}\n{predicted}{}", debugger.script()?))
-            }
+        let mut text = self.lesson.heading().join("\n") + "\n";
+        text.extend(self.prediction().map(|letter| format!("# predict {letter}\n")));
+        let present = self.whole_run(debugger)?;
+        let Some(solution) = &self.solution else { return Ok(text + &present) };
+        text.extend([solution, CHECKED]);
+        if present != *solution {
+            text.extend(present.lines().flat_map(|line| [LATER, line, "\n"]));
         }
+        Ok(text)
+    }
+
+    /// Returns the student's moves, also those that lie ahead after a `rewind`.
+    fn whole_run(&self, debugger: &Debugger) -> Result<String, Failure> {
+        self.before_mending.clone().map_or_else(|| debugger.whole_script(), Ok)
     }
 
     /// Answers a line that is about the lesson, and refuses one that the lesson does not allow.
     /// `None` leaves the line to the caller.
     pub fn take(&mut self, line: &str, debugger: &mut Debugger) -> Option<Result<String, Failure>> {
-        let lower = line.to_lowercase();
+        let lower = line.split('#').next().unwrap_or_default().to_lowercase();
         Some(match jangada_text::words(&lower).collect::<Vec<_>>()[..] {
             ["lesson"] => Ok(self.lesson.introduction()),
             ["hint"] => Ok(self.hint()),
+            ["solution"] if self.lesson.solution.is_empty() => {
+                Ok("this lesson comes without its solution".into())
+            }
             ["solution"] => Ok(self.lesson.solution.join("\n")),
             ["check"] => self.check(debugger),
             ["predict", ref choice @ ..] => self.predict(&choice.join(" "), debugger),
             ["mend"] => self.mend(debugger),
             ["again"] => self.again(debugger).map(|()| "back at the start of the lesson".into()),
-            _ => {
-                let statement = jangada_script::parse(line, debugger.variables()).ok()??;
-                if let Statement::Save(path) = &statement {
-                    let saved = self.hand_in(debugger).and_then(|text| debugger.save(path, text));
-                    return Some(
-                        saved.map(|()| format!("hand in {path}: `jangada grade` checks it")),
-                    );
-                }
-                Err(Failure::Other(self.permit(&statement, debugger).err()?))
-            }
+            _ => match jangada_script::parse(line, debugger.variables()).ok()?? {
+                Statement::Save(path) => self.save(&path, debugger),
+                statement => Err(other(self.permit(&statement, debugger).err()?)),
+            },
         })
     }
 
     fn hint(&mut self) -> String {
         let Some(hint) = self.lesson.hints.get(self.hints_shown) else {
-            return "there are no more hints; `solution` shows one way".to_owned();
+            return match self.lesson.solution.is_empty() {
+                true => "there are no more hints".to_owned(),
+                false => "there are no more hints; `solution` shows one way".to_owned(),
+            };
         };
         self.hints_shown += 1;
         format!("hint {} of {}: {hint}", self.hints_shown, self.lesson.hints.len())
     }
 
-    fn permit(&self, statement: &Statement, debugger: &Debugger) -> Result<(), String> {
+    fn is_in_setup(&self, debugger: &Debugger) -> bool {
         let (begun, under_way) = debugger.progress();
-        let in_setup = begun - usize::from(under_way) < self.setup.steps.len();
+        begun - usize::from(under_way) < self.setup.steps.len()
+    }
+
+    fn permit(&self, statement: &Statement, debugger: &Debugger) -> Result<(), String> {
         let changes = match Move::of(statement) {
             Move::Look => matches!(statement, Statement::TimeTravel(TimeTravel::Fork)),
             it => self.lesson.permit(&it).map(|()| true)?,
         };
-        match changes && in_setup {
+        match changes && self.is_in_setup(debugger) {
             true => {
                 Err("this moment is part of the lesson's set-up: `play` on, or type `again`".into())
             }
@@ -134,27 +190,91 @@ impl Attempt {
         }
     }
 
-    fn check(&mut self, debugger: &Debugger) -> Result<String, Failure> {
-        let verdict = self.lesson.grade(&self.hand_in(debugger)?).map_err(Failure::Other)?;
-        let mut lines: Vec<String> = verdict.goals.iter().map(goal_line).collect();
-        lines.push(match (verdict.passed, self.lesson.kind) {
-            (true, Kind::Break) => format!(
-                "\nSolved.\n{}\n\n`mend` plays your moves on the right code.",
-                self.lesson.moral
-            ),
-            (true, _) => format!("\nSolved.\n{}", self.lesson.moral),
-            (false, Kind::Predict) => "\nNot so. Look at what happened, and predict again.".into(),
-            (false, _) => "\nNot yet. Go on, `rewind`, or ask for a `hint`.".into(),
-        });
-        self.verdict = Some(verdict);
-        Ok(lines.join("\n"))
+    fn save(&mut self, path: &str, debugger: &Debugger) -> Result<String, Failure> {
+        let judged = self.settled.clone().map_or_else(|| self.judge(debugger), Ok);
+        debugger.save(path, self.hand_in(debugger)?)?;
+        Ok(match judged {
+            Ok(verdict) if verdict.passed => format!("hand in {path}: `jangada grade` passes it"),
+            Ok(_) => format!("saved {path}, but it would fail: `check` says why"),
+            Err(why) => format!("saved {path}, but it would not count: {why}"),
+        })
     }
 
-    /// Notes the prediction, and lets the student see what happens.
+    /// Grades the run up to this moment and, if that fails, with the moves that lie ahead.
+    fn judge(&mut self, debugger: &Debugger) -> Result<Verdict, Failure> {
+        if self.lesson.kind == Kind::Predict {
+            return self.lesson.judge_prediction(self.prediction).map_err(other);
+        }
+        let is_midway =
+            debugger.has_future() && self.before_mending.is_none() && !self.is_in_setup(debugger);
+        let grade = |run: String| self.lesson.grade(&run).map(|it| (run, it)).map_err(other);
+        let (run, verdict) = match is_midway.then(|| debugger.script().and_then(grade)) {
+            Some(Ok((run, verdict))) if verdict.passed => (run, verdict),
+            _ => grade(self.whole_run(debugger)?)?,
+        };
+        if verdict.passed {
+            (self.solution, self.settled) = (Some(run), Some(verdict.clone()));
+        }
+        Ok(verdict)
+    }
+
+    fn check(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
+        let verdict = self.judge(debugger)?;
+        if verdict.passed && self.lesson.kind != Kind::Predict && self.before_mending.is_none() {
+            // A goal may give the cluster time. Moves that lie ahead and were not judged are held back.
+            if debugger.has_steps() && self.solution == Some(debugger.script()?) {
+                debugger.set_horizon(verdict.at, debugger.progress().0).map_err(other)?;
+            }
+            debugger.goto(verdict.at).map_err(other)?;
+        }
+        Ok(self.announce(verdict))
+    }
+
+    /// Keeps a verdict as the latest, and says what it means for the grade.
+    fn announce(&mut self, verdict: Verdict) -> String {
+        let Lesson { kind, moral, .. } = &self.lesson;
+        let (at, counts) = (verdict.at, self.settled.as_ref().unwrap_or(&verdict));
+        let meaning = match (self.prediction(), counts.passed, verdict.passed) {
+            (Some(_), true, true) => format!("Solved.\n{moral}"),
+            (Some(first), true, false) => {
+                format!(
+                    "Solved. This does not happen, but your first prediction counts: `{first}`."
+                )
+            }
+            (Some(first), false, true) => {
+                format!(
+                    "That is what happens, but your first prediction counts: `{first}`.\n{moral}"
+                )
+            }
+            (Some(_), false, false) => {
+                "Not so, and only the first prediction counts. Look at what happened.".into()
+            }
+            (None, ..) if *kind == Kind::Predict => "Not yet. Answer as in `predict a`.".into(),
+            (None, _, true) if *kind == Kind::Break => format!(
+                "Solved. The goal holds at {at} s.\n{moral}\n\n`mend` plays your moves on the right code."
+            ),
+            (None, _, true) => format!("Solved. The goal holds at {at} s.\n{moral}"),
+            (None, true, false) => format!(
+                "Solved. The goal does not hold at {at} s, but you hand in the run in which it held at \
+                 {} s.",
+                counts.at
+            ),
+            (None, false, false) => {
+                format!("Not yet, at {at} s. Go on, `rewind`, or ask for a `hint`.")
+            }
+        };
+        let goals: Vec<String> = verdict.goals.iter().map(goal_line).collect();
+        self.latest = Some(verdict);
+        format!("{}\n\n{}", goals.join("\n"), meaning.trim_end())
+    }
+
+    /// Notes the prediction if it is the first, and lets the student see what happens.
     fn predict(&mut self, choice: &str, debugger: &mut Debugger) -> Result<String, Failure> {
-        let choice = self.lesson.choice(choice).map_err(Failure::Other)?;
+        let choice = self.lesson.choice(choice).map_err(other)?;
+        let verdict = self.lesson.judge_prediction(Some(choice)).map_err(other)?;
         self.again(debugger)?;
-        self.prediction = Some(choice);
+        self.prediction.get_or_insert(choice);
+        self.settled.get_or_insert_with(|| verdict.clone());
         for line in &self.lesson.then {
             let statement = jangada_script::parse(line, debugger.variables()).map_err(other)?;
             let Some(statement) = statement else { continue };
@@ -163,7 +283,7 @@ impl Attempt {
                 return Err(failure);
             }
         }
-        self.check(debugger)
+        Ok(self.announce(verdict))
     }
 
     /// Replaces the run by one with the same moves and without the bug.
@@ -171,13 +291,14 @@ impl Attempt {
         let Some(bug) = &self.lesson.bug else {
             return Err(other("the servers of this lesson have no bug"));
         };
-        let text = self.hand_in(debugger)?;
-        let right = text.replacen(&format!("\nbug {bug}\n"), "\nbug none\n", 1);
-        let right = HandIn::parse(&right).map_err(Failure::Other)?.scenario;
+        let present = self.whole_run(debugger)?;
+        let moves = self.solution.as_ref().unwrap_or(&present);
+        let right = format!("\n{moves}").replacen(&format!("\nbug {bug}\n"), "\nbug none\n", 1);
+        let right = Scenario::parse(right.as_bytes()).map_err(other)?;
         debugger.restart(timeline(&right)).map_err(other)?;
         // A move may fail now, such as one with a message that the right code does not send.
         debugger.finish_unseen(right.steps.len());
-        self.before_mending = Some(text);
+        self.before_mending = Some(present);
         Ok(match debugger.violated()() {
             false => format!(
                 "These were your moves on the right code, and every property held.\n{}\n\n\
@@ -189,7 +310,7 @@ impl Attempt {
     }
 
     fn again(&mut self, debugger: &mut Debugger) -> Result<(), Failure> {
-        (self.prediction, self.verdict, self.before_mending) = (None, None, None);
+        (self.latest, self.before_mending) = (None, None);
         debugger.restart(timeline(&self.setup)).map_err(other)?;
         debugger.finish_unseen(self.setup.steps.len()).map_or(Ok(()), Err)
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use jangada_script::Scenario;
+use jangada_script::{Scenario, Variables};
 
 use super::{Kind, Lesson};
 use crate::replay::Timeline;
@@ -19,6 +19,10 @@ impl Lesson {
     /// # Errors
     /// What is wrong with the text, and where.
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
+        if text.len() > Self::MAX_BYTES {
+            return Err(format!("a lesson has at most {} KiB", Self::MAX_BYTES >> 10));
+        }
+        let text = plain(text);
         let mut lesson = Self { name: name.to_owned(), ..Self::default() };
         let mut lines = (1..).zip(text.lines()).skip_while(|(_, it)| is_remark(it)).peekable();
         while let Some((number, heading)) = lines.next() {
@@ -37,6 +41,29 @@ impl Lesson {
         };
         lesson.check()?;
         Ok(lesson)
+    }
+
+    /// Whether a text is meant as a lesson, and not as a scenario.
+    pub fn is_in(text: &str) -> bool {
+        plain(text).lines().find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("=="))
+    }
+
+    /// Returns the file of a lesson without what may give its answer away: the solution, the hints, the
+    /// moral and the comments.
+    pub fn for_exam(text: &str) -> String {
+        let (mut exam, mut part) = (String::new(), String::new());
+        for line in plain(text).lines() {
+            if let Some(heading) = line.strip_prefix("==") {
+                part = heading.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
+            }
+            match part.as_str() {
+                "solution" | "hint" | "moral" => {}
+                "title" | "section" | "text" => exam.extend([line, "\n"]),
+                _ if is_remark(line) => {}
+                _ => exam.extend([without_comment(line), "\n"]),
+            }
+        }
+        exam
     }
 
     fn add(&mut self, heading: &str, body: &[&str]) -> Result<(), String> {
@@ -99,6 +126,20 @@ pub(super) fn timeline(scenario: &Scenario) -> Timeline {
     let mut timeline = Timeline::new(scenario, Path::new("lesson"));
     timeline.expects_violation |= scenario.steps.iter().any(|step| step.text.starts_with("bug "));
     timeline
+}
+
+/// Returns a text without a byte order mark, and with the line ends of Unix.
+fn plain(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// Cuts a command at the `#` after which nothing changes its meaning.
+fn without_comment(line: &str) -> &str {
+    let meaning = |line| jangada_script::parse(line, &Variables::new()).ok();
+    let mut bare = line.match_indices(" #").map(|(place, _)| line[..place].trim_end());
+    // A line with a variable has no meaning here. In an expectation, a text stands in quotes.
+    let is_plain = line.trim_start().starts_with("expect") && !line.contains(['"', '\'']);
+    bare.find(|bare| meaning(line).map_or(is_plain, |it| meaning(bare) == Some(it))).unwrap_or(line)
 }
 
 fn is_remark(line: &str) -> bool {

@@ -7,22 +7,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_raft::Time;
-use jangada_script::{Scenario, Setting, Statement};
-use serde::Serialize;
+use jangada_script::{Scenario, Statement};
 
 use super::file::{scenario, timeline};
-use super::moves::Move;
+use super::work::Work;
 use super::{Kind, Lesson, letter};
 use crate::replay::{StopReason, Until};
 use crate::run::Failure;
 
 /// The longest run of a lesson, in virtual time.
 const LONGEST: Duration = Duration::from_secs(10 * 60);
-/// The most lines that are handed in.
-const MAX_LINES: usize = 2_000;
 
 /// Whether a lesson is solved.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Verdict {
     /// Whether the whole goal is met.
@@ -31,33 +28,8 @@ pub struct Verdict {
     pub goals: Vec<(String, Option<String>)>,
     /// How many orders the student gave.
     pub orders: usize,
-}
-
-/// A scenario, with the lesson and the prediction that its comments name.
-pub(super) struct HandIn<'a> {
-    pub(super) lesson: Option<&'a str>,
-    pub(super) prediction: Option<&'a str>,
-    pub(super) scenario: Scenario,
-}
-
-impl<'a> HandIn<'a> {
-    /// `lesson NAME` and `predict X` may stand without their `#`, as they are typed at the prompt.
-    pub(super) fn parse(text: &'a str) -> Result<Self, String> {
-        let (mut lesson, mut prediction, mut rest) = (None, None, String::new());
-        for line in text.lines() {
-            let words: Vec<&str> = jangada_text::words(line.trim_start_matches('#')).collect();
-            match words[..] {
-                [word, name] if word.eq_ignore_ascii_case("lesson") => {
-                    lesson = lesson.or(Some(name));
-                }
-                [word, choice] if word.eq_ignore_ascii_case("predict") => prediction = Some(choice),
-                _ => rest.push_str(line),
-            }
-            rest.push('\n');
-        }
-        let scenario = Scenario::parse(rest.as_bytes()).map_err(|error| error.to_string())?;
-        Ok(Self { lesson, prediction, scenario })
-    }
+    /// When the whole goal has held, or else when the moves have ended.
+    pub at: Time,
 }
 
 impl Lesson {
@@ -66,25 +38,32 @@ impl Lesson {
     /// # Errors
     /// Why it does not count: it is no scenario, is for another lesson or breaks this one's rules.
     pub fn grade(&self, text: &str) -> Result<Verdict, String> {
-        let hand_in = HandIn::parse(text)?;
-        if let Some(other) = hand_in.lesson.filter(|it| !it.eq_ignore_ascii_case(&self.name)) {
-            return Err(format!("this is for the lesson `{other}`, not for `{}`", self.name));
+        let Work { prediction, lines, orders, .. } = self.moves(text)?;
+        match self.kind {
+            Kind::Predict => self.judge_prediction(prediction),
+            Kind::Make | Kind::Break => self.verdict(&lines, &self.goal, orders),
         }
-        if self.kind != Kind::Predict {
-            let (moves, orders) = self.moves(&hand_in.scenario)?;
-            return self.verdict(&moves, &self.goal, orders);
-        }
-        let Some(prediction) = hand_in.prediction else {
+    }
+
+    pub(super) fn judge_prediction(&self, choice: Option<usize>) -> Result<Verdict, String> {
+        let Some(choice) = choice else {
             let goals = vec![("a prediction".to_owned(), Some("no line like `predict a`".into()))];
-            return Ok(Verdict { passed: false, goals, orders: 0 });
+            return Ok(Verdict { passed: false, goals, orders: 0, at: Time::default() });
         };
-        self.verdict(&self.then, &self.outcomes[self.choice(prediction)?], 0)
+        // The student sees these lines as typed ones.
+        let then = [&[Statement::AsTyped.to_string()], &self.then[..]].concat();
+        self.verdict(&then, &self.outcomes[choice], 0)
+    }
+
+    /// Returns the set-up, followed by the moves of a text.
+    pub(super) fn run_of(&self, text: &str) -> Result<Scenario, String> {
+        scenario(&[&self.setup, &self.moves(text)?.lines])
     }
 
     /// Runs the set-up alone, and returns the moment at which the student begins.
     ///
     /// # Errors
-    /// If it fails, as it does with a bug that this build does not have.
+    /// If it fails.
     pub fn try_setup(&self) -> Result<Time, String> {
         self.verdict(&[], &[], 0)?;
         timeline(&scenario(&[&self.setup])?).finish().map_err(|error| error.to_string())
@@ -101,36 +80,11 @@ impl Lesson {
         )
     }
 
-    /// Returns the lines after the set-up, and how many of them are orders.
-    fn moves(&self, given: &Scenario) -> Result<(Vec<String>, usize), String> {
-        let setup = scenario(&[&self.setup])?;
-
-        let mut own = setup.settings();
-        own.extend([
-            Setting::Servers(setup.sandbox().servers),
-            Setting::Seed(setup.sandbox().seed),
-        ]);
-        if let Some(other) = given.settings().iter().find(|it| !own.contains(it)) {
-            return Err(format!("`{other}` is not a setting of this lesson"));
-        }
-        if given.steps.len() > MAX_LINES {
-            return Err(format!("it has {} lines; the limit is {MAX_LINES}", given.steps.len()));
-        }
-        let (setup, given) = (setup.statements(), given.statements());
-        let same = setup.iter().zip(&given).take_while(|(own, it)| own.0.text == it.0.text.trim());
-        let skip = if same.count() == setup.len() { setup.len() } else { 0 };
-        let (mut lines, mut orders) = (vec![Statement::AsTyped.to_string()], 0);
-        for (step, statement) in &given[skip..] {
-            let it = Move::of(statement);
-            self.permit(&it).map_err(|why| format!("line {}: {why}", step.number))?;
-            orders += usize::from(matches!(it, Move::Order(_)));
-            match statement {
-                Statement::Quit => break,
-                Statement::AsTyped => {}
-                _ => lines.push(step.text.clone()),
-            }
-        }
-        Ok((lines, orders))
+    /// Reads a text that has no mistake, and returns its lines as those of a scenario.
+    fn moves(&self, text: &str) -> Result<Work, String> {
+        let mut work = self.read(text)?;
+        work.lines.insert(0, Statement::AsTyped.to_string());
+        work.mistake.take().map_or(Ok(work), Err)
     }
 
     fn verdict(&self, moves: &[String], goal: &[String], orders: usize) -> Result<Verdict, String> {
@@ -160,6 +114,8 @@ impl Lesson {
                 }
             }
         }
-        Ok(Verdict { passed: goals.iter().all(|(_, unmet)| unmet.is_none()), goals, orders })
+        let passed = goals.iter().all(|(_, unmet)| unmet.is_none());
+        let unmet = replayer.played().get(first_goal).filter(|_| !passed);
+        Ok(Verdict { passed, goals, orders, at: unmet.map_or(replayer.now(), |it| it.began) })
     }
 }

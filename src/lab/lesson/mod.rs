@@ -13,11 +13,13 @@ mod grade;
 mod moves;
 #[cfg(test)]
 mod tests;
+mod work;
 
 use serde::Serialize;
 
 pub use attempt::Attempt;
 pub use grade::Verdict;
+pub use work::Work;
 
 /// A task for a student, with all that it takes to set it up, help with it and check it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -76,13 +78,16 @@ impl Lesson {
     /// Returns the task, and how to go about it.
     pub fn introduction(&self) -> String {
         let Lesson { title, section, text, goal, choices, allowed, .. } = self;
-        let mut lines = vec![format!("{title} (section {section} of the paper)\n\n{text}\n")];
+        let mut lines = vec![match section.is_empty() {
+            true => format!("{title}\n\n{text}\n"),
+            false => format!("{title} (section {section} of the paper)\n\n{text}\n"),
+        }];
         if self.kind == Kind::Predict {
             lines.extend(
                 choices.iter().enumerate().map(|(at, it)| format!("  {}  {it}", letter(at))),
             );
             lines.push(
-                "\n`status` and `log all` show the cluster. Answer as in `predict a`.".into(),
+                "\n`status` and `log all` show the cluster. Answer as in `predict a`; the first counts.".into(),
             );
         } else {
             lines.push("The goal:".into());
@@ -93,7 +98,8 @@ impl Lesson {
             );
             lines.push("`check` says whether you are there, `again` starts over.".into());
         }
-        lines.push("`hint` and `solution` help. `save FILE` writes what you hand in.".into());
+        let help = if self.solution.is_empty() { "" } else { "`hint` and `solution` help. " };
+        lines.push(format!("{help}`save FILE` writes what you hand in."));
         lines.join("\n")
     }
 }

@@ -45,11 +45,6 @@ impl Student {
     }
 }
 
-/// The lessons that this build can run. `scripts/check lessons` runs the others.
-fn course() -> impl Iterator<Item = Lesson> {
-    Lesson::all().into_iter().filter(|it| it.bug.is_none() || cfg!(feature = "museum"))
-}
-
 fn grade(name: &str, text: &str) -> Result<bool, String> {
     Lesson::named(name).unwrap().grade(text).map(|verdict| verdict.passed)
 }
@@ -67,7 +62,7 @@ fn the_course_is_in_the_order_of_the_paper_and_complete() {
 
 #[test]
 fn every_solution_passes_when_typed_and_when_handed_in() {
-    for lesson in course() {
+    for lesson in Lesson::all() {
         let mut student = Student::at(&lesson.name);
         student.solves();
         let handed_in = student.attempt.hand_in(&student.debugger).unwrap();
@@ -79,7 +74,7 @@ fn every_solution_passes_when_typed_and_when_handed_in() {
 
 #[test]
 fn doing_nothing_fails_and_so_does_waiting() {
-    for lesson in course() {
+    for lesson in Lesson::all() {
         for text in ["", "wait 3s"] {
             assert_eq!(grade(&lesson.name, text), Ok(false), "{}: {text}", lesson.name);
         }
@@ -88,7 +83,7 @@ fn doing_nothing_fails_and_so_does_waiting() {
 
 #[test]
 fn exactly_one_prediction_is_right() {
-    for lesson in course().filter(|lesson| lesson.kind == Kind::Predict) {
+    for lesson in Lesson::all().into_iter().filter(|lesson| lesson.kind == Kind::Predict) {
         let lines = (0..lesson.choices.len()).map(|place| format!("predict {}", letter(place)));
         let right: Vec<_> = lines.filter(|line| grade(&lesson.name, line).unwrap()).collect();
         assert_eq!(right, lesson.solution, "{}", lesson.name);
@@ -137,7 +132,7 @@ fn work_that_is_reopened_keeps_its_verdict() {
         student.solves();
         let text = student.attempt.hand_in(&student.debugger).unwrap();
         let mut debugger = debugger();
-        let attempt = Attempt::resume(&text, &mut debugger).unwrap();
+        let attempt = Attempt::resume(Lesson::named(name).unwrap(), &text, &mut debugger).unwrap();
         let mut later = Student { attempt, debugger };
         later.debugger.go(Until::end());
         assert!(later.types("check").unwrap().contains("Solved."), "{text}");
@@ -162,5 +157,94 @@ fn mistakes_of_an_author_are_named() {
     ] {
         let refused = Lesson::parse("x", text).unwrap_err();
         assert!(refused.contains(reason), "{text}: {refused}");
+    }
+}
+
+#[test]
+fn what_was_called_solved_passes_whatever_follows() {
+    for (name, afterwards) in [
+        ("two-leaders", &["heal", "wait 200ms"][..]),
+        ("new-leader", &["recover 1"]),
+        ("retry-once", &["append a.txt y"]),
+        ("split-vote", &["again", "timer 2 expire"]),
+        ("votes-twice", &["again", "mend"]),
+    ] {
+        let mut student = Student::at(name);
+        student.solves();
+        afterwards.iter().for_each(|line| _ = student.types(line).unwrap());
+        assert!(student.types("check").unwrap().contains("Solved. The goal does not hold at"));
+        let text = student.attempt.hand_in(&student.debugger).unwrap();
+        assert_eq!(grade(name, &text), Ok(true), "{text}");
+        let later = Attempt::resume(Lesson::named(name).unwrap(), &text, &mut debugger());
+        assert_eq!(later.unwrap().verdict(), student.attempt.verdict());
+    }
+}
+
+#[test]
+fn check_goes_to_the_moment_at_which_the_goal_holds() {
+    let mut student = Student::at("new-leader");
+    student.types("crash 1").unwrap();
+    let crashed = student.debugger.now();
+    // The second time, a move that would spoil it lies ahead.
+    for _ in 0..2 {
+        let answer = student.types("check").unwrap();
+        let status = student.debugger.present().status().unwrap();
+        assert!(status.servers.iter().any(|it| it.leads()), "{answer}");
+        assert!(answer.contains(&format!("holds at {} s", status.at)), "{answer}");
+        student.debugger.goto(crashed + std::time::Duration::from_millis(5)).unwrap();
+        student.types("crash 2,3,4").unwrap();
+        student.debugger.goto(crashed).unwrap();
+    }
+}
+
+#[test]
+fn the_first_prediction_counts() {
+    for (lines, passes) in
+        [(["predict a", "again", "predict c"], false), (["predict c", "again", "predict a"], true)]
+    {
+        let mut student = Student::at("majority");
+        let [.., last] = lines.map(|line| student.types(line).unwrap());
+        assert_eq!(last.contains("Solved"), passes, "{last}");
+        for text in [student.attempt.hand_in(&student.debugger).unwrap(), lines.join("\n")] {
+            assert_eq!(grade("majority", &text), Ok(passes), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_saved_file_counts_with_comments_and_for_a_lesson_that_was_renamed() {
+    let mut student = Student::at("overwrite");
+    student.solves();
+    let saved = student.attempt.hand_in(&student.debugger).unwrap();
+    let commented = saved.replace("\nwrite a.txt first\n", "\nwrite a.txt first # given\n");
+    assert_ne!(commented, saved);
+    assert_eq!(grade("overwrite", &format!("# Lesson 9\n{commented}")), Ok(true));
+    assert_eq!(grade("overwrite", &saved.replace("lesson overwrite", "lesson exam (1)")), Ok(true));
+    assert!(grade("stale-read", &saved).unwrap_err().contains("for the lesson `overwrite`"));
+}
+
+#[test]
+fn an_exam_has_nothing_that_gives_the_answer_away() {
+    let text = "# secret\r\n== title T\n== text\n# One\n\nTwo\n== setup\nwrite a #1\n== choice Yes\n\
+                # secret\nexpect leader # secret\n== HINT secret\n==solution\nsecret\n== moral secret";
+    assert_eq!(
+        Lesson::for_exam(text),
+        "== title T\n== text\n# One\n\nTwo\n== setup\nwrite a #1\n== choice Yes\nexpect leader\n"
+    );
+}
+
+/// `scripts/shortcuts` searches for such moves.
+#[test]
+fn no_lesson_passes_without_what_it_teaches() {
+    for (name, moves) in [
+        ("split-vote", "timer 2,3 expire; timer 2 expire"),
+        ("split-vote", "drop next RequestVote; timer 2 expire; timer 2,3 expire"),
+        ("figure-8", "timer 2 expire; wait 100ms"),
+        ("figure-8", "recover 5; timer 4,5 expire; wait 1s"),
+        ("figure-8", "timer 2 expire; wait 1s; recover 5; wait 1s; timer 5 expire; wait 1s"),
+        ("retry-once", "append a.txt x; crash 1; timer 2 expire; append a.txt \"\""),
+        ("commit", "write a.txt hello; crash 4,5"),
+    ] {
+        assert_eq!(grade(name, &moves.replace("; ", "\n")), Ok(false), "{name}: {moves}");
     }
 }

@@ -31,6 +31,8 @@ pub struct Debugger {
     screen: Rc<dyn Screen>,
     watcher: Box<dyn Fn() -> Watcher>,
     observer: Option<Observer>,
+    /// Up to this moment, no more than this many steps begin.
+    horizon: Option<(Time, usize)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,22 +54,30 @@ impl Debugger {
         screen: Rc<dyn Screen>,
         watcher: impl Fn() -> Watcher + 'static,
     ) -> io::Result<Self> {
-        let replayer = Self::replayer(&timeline, &screen, watcher())?;
+        let replayer = Replayer::new(
+            &timeline,
+            Some(timeline.checkpoints.clone()),
+            None,
+            screen.clone(),
+            watcher(),
+        )?;
         replayer.show(true);
-        Ok(Self { timeline, replayer, screen, watcher: Box::new(watcher), observer: None })
-    }
-
-    fn replayer(
-        timeline: &Timeline,
-        screen: &Rc<dyn Screen>,
-        watch: Watcher,
-    ) -> io::Result<Replayer> {
-        Replayer::new(timeline, Some(timeline.checkpoints.clone()), None, screen.clone(), watch)
+        Ok(Self {
+            timeline,
+            replayer,
+            screen,
+            watcher: Box::new(watcher),
+            observer: None,
+            horizon: None,
+        })
     }
 
     /// Goes back to before the beginning.
     fn begin_anew(&mut self) -> io::Result<()> {
-        self.replayer = Self::replayer(&self.timeline, &self.screen, (self.watcher)())?;
+        // At a horizon, the trace is not that of the whole run.
+        let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
+        let (screen, watcher) = (self.screen.clone(), (self.watcher)());
+        self.replayer = Replayer::new(&self.timeline, checkpoints, None, screen, watcher)?;
         if let Some(observer) = &self.observer {
             observer(self.replayer.sandbox());
         }
@@ -76,7 +86,7 @@ impl Debugger {
 
     /// Replaces the run by another, at its beginning.
     pub(crate) fn restart(&mut self, timeline: Timeline) -> io::Result<()> {
-        self.timeline = timeline;
+        (self.timeline, self.horizon) = (timeline, None);
         self.begin_anew()?;
         self.replayer.show(true);
         Ok(())
@@ -173,7 +183,13 @@ impl Debugger {
             let failure = Failure::Other(message);
             return StopReason::Failed { step: usize::MAX, failure };
         }
-        let reason = self.replayer.follow(&self.timeline.steps, &BTreeSet::new(), until);
+        if let Err(error) = self.pass_horizon(until.time) {
+            return StopReason::Failed {
+                step: usize::MAX,
+                failure: Failure::Other(error.to_string()),
+            };
+        }
+        let reason = self.follow(until);
         if let StopReason::Failed { step, failure: Failure::Host(_) } = &reason {
             let step = &mut self.timeline.steps[*step];
             step.void = step.was_typed();
@@ -189,6 +205,7 @@ impl Debugger {
     /// # Errors
     /// If a runtime cannot be created.
     pub fn goto(&mut self, time: Time) -> io::Result<Option<Failure>> {
+        self.pass_horizon(time)?;
         let (begun, under_way) = self.progress();
         let ahead = begun - usize::from(under_way);
         let mut failed = None;
@@ -200,9 +217,7 @@ impl Debugger {
         self.replayer.show(false);
         // At time zero nothing has begun: a scenario does not begin before time passes.
         while time > Time::default() || !self.replayer.is_untouched(&self.timeline.steps) {
-            let until = Until::time(time);
-            let reason = self.replayer.follow(&self.timeline.steps, &BTreeSet::new(), until);
-            match reason {
+            match self.follow(Until::time(time)) {
                 StopReason::Reached => {
                     self.arrive(true);
                     break;
@@ -215,6 +230,32 @@ impl Debugger {
         }
         self.replayer.show(true);
         Ok(failed)
+    }
+
+    /// Goes back to the beginning, and holds back all but the first `steps` until the run passes `time`.
+    /// That shows a place between two steps of one moment.
+    ///
+    /// # Errors
+    /// If a runtime cannot be created.
+    pub fn set_horizon(&mut self, time: Time, steps: usize) -> io::Result<()> {
+        self.horizon = Some((time, steps));
+        self.begin_anew()
+    }
+
+    /// Replays the run with all of its steps, if it is to go beyond the horizon.
+    fn pass_horizon(&mut self, time: Time) -> io::Result<()> {
+        if self.horizon.take_if(|(horizon, _)| time > *horizon).is_some() {
+            let now = self.now();
+            self.begin_anew()?;
+            self.goto(now)?;
+        }
+        Ok(())
+    }
+
+    fn follow(&mut self, until: Until<'_>) -> StopReason {
+        let all = &self.timeline.steps[..];
+        let steps = self.horizon.and_then(|(_, steps)| all.get(..steps)).unwrap_or(all);
+        self.replayer.follow(steps, &BTreeSet::new(), until)
     }
 
     /// Returns a function that says whether an invariant was violated in this run.
@@ -258,6 +299,7 @@ impl Debugger {
         patience: Duration,
     ) -> io::Result<StopReason> {
         let (before, end) = (self.now(), self.timeline.end);
+        self.pass_horizon(before + patience)?;
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
         trace_sink.replace_queue(Some(queue));
@@ -289,6 +331,9 @@ impl Debugger {
     /// Returns how many steps that were.
     pub fn fork(&mut self) -> usize {
         let now = self.now();
+        if self.horizon.take().is_some() {
+            self.timeline.checkpoints = Rc::default();
+        }
         let kept = self.replayer.next();
         let mut forgotten = self.timeline.steps.len().saturating_sub(kept);
         self.timeline.truncate(kept);
@@ -368,6 +413,17 @@ impl Debugger {
         self.scenario(None)
     }
 
+    /// As [`script`](Self::script), with what is recorded after this moment.
+    pub(crate) fn whole_script(&self) -> Result<String, Failure> {
+        let Timeline { steps, end, .. } = &self.timeline;
+        if self.now() >= *end && self.horizon.is_none() {
+            return self.script();
+        }
+        let mut copy = self.timeline.replayer(None).map_err(|it| Failure::Other(it.to_string()))?;
+        copy.follow_past_failures(steps, &BTreeSet::new(), Until::time(*end));
+        script::write(&self.timeline, copy.played(), *end, None)
+    }
+
     /// As [`script`](Self::script), for a file in this folder.
     fn scenario(&self, folder: Option<&Path>) -> Result<String, Failure> {
         script::write(&self.timeline, self.replayer.played(), self.now(), folder)
@@ -407,7 +463,7 @@ impl Debugger {
         for (step, played) in begun.rev().take_while(|(step, _)| step.began.is_none()) {
             step.began = Some(played.began);
         }
-        if whole {
+        if whole && self.horizon.is_none() {
             self.timeline.checkpoints.borrow_mut().stop(now, self.replayer.fingerprint());
         }
     }

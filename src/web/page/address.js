@@ -1,7 +1,7 @@
 // Keeps the browser's address and the run the same, so that reloading loses nothing.
 
 import { encode } from "./fragment.js";
-import { openLink } from "./runs.js";
+import { openLink, ownLesson } from "./runs.js";
 import { ask } from "./session.js";
 import { onChange, state } from "./state.js";
 
@@ -17,7 +17,13 @@ export function followAddress() {
     // Until a newcomer has done something, reloading begins anew.
     if (tour === "crash" && !tape.orders.some(({ typed }) => typed)) return;
     const moment = playing || [frame?.now, frame?.fingerprint];
-    const mark = [tape.title, tape.orders.length, stop, moment].join();
+    const mark = [
+      tape.title,
+      tape.orders.length,
+      stop,
+      moment,
+      frame?.lesson?.verdict?.passed,
+    ].join();
     if (mark === written) return;
     written = mark;
     clearTimeout(timer);
@@ -33,9 +39,9 @@ async function write() {
 
 async function present() {
   const { stop, tape, hello } = state;
-  const example = hello?.examples.find(({ name }) => name === tape.title);
+  const example = hello?.talks.concat(hello.examples).find(({ name }) => name === tape.title);
   if (stop !== null && example && !tape.orders.some(({ typed }) => typed))
-    return `#talk=${example.name}`;
+    return `#talk=${example.name}${stop > 0 ? `&stop=${stop + 1}` : ""}`;
   const { script } = await ask({ op: "script" });
-  return script && encode(script);
+  return script && encode(script, ownLesson("file"));
 }

@@ -1,26 +1,40 @@
 // A run as the fragment of a URL: `#run=SCENARIO&at=MILLISECONDS`, with the scenario deflated and in
-// base64url. `#example=NAME`, `#talk=NAME` and `#lesson=NAME` name those that the page has.
+// base64url. `#example=NAME`, `#talk=NAME` and `#lesson=NAME` name those that the page has, and
+// `&stop=N` a stop of the talk. After `lesson=NAME`, `&file=` has the lesson of a teacher, like a scenario.
 
-/** @import { Script, Time } from "./protocol.js" */
+/** @import { LessonFile, Script, Time } from "./protocol.js" */
 
 /** @typedef {{ text?: string, example?: string, lesson?: string, at?: Time }} Source */
 
 const DAMAGED =
   "This link is damaged, or was cut short. Ask for it again, or for the run as a file.";
 
-/** @param {Script} script */
-export async function encode({ text, at }) {
+/**
+ * @param {Script} script
+ * @param {LessonFile} [own] the lesson of a teacher that it is the work on
+ */
+export async function encode({ text, at }, own) {
+  return `${own ? `${await encodeLesson(own)}&` : "#"}run=${await deflate(text)}&at=${at}`;
+}
+
+/** @param {LessonFile} lesson */
+export async function encodeLesson({ name, text }) {
+  return `#lesson=${encodeURIComponent(name)}&file=${await deflate(text)}`;
+}
+
+/** @param {string} text */
+async function deflate(text) {
   const deflated = new Blob([text]).stream().pipeThrough(new CompressionStream("deflate"));
   const bytes = new Uint8Array(await new Response(deflated).arrayBuffer());
   const base64 = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
-  return `#run=${base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}&at=${at}`;
+  return base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
 /**
  * What a link or its fragment opens; `null` if it names nothing.
  * @param {string} link
  * @param {number} limit of the scenario, in bytes
- * @returns {Promise<{ source: Source, talk: boolean } | null>}
+ * @returns {Promise<{ source: Source, own?: LessonFile, stop?: number } | null>}
  */
 export async function decode(link, limit) {
   const fields = new URLSearchParams(link.slice(link.indexOf("#") + 1).trim());
@@ -28,9 +42,13 @@ export async function decode(link, limit) {
   const example = talk ?? fields.get("example");
   if (time != null && !/^\d{1,12}$/.test(time)) throw new Error(DAMAGED);
   const at = time == null ? undefined : Number(time);
-  if (run != null) return { source: { text: await inflate(run, limit), at }, talk: false };
-  if (lesson) return { source: { lesson }, talk: false };
-  return example ? { source: { example, at }, talk: talk != null } : null;
+  const file = fields.get("file");
+  const own =
+    lesson && file != null ? { name: lesson, text: await inflate(file, limit) } : undefined;
+  if (run != null) return { source: { text: await inflate(run, limit), at }, own };
+  if (lesson) return { source: { lesson }, own };
+  const stop = talk == null ? undefined : Number(fields.get("stop") ?? 1) - 1;
+  return example ? { source: { example, at }, stop } : null;
 }
 
 /**

@@ -1,24 +1,53 @@
 // What a student does in a lesson. The engine judges it; the browser remembers what was solved.
 
+/** @import { Lesson } from "./protocol.js" */
 import { goTo, pause, play } from "./player.js";
 import { recall, remember } from "./preferences.js";
-import { run } from "./session.js";
-import { changed, notify, onChange, state } from "./state.js";
+import { ask, run } from "./session.js";
+import { changed, lesson, notify, onChange, state } from "./state.js";
 
 /** The replay of an attempt takes no longer than this, in milliseconds of ours. */
 const LONGEST_REPLAY = 15_000;
 
-/** @param {string} name */
-export function isSolved(name) {
-  return recall("solved").split(" ").includes(name);
+/** @param {Lesson} lesson */
+export function isSolved(lesson) {
+  return recall(`solved-${key(lesson)}`) === "true";
 }
 
+/**
+ * Tells a teacher's lesson from another, or from an earlier version, that has its name.
+ * @param {Lesson} lesson
+ */
+function key({ name, exam }) {
+  return exam ? `${name}\n${exam}` : name;
+}
+
+/** Keeps the first prediction and the run that has solved a lesson, so that they still count later. */
 export function followLessons() {
-  onChange(() => {
-    const attempt = state.frame?.lesson;
-    if (!attempt?.verdict?.passed || isSolved(attempt.name)) return;
-    remember("solved", `${recall("solved")} ${attempt.name}`.trim());
+  onChange(async () => {
+    const [attempt, current] = [state.frame?.lesson, lesson()];
+    const passed = attempt?.verdict?.passed ?? false;
+    if (!current || !(passed || attempt?.prediction) || recall(`solved-${key(current)}`)) return;
+    remember(`solved-${key(current)}`, String(passed));
+    const { script } = await ask({ op: "script" });
+    remember(`work-${key(current)}`, script?.text ?? "");
   });
+}
+
+/** Tells the engine what the student has done before in the lesson that was just opened. */
+export async function recallWork() {
+  const current = lesson();
+  const work = current && recall(`work-${key(current)}`);
+  if (!work || state.frame?.lesson?.verdict) return;
+  const { frame } = await ask({ op: "recall", work });
+  // The lesson has changed since.
+  if (frame && !frame.lesson?.verdict) forget(current);
+}
+
+/** @param {Lesson} lesson */
+export function forget(lesson) {
+  remember(`solved-${key(lesson)}`, "");
+  remember(`work-${key(lesson)}`, "");
 }
 
 /**
@@ -27,12 +56,9 @@ export function followLessons() {
  */
 export async function tell(line) {
   pause();
-
-  const { error, frame } = await run(line);
-  const judged = /^(check|predict)/.test(line) && frame?.lesson?.verdict;
-  if (error && !judged) notify(error, true);
-  if (line.startsWith("predict")) changed({ predicted: line });
-  if (line === "again") changed({ predicted: null, mended: false, why: null });
+  const { error } = await run(line);
+  if (error) notify(error, true);
+  if (line === "again") changed({ mended: false, why: null });
   if (line === "mend" && !error) changed({ mended: true });
   queueMicrotask(() => {
     const news = document.querySelectorAll(line === "hint" ? ".hint" : ".verdict");
@@ -47,7 +73,7 @@ export async function tell(line) {
 export async function carryOut(solution) {
   await tell("again");
   for (const line of solution) await tell(line);
-  if (!state.frame?.lesson?.verdict) await tell("check");
+  if (lesson()?.kind !== "predict") await tell("check");
 }
 
 /** Plays what has happened since the set-up. */

@@ -34,10 +34,17 @@ export function onMotion(listener) {
 export function play(until = Infinity, pace) {
   if (!state.frame || isLive()) return;
   const last = state.hello?.engine === "recording" ? Math.floor(state.frame.end) : Infinity;
-  plan = { until: Math.min(until, last), pace };
+  plan = { until: Math.min(until, last, endOfStop()), pace };
   cancelAnimationFrame(animation);
   changed({ playing: true });
   animation = requestAnimationFrame((now) => tick(now, now));
+}
+
+/** While a stop of a talk is its scenario's, time does not pass beyond what its caption says. */
+function endOfStop() {
+  const { stop, tape } = state;
+  const isOwn = stop !== null && !tape.orders.some(({ typed }) => typed);
+  return (isOwn ? tape.captions[stop]?.to : undefined) ?? Infinity;
 }
 
 export function pause() {
@@ -47,7 +54,8 @@ export function pause() {
 
 export function toggle() {
   if (state.playing) pause();
-  else play();
+  else if ((state.frame?.now ?? 0) < endOfStop()) play();
+  else void seek(state.tape.captions[state.stop ?? 0]?.from ?? 0).then(() => play());
 }
 
 /**
@@ -90,7 +98,7 @@ function violations() {
  */
 export async function seek(at) {
   pause();
-  wanted = Math.max(0, Math.round(at));
+  wanted = Math.max(0, Math.min(Math.round(at), endOfStop()));
   if (wanted < (state.frame?.now ?? 0)) toured("back");
   if (seeking) return;
   seeking = true;
@@ -126,6 +134,9 @@ export async function step(by, back = false) {
   pause();
   if (!back) say({ kind: "line", text: by === "event" ? "step event" : "step" });
   const { frame } = await demand({ op: "step", by, back });
+  if (frame && state.stop !== null && frame.now >= endOfStop()) {
+    await demand({ op: "stop", stop: state.stop, end: true });
+  }
   if (!back || !frame) return;
   say({ kind: "line", text: `goto ${moment(frame.now)}` });
   toured("back");

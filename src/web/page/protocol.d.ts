@@ -34,6 +34,15 @@ export type Request =
   | { op: "play"; to: Time }
   /** Goes to the next or the previous moment at which a message arrives, or at which there is a `notable` happening. */
   | { op: "step"; by: "message" | "event"; back?: boolean }
+  /**
+   * Goes to the beginning or the `end` of one of the tape's `captions`. Until time passes beyond that end, no line of a
+   * later stop runs, even if it has the same moment. Orders that were typed since the scenario was opened are dropped.
+   */
+  | { op: "stop"; stop: number; end?: boolean }
+  /** Adds the lesson of a teacher, in place of one with its name, and answers with `hello`. */
+  | ({ op: "add_lesson" } & LessonFile)
+  /** Has the lesson under way take the prediction or the solution of an earlier `script`. */
+  | { op: "recall"; work: string }
   /** Answers with the present frame and the tape. A real cluster is polled with it. */
   | { op: "frame" }
   /** Answers with `why`. The question is a line, such as those in `questions`. */
@@ -82,11 +91,11 @@ export interface Hello {
    */
   engine: "sandbox" | "cluster" | "recording";
   version: string;
-  /** Whether `bug NAME` works, and so the lessons that have a bug. */
-  museum: boolean;
   /** What `jangada web` was given: a file, a URL or directories. */
   subject: string | null;
   examples: { name: string; title: string }[];
+  /** In the order of the paper. Each opens as an `example`. */
+  talks: { name: string; title: string }[];
   lessons: Lesson[];
   /** Figure 2, in its order. */
   rules: Rule[];
@@ -307,8 +316,11 @@ export interface Tape {
     server: ServerId | null;
     text: string;
   }[];
-  /** For the talk mode: each comment of the scenario, and the time that the lines below it take, which may be none. */
-  captions: { text: string; from: Time; to: Time }[];
+  /**
+   * The stops of a talk: each comment of the scenario, and the time that the lines below it take, which may be none.
+   * A stop of another ending has its time once it is visited. `expects` are the `expect` lines with which it ends.
+   */
+  captions: { text: string; panel?: string; expects: string[]; from: Time; to: Time }[];
 }
 
 export interface Why {
@@ -358,12 +370,32 @@ export interface Lesson {
   /** Shown when it is solved. */
   moral: string;
   bug: string | null;
+  /** If it is a teacher's: its file, and that without solution, hints, moral and comments. */
+  file: string | null;
+  exam: string | null;
+}
+
+export interface LessonFile {
+  name: string;
+  text: string;
 }
 
 /** A lesson under way. Its words are lines for `run`: `hint`, `check`, `predict a`, `solution`, `mend`, `again`. */
 export interface Attempt {
   name: string;
   hintsShown: number;
-  /** Of the last check; `unmet` says why a goal does not hold. */
-  verdict: { passed: boolean; goals: { line: string; unmet: string | null }[] } | null;
+  /** The letter of the first prediction. */
+  prediction: string | null;
+  /** On what is handed in: the first prediction, the last check that has passed, or else the last check. */
+  verdict: Verdict | null;
+  /** Of the last check or prediction, if that is not the one that counts. */
+  later: Verdict | null;
+}
+
+export interface Verdict {
+  passed: boolean;
+  /** The moment that was judged. */
+  at: Time;
+  /** `unmet` says why a goal does not hold. */
+  goals: { line: string; unmet: string | null }[];
 }

@@ -1,11 +1,14 @@
 // Opens runs, and hands them out: as links and as files.
 
 /** @import { Source } from "./fragment.js" */
-import { decode, encode, tooLong } from "./fragment.js";
+/** @import { LessonFile } from "./protocol.js" */
+import { decode, encode, encodeLesson, tooLong } from "./fragment.js";
+import { recallWork, tell } from "./lessons.js";
 import { pause, play, seek } from "./player.js";
 import { demand } from "./session.js";
-import { changed, isSandbox, notify, reducedMotion, state, toured } from "./state.js";
+import { changed, isSandbox, lesson, notify, reducedMotion, state, toured } from "./state.js";
 import { beginTalk } from "./talk.js";
+import { decodeText } from "./text.js";
 
 /** How long before the first timeout a new cluster is shown. */
 const PRELUDE = 20;
@@ -19,6 +22,7 @@ export async function open(source) {
   changed({ sheet: null });
   const { error } = await demand({ op: "open", ...source });
   if (error) return false;
+  await recallWork();
   if (source.lesson) toured("lesson");
   changed({ tour: null });
   return true;
@@ -49,8 +53,9 @@ export async function openTalk(example) {
 export async function openLink(link) {
   try {
     const named = await decode(link, limit());
+    if (named?.own && !(await addLesson(named.own))) return false;
     if (!named || !(await open(named.source))) return false;
-    if (named.talk) await beginTalk();
+    if (named.stop !== undefined) await beginTalk(named.stop);
     return true;
   } catch (error) {
     changed({ sheet: null });
@@ -64,20 +69,40 @@ export async function openFile(file) {
   changed({ sheet: null });
   if (file.size > limit()) return notify(tooLong(file.name, limit()), true);
   try {
-    const bytes = new Uint8Array(await file.arrayBuffer());
-    await open({ text: new TextDecoder(encoding(bytes)).decode(bytes) });
+    const text = decodeText(new Uint8Array(await file.arrayBuffer()));
+    const name = file.name.replace(/(.)\.[^.]*$/, "$1");
+    if (!/\.lesson$/i.test(file.name) && !/^==/m.test(text)) await open({ text });
+    else if (await addLesson({ name, text })) await open({ lesson: name });
   } catch {
-    notify(`${file.name} cannot be read. A scenario is a file of text.`, true);
+    notify(`${file.name} cannot be read. A scenario or a lesson is a file of text.`, true);
   }
 }
 
 /**
- * Some editors and shells of Windows write UTF-16.
- * @param {Uint8Array} bytes
+ * @param {LessonFile} file
+ * @returns {Promise<boolean>} whether the page has it now
  */
-function encoding([first, second]) {
-  if (first === 0xff && second === 0xfe) return "utf-16le";
-  return first === 0xfe && second === 0xff ? "utf-16be" : "utf-8";
+async function addLesson(file) {
+  return !(await demand({ op: "add_lesson", ...file })).error;
+}
+
+/**
+ * The lesson under way if it is a teacher's: whole, or for an exam.
+ * @param {"file" | "exam"} version
+ */
+export function ownLesson(version) {
+  const current = lesson();
+  const text = current?.[version];
+  return text ? { name: current.name, text } : undefined;
+}
+
+/**
+ * The fragment of a link to that lesson, without any work on it.
+ * @param {"file" | "exam"} version
+ */
+export async function lessonFragment(version) {
+  const own = ownLesson(version);
+  return own && encodeLesson(own);
 }
 
 function limit() {
@@ -87,11 +112,16 @@ function limit() {
 /** The run and the present moment, as the fragment of a URL. */
 export async function fragment() {
   const { script } = await demand({ op: "script" });
-  return script && encode(script);
+  return script && encode(script, ownLesson("file"));
 }
 
 /** Saves the run as a scenario; that of a lesson is what a student hands in. */
 export async function save() {
+  const passes = () => state.frame?.lesson?.verdict?.passed;
+  if (state.frame?.lesson && !passes()) {
+    await tell("check");
+    if (!passes() && !state.notice) notify("The file is saved, but it would not pass.");
+  }
   const { script } = await demand({ op: "script" });
   if (!script) return;
   const anchor = document.createElement("a");

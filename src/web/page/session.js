@@ -81,7 +81,7 @@ function causesRemain() {
 
 function forget() {
   changed({ story: [], transcript: [], selection: null, files: null, why: null, doubts: null });
-  changed({ detour: null, predicted: null, mended: false, stop: null, notice: null });
+  changed({ detour: null, mended: false, stop: null, notice: null });
 }
 
 /** @param {Answer} answer */

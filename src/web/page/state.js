@@ -44,8 +44,6 @@ export const state = {
   doubts: /** @type {{ at: Time, questions: Question[] } | null} */ (null),
   /** The real run, while the one without some causes is shown. */
   detour: /** @type {{ from: Script, without: string[] } | null} */ (null),
-  /** The line of a lesson's prediction. */
-  predicted: /** @type {string | null} */ (null),
   /** Whether a lesson's moves are shown on the right code. */
   mended: false,
   /** The stop of the talk mode. */
@@ -118,3 +116,8 @@ export function allows(keyword) {
 }
 
 export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+
+/** The panel that the present stop of a talk shows beside the ring; `null` outside a talk. */
+export function panel() {
+  return state.stop === null ? null : (state.tape.captions[state.stop]?.panel ?? "logs");
+}

@@ -1,16 +1,17 @@
 // The talk mode: each comment of a scenario is a stop, and a key press plays the lines below it.
 
-/** @import { Time } from "./protocol.js" */
-import { pause, play, seek } from "./player.js";
+import { pause, play } from "./player.js";
+import { demand } from "./session.js";
 import { changed, notify, reducedMotion, state } from "./state.js";
 
 /** No stop plays for longer than this, in milliseconds of ours. */
 const LONGEST_STOP = 12_000;
 
-export async function beginTalk() {
+/** @param {number} [stop] */
+export async function beginTalk(stop = 0) {
   if (state.tape.captions.length === 0)
     return notify("This run has no comments to show as captions.");
-  await goToStop(0);
+  await goToStop(state.tape.captions[stop] ? stop : 0);
   document.getElementById("next-stop")?.focus();
 }
 
@@ -26,20 +27,12 @@ export function turn(direction) {
 
 /** @param {number} stop */
 async function goToStop(stop) {
-  const caption = state.tape.captions[stop];
-  if (!caption) return;
+  if (!state.tape.captions[stop]) return;
+  pause();
   changed({ stop, selection: null, tour: null });
-  const end = Math.max(caption.from, beforeOrders(caption.to));
-  await seek(reducedMotion.matches ? end : caption.from);
-  if (state.stop === stop && !reducedMotion.matches) {
-    play(end, Math.max(state.pace, (end - caption.from) / LONGEST_STOP));
+  const { error } = await demand({ op: "stop", stop, end: reducedMotion.matches });
+  const { from = 0, to = 0 } = state.tape.captions[stop] ?? {};
+  if (!error && state.stop === stop && !reducedMotion.matches) {
+    play(to, Math.max(state.pace, (to - from) / LONGEST_STOP));
   }
-}
-
-/**
- * A stop ends as the next begins, and must not give away its orders.
- * @param {Time} end
- */
-function beforeOrders(end) {
-  return state.tape.orders.some(({ at, acts }) => acts && at === end) ? end - 1 : end;
 }

@@ -165,12 +165,15 @@ fn attempt(attempt: &lesson::Attempt) -> Attempt {
     let goal = |(line, unmet)| Goal { line, unmet };
     let verdict = |it: &lesson::Verdict| Verdict {
         passed: it.passed,
+        at: Moment(it.at),
         goals: it.goals.iter().cloned().map(goal).collect(),
     };
     Attempt {
         name: attempt.lesson().name.clone(),
         hints_shown: attempt.hints_shown(),
+        prediction: attempt.prediction(),
         verdict: attempt.verdict().map(verdict),
+        later: attempt.later_verdict().map(verdict),
     }
 }
 

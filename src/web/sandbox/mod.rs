@@ -4,9 +4,11 @@
 //! that breaks the engine leaves the run as it was before (`rescue`).
 
 mod inspect;
+pub(crate) mod lessons;
 mod locks;
 mod rescue;
 mod run;
+mod talk;
 mod tape;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use jangada_invariants::panic_message;
 use jangada_lab::confinement::Confinement;
+use jangada_lab::lesson::Lesson;
 use jangada_raft::Time;
 use jangada_script::Statement;
 
@@ -26,15 +29,21 @@ use self::rescue::Budget;
 pub(crate) use self::rescue::Rescue;
 use self::run::Run;
 use crate::examples;
-use crate::protocol::{Answer, Asked, Engine, Hello, Limits, Moment, Open, Request, Script};
+use crate::protocol::{
+    Answer, Asked, Engine, Hello, LessonFile, Limits, Moment, Open, Request, Script,
+};
 
-/// A scenario that the user of `jangada web` has named, and the files that it reads.
-#[derive(Clone)]
+/// What the user of `jangada web` has named: a scenario and the files that it reads, or lessons.
+#[derive(Clone, Default)]
 pub(crate) struct Given {
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) files: BTreeMap<PathBuf, Bytes>,
+    pub(crate) lessons: Vec<LessonFile>,
 }
+
+/// The name of a lesson that comes as a text.
+const UNNAMED: &str = "lesson";
 
 pub(crate) struct SandboxEngine {
     given: Option<Given>,
@@ -50,6 +59,7 @@ impl SandboxEngine {
         files.extend(given.iter().flat_map(|given| given.files.clone()));
         let watched = budget.clone();
         Confinement { files, gives_up: Box::new(move |lines| watched.is_spent(lines)) }.enter();
+        rescue::note(|it| it.lessons = given.iter().flat_map(|it| it.lessons.clone()).collect());
         Self { given, budget, run: None }
     }
 
@@ -74,6 +84,11 @@ impl SandboxEngine {
             Request::Goto { at } => self.run()?.goto(at.0),
             Request::Play { to } => self.run()?.play(to.0),
             Request::Step { by, back } => self.run()?.step(by, back),
+            Request::Stop { stop, end } => self.run()?.go_to_stop(stop, end),
+            Request::AddLesson(file) => {
+                lessons::add(file).map(|()| Asked::Hello(self.hello()).into())
+            }
+            Request::Recall { work } => self.run()?.recall(&work),
             Request::Why { question } => {
                 let inquiry = jangada_script::Inquiry::parse(&question);
                 let why = self.run()?.why(&inquiry.map_err(|error| error.to_string())?)?;
@@ -91,9 +106,9 @@ impl SandboxEngine {
 
     fn hello(&self) -> Hello {
         Hello {
-            museum: cfg!(feature = "museum"),
             examples: examples::list(),
-            lessons: jangada_lab::lesson::Lesson::all(),
+            lessons: lessons::all(),
+            talks: examples::talks(),
             limits: self.budget.limits,
             ..Hello::new("sandbox", self.given.as_ref().map(|given| given.name.clone()))
         }
@@ -101,16 +116,17 @@ impl SandboxEngine {
 
     fn open(&mut self, Open { text, example, lesson, seed, at }: Open) -> Result<Answer, String> {
         let (title, text) = match (text, example, lesson, &self.given) {
+            (Some(text), ..) if Lesson::is_in(&text) => {
+                lessons::add(LessonFile { name: UNNAMED.to_owned(), text })?;
+                return self.open_lesson(UNNAMED, at);
+            }
             (Some(text), ..) => (None, text),
             (_, Some(name), ..) => (Some(name.clone()), examples::named(&name)?.to_owned()),
-            (_, _, Some(name), _) => {
-                let run = Run::lesson(&name, self.budget.clone())?;
-                let run = self.run.insert(run);
-                return at
-                    .map_or(Ok(()), |at| run.goto(at.0).map(drop))
-                    .and_then(|()| run.show_all());
-            }
-            (.., Some(given)) if seed.is_none() => (Some(given.name.clone()), given.text.clone()),
+            (_, _, Some(name), _) => return self.open_lesson(&name, at),
+            (.., Some(given)) if seed.is_none() => match given.lessons.first().cloned() {
+                Some(first) => return self.open_lesson(&first.name, at),
+                None => (Some(given.name.clone()), given.text.clone()),
+            },
             _ => (None, playground(seed.unwrap_or(jangada_script::Scenario::SEED))),
         };
         let script = Script { text, at: at.unwrap_or_default() };
@@ -119,9 +135,16 @@ impl SandboxEngine {
         self.run.insert(run).show_all()
     }
 
+    fn open_lesson(&mut self, name: &str, at: Option<Moment>) -> Result<Answer, String> {
+        let run = self.run.insert(Run::lesson(lessons::named(name)?, self.budget.clone())?);
+        at.map(|at| run.goto(at.0)).transpose()?;
+        run.show_all()
+    }
+
     /// Opens the run again that a request has broken, and says what was wrong with the request.
     pub(crate) fn rescue(&mut self, rescue: Rescue) -> Answer {
-        let Rescue { title, script, line, wall, error } = rescue;
+        let Rescue { title, script, line, wall, error, lessons } = rescue;
+        rescue::note(|it| it.lessons = lessons);
         self.run = None;
         self.budget.renew();
         let reopen = |script: Script| {

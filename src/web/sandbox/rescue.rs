@@ -12,7 +12,7 @@ use jangada_invariants::Property;
 use serde::{Deserialize, Serialize};
 
 use crate::chronicle::{Chronicle, Violated};
-use crate::protocol::{Limits, Moment, Script};
+use crate::protocol::{LessonFile, Limits, Moment, Script};
 
 /// What a request may still use.
 pub(super) struct Budget {
@@ -33,6 +33,7 @@ pub(crate) struct Rescue {
     /// The violation whose moment cannot be reached, because a server panics in it.
     pub(super) wall: Option<Violated>,
     pub(super) error: String,
+    pub(super) lessons: Vec<LessonFile>,
 }
 
 /// What a [`Rescue`] is made from. A panic hook can reach nothing but the thread's own variables.
@@ -42,6 +43,8 @@ pub(super) struct Notes {
     pub(super) script: Option<Script>,
     pub(super) opening: Option<(Option<String>, Script)>,
     pub(super) line: Option<String>,
+    /// The lessons of a teacher.
+    pub(super) lessons: Vec<LessonFile>,
     /// Whether time passes in `live`, and in no other sandbox.
     pub(super) moves: bool,
     live: Option<(Clock, Weak<RefCell<Chronicle>>)>,
@@ -122,6 +125,7 @@ impl Rescue {
                 line: None,
                 wall: None,
                 error,
+                lessons: it.lessons.clone(),
             }
         })
     }
@@ -144,7 +148,14 @@ impl Rescue {
                 Some((title, script)) => (title, Some(script)),
                 None => (before.title, before.script),
             };
-            Self { title, script, line: it.line.clone(), error: at_wall(&wall), wall: Some(wall) }
+            Self {
+                title,
+                script,
+                line: it.line.clone(),
+                error: at_wall(&wall),
+                wall: Some(wall),
+                ..before
+            }
         })
     }
 }

@@ -5,18 +5,18 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_actors::Intervention;
 use jangada_console::{LineKind, Session, Transcript};
 use jangada_lab::lesson::{Attempt, Lesson};
 use jangada_lab::replay::{Debugger, StopReason, Timeline, Until};
 use jangada_lab::run::Failure;
 use jangada_raft::Time;
-use jangada_script::{Scenario, Statement, Variables};
+use jangada_script::{Scenario, Statement};
 
 use super::rescue::{self, Budget};
-use super::{tick, tick_before};
+use super::talk::Talk;
+use super::{lessons, tick, tick_before};
 use crate::chronicle::{Chronicle, Track, Violated};
-use crate::protocol::{Answer, Moment, Output, Script, Stride, Tape};
+use crate::protocol::{Answer, Caption, Moment, Output, Script, Stride, Tape};
 
 /// How much virtual time passes between two looks at the limits.
 const SLICE: Duration = Duration::from_millis(250);
@@ -33,10 +33,10 @@ pub(super) struct Run {
     pub(super) budget: Rc<Budget>,
     pub(super) title: Option<String>,
     /// The scenario that was opened.
-    pub(super) source: String,
-    /// When its last line ends.
-    pub(super) source_end: Time,
-    /// Whether the timeline is no longer that of `source`.
+    pub(super) talk: Talk,
+    /// The ending of it that the timeline has.
+    ending: String,
+    /// Whether the timeline is no longer that.
     pub(super) changed: bool,
     /// The whole timeline as a scenario, as of the last time that nothing lay ahead.
     text: String,
@@ -59,53 +59,66 @@ impl Run {
                  takes more"
             ));
         }
-        let name = title.as_deref().unwrap_or("scenario");
-        let scenario = Scenario::parse(script.text.as_bytes());
+        let text = script.text.clone();
+        let Some(lesson) = lessons::worked_on_in(&text) else {
+            let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
+            return Self { wall, text, ..run }.survey(0, script.at.0);
+        };
+        let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
+        let attempt = Attempt::resume(lesson, &script.text, &mut run.session.debugger);
+        run.session.attempt = Some(attempt.map_err(self::text)?);
+        run.survey(0, script.at.0)
+    }
+
+    /// Creates the run that has this stop of a talk.
+    fn at_ending(
+        title: Option<String>,
+        talk: Talk,
+        stop: usize,
+        budget: Rc<Budget>,
+    ) -> Result<Self, String> {
+        let (name, ending) = (title.as_deref().unwrap_or("scenario"), talk.scenario_with(stop));
+        let scenario = Scenario::parse(ending.as_bytes());
         let scenario = scenario.map_err(|error| error.report(name).trim_end().to_owned())?;
-        let timeline = Timeline::new(&scenario, Path::new(name));
-        let mut run =
-            Self { title, wall, text: script.text.clone(), ..Self::new(timeline, budget)? };
-        if is_hand_in(&script.text) {
-            let attempt = Attempt::resume(&script.text, &mut run.session.debugger).map_err(text)?;
-            run.title = Some(attempt.lesson().name.clone());
-            (run.session.attempt, run.changed) = (Some(attempt), true);
-        } else {
-            run.source.clone_from(&script.text);
-        }
+        let run = Self::new(Timeline::new(&scenario, Path::new(name)), budget)?;
+        Ok(Self { title, text: talk.source().to_owned(), talk, ending, ..run })
+    }
+
+    /// Creates a run for an attempt at a lesson to fill.
+    fn empty(lesson: &Lesson, budget: Rc<Budget>) -> Result<Self, String> {
+        let run = Self::new(Timeline::new(&Scenario::default(), Path::new("")), budget)?;
+        Ok(Self { title: Some(lesson.name.clone()), changed: true, ..run })
+    }
+
+    /// Plays all steps, which are those of the ending with this stop, and then goes to a moment.
+    fn survey(mut self, stop: usize, at: Time) -> Result<Self, String> {
         rescue::note(|it| it.moves = true);
-        let (last, mut failed) = (run.last_moment(), None);
-        while run.debugger().has_steps() && run.now() < last {
-            run.check_lines()?;
-            let time = last.min(run.now() + SLICE);
+        let (last, mut failed) = (self.last_moment(), None);
+        while self.debugger().has_steps() && self.now() < last {
+            self.check_lines()?;
+            let time = last.min(self.now() + SLICE);
             let until = Until { time, finished: true, seen: None };
-            if let StopReason::Failed { step, failure } = run.session.debugger.go(until) {
-                let line = run.debugger().timeline().steps().get(step).map(|step| &step.text);
-                let statement = line.map(|line| jangada_script::parse(line, &Variables::new()));
-                // Without its bug it would be another run.
-                if let Some(Ok(Some(Statement::Intervene(Intervention::Bug(_))))) = statement {
-                    return Err(format!("{failure}. The page of `scripts/page` has the bugs, too"));
-                }
-                // A violation is left for the lamps to show.
-                if !matches!(failure, Failure::Violated { .. }) {
-                    failed.get_or_insert((step, failure));
-                }
+            // A violation is left for the lamps to show.
+            if let StopReason::Failed { step, failure } = self.session.debugger.go(until)
+                && !matches!(failure, Failure::Violated { .. })
+            {
+                failed.get_or_insert((step, failure));
             }
         }
-        if run.debugger().has_steps() && run.wall.is_none() {
-            return Err(run.budget.at_limit());
+        if self.debugger().has_steps() && self.wall.is_none() {
+            return Err(self.budget.at_limit());
         }
-        run.source_end = run.now();
-        run.jump(script.at.0)?;
-        run.transcript.take();
-        failed.into_iter().for_each(|(step, failure)| run.report(step, failure));
-        Ok(run)
+        let debugger = &self.session.debugger;
+        self.talk.time(stop, debugger.timeline().steps(), debugger.now());
+        self.jump(at)?;
+        self.transcript.take();
+        failed.into_iter().for_each(|(step, failure)| self.report(step, failure));
+        Ok(self)
     }
 
     /// Sets a lesson up, and stays at the end of that.
-    pub(super) fn lesson(name: &str, budget: Rc<Budget>) -> Result<Self, String> {
-        let lesson = Lesson::named(name)?;
-        let run = Self::new(Timeline::new(&Scenario::default(), Path::new("")), budget)?;
-        let mut run = Self { title: Some(lesson.name.clone()), changed: true, ..run };
+    pub(super) fn lesson(lesson: Lesson, budget: Rc<Budget>) -> Result<Self, String> {
+        let mut run = Self::empty(&lesson, budget)?;
         run.session.attempt =
             Some(Attempt::begin(lesson, &mut run.session.debugger).map_err(text)?);
         run.complete_moment();
@@ -130,8 +143,8 @@ impl Run {
             ahead: Rc::default(),
             budget,
             title: None,
-            source: String::new(),
-            source_end: Time::default(),
+            talk: Talk::default(),
+            ending: String::new(),
             changed: false,
             text: String::new(),
             wall: None,
@@ -219,6 +232,31 @@ impl Run {
         rescue::note(|it| it.moves = true);
         self.jump(time)?;
         self.show(if self.now() < tick(time) { self.check_room() } else { Ok(()) })
+    }
+
+    /// Goes to the beginning or the `end` of a stop, and holds back the lines of later ones. Orders that
+    /// were given meanwhile are dropped.
+    pub(super) fn go_to_stop(&mut self, stop: usize, end: bool) -> Result<Answer, String> {
+        self.talk.place(stop, &[])?;
+        if self.changed || self.ending != self.talk.scenario_with(stop) {
+            let (title, talk) = (self.title.clone(), self.talk.clone());
+            let run = Self::at_ending(title, talk, stop, self.budget.clone())?;
+            *self = run.survey(stop, Time::default())?;
+            // A link to a moment must open this ending.
+            if self.ending != self.talk.scenario_with(0) {
+                self.text.clone_from(&self.ending);
+            }
+        }
+        let (&Caption { from, to, .. }, steps) =
+            self.talk.place(stop, self.debugger().timeline().steps())?;
+        self.session.debugger.set_horizon(to.0, steps).map_err(text)?;
+        self.goto(if end { to.0 } else { from.0 })
+    }
+
+    /// Has the attempt at a lesson take the verdict of earlier work.
+    pub(super) fn recall(&mut self, work: &str) -> Result<Answer, String> {
+        self.session.attempt.as_mut().ok_or("no lesson is open")?.recall(work);
+        self.show(Ok(()))
     }
 
     /// Goes to the last moment before a wall.
@@ -335,7 +373,7 @@ impl Run {
     }
 
     pub(super) fn script(&mut self) -> Result<Script, String> {
-        if self.changed && !self.debugger().has_future() {
+        if self.session.attempt.is_some() || self.changed && !self.debugger().has_future() {
             self.text = self.write_text().map_err(text)?;
         }
         Ok(Script { text: self.text.clone(), at: Moment(self.now()) })
@@ -367,12 +405,6 @@ impl Run {
             ..Answer::default()
         })
     }
-}
-
-/// Whether a scenario is the work on a lesson, which its first line names.
-fn is_hand_in(text: &str) -> bool {
-    let first = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
-    first.strip_prefix("# lesson ").is_some_and(|name| Lesson::named(name.trim()).is_ok())
 }
 
 pub(super) fn text(error: impl std::fmt::Display) -> String {

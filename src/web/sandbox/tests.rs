@@ -1,5 +1,7 @@
 //! The sandbox engine, as the page talks to it.
 
+mod talks;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -177,7 +179,7 @@ fn the_tape_keeps_the_future_until_an_order_forks() {
     assert_eq!(each(&tape["terms"], "leader"), json!([1, 2]));
     assert_eq!(
         tape["captions"],
-        json!([{ "text": "The leader crashes.", "from": 100.0, "to": 1100.0 }])
+        json!([{ "text": "The leader crashes.", "from": 100.0, "to": 1100.0, "expects": [] }])
     );
     assert_eq!(page.run("status")["frame"]["end"], 1100.0);
     let forked = page.run("crash 3");
@@ -259,13 +261,10 @@ fn a_request_that_takes_too_long_is_given_up() {
 }
 
 #[test]
-fn a_bug_turns_a_lamp_red_or_is_refused() {
+fn a_bug_turns_a_lamp_red() {
     let text =
         "servers 3\nraft paper\nbug votes-twice\nlatency 15ms\ntimer all hold\ntimer 1,2 expire\n";
     let (mut page, open) = (Page::new(), json!({ "op": "open", "text": text, "at": 1 }));
-    if !cfg!(feature = "museum") {
-        return assert!(page.error(&open).contains("--features museum"));
-    }
     page.ok(&open);
     let frame = page.play(1000)["frame"].take();
     let red = frame["lamps"].as_array().unwrap().iter().find(|it| !it["violation"].is_null());
@@ -308,4 +307,20 @@ fn a_run_with_holders_is_the_same_after_going_back_and_from_its_script() {
         assert_eq!(again["fingerprint"], frame["fingerprint"]);
         assert_eq!(again["locks"], frame["locks"]);
     }
+}
+
+#[test]
+fn a_lesson_of_a_teacher_is_solved_and_outlasts_its_engine() {
+    let text = "== title Down\n== setup\nservers 3\n== allowed crash\n== goal\nexpect role 1 dead";
+    let mut page = Page::new();
+    let broken = page.error(&json!({ "op": "add_lesson", "name": "a", "text": "== titel X" }));
+    assert!(broken.starts_with("a.lesson: line 1: "), "{broken}");
+    page.ok(&json!({ "op": "add_lesson", "name": "week 3", "text": text }));
+    page.ok(&json!({ "op": "open", "lesson": "week 3" }));
+    page.run("crash 1");
+    page.run("check");
+    let rescue = Rescue::before("a panic");
+    let mut next = Page::new();
+    next.0.rescue(rescue);
+    assert_eq!(next.frame()["lesson"]["verdict"]["passed"], true);
 }

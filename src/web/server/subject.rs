@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use jangada_client::Options;
 use jangada_lab::confinement;
+use jangada_lab::lesson::Lesson;
 use jangada_script::Scenario;
 
 use crate::cluster::ClusterEngine;
-use crate::protocol::{Engine, Limits};
+use crate::protocol::{Engine, LessonFile, Limits};
 use crate::recording::{Incident, RecordingEngine};
+use crate::sandbox::lessons::MAX_OWN;
 use crate::sandbox::{Given, SandboxEngine};
 
 /// What a [`Server`](super::Server) shows: by default, a new sandbox.
@@ -38,7 +40,33 @@ impl Subject {
         let scenario = scenario.map_err(|error| error.report(&shown).trim_end().to_owned())?;
         let files = confinement::files_of(&scenario, path.parent().unwrap_or(Path::new("")))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(Self(Some(Kind::Scenario(Given { name, text, files }))))
+        Ok(Self(Some(Kind::Scenario(Given { name, text, files, lessons: Vec::new() }))))
+    }
+
+    /// A sandbox that has these lessons besides the course, and begins with the first. For an `exam`, the
+    /// page gets neither their solutions nor their hints, morals and comments.
+    ///
+    /// # Errors
+    /// What is wrong with a lesson.
+    pub fn lessons(paths: &[PathBuf], exam: bool) -> Result<Self, String> {
+        let mut lessons: Vec<LessonFile> = Vec::new();
+        if paths.len() > MAX_OWN {
+            return Err(format!("the page takes at most {MAX_OWN} lessons besides its own"));
+        }
+        for path in paths.iter().map(|path| jangada_text::expand_home(path)) {
+            let placed = |why: String| format!("{}: {why}", jangada_text::name(&path));
+            let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+            let text = jangada_text::read(&path, Lesson::MAX_BYTES as u64);
+            let text = text.map_err(|error| placed(error.to_string()))?;
+            Lesson::parse(&name, &text).and_then(|lesson| lesson.try_setup()).map_err(placed)?;
+            if lessons.iter().any(|other| other.name.eq_ignore_ascii_case(&name)) {
+                return Err(placed("another lesson has this name: rename one".to_owned()));
+            }
+            lessons
+                .push(LessonFile { name, text: if exam { Lesson::for_exam(&text) } else { text } });
+        }
+        let name = lessons.first().map(|it| it.name.clone()).unwrap_or_default();
+        Ok(Self(Some(Kind::Scenario(Given { name, lessons, ..Given::default() }))))
     }
 
     /// A cluster of processes. The page only looks at it.

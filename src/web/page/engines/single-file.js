@@ -27,11 +27,16 @@ export async function connect() {
   worker.onmessage = ({ data }) =>
     typeof data === "string" ? waiting.shift()?.resolve(JSON.parse(data)) : fail(data.failed);
   worker.postMessage(embedded("engine-module"));
-  return {
+  /** @type {Engine} */
+  const engine = {
     ask(request) {
       if (broken) return Promise.reject(broken);
       worker.postMessage(JSON.stringify(request));
       return new Promise((resolve, reject) => waiting.push({ resolve, reject }));
     },
   };
+  for (const lesson of JSON.parse(embedded("engine-lessons"))) {
+    await engine.ask({ op: "add_lesson", ...lesson });
+  }
+  return engine;
 }

@@ -1,14 +1,19 @@
 // The panel of a lesson: its text, the question or goal, hints, the verdict, and handing in.
 
-/** @import { Attempt, Frame, Lesson } from "../protocol.js" */
+/** @import { Attempt, Frame, Lesson, Verdict } from "../protocol.js" */
 import { classes, h } from "../dom.js";
 import { carryOut, replay, tell } from "../lessons.js";
 import { open, openFresh, save } from "../runs.js";
 import { lesson, state } from "../state.js";
-import { inline, prose } from "../words.js";
+import { inline, prose, seconds } from "../words.js";
 import { button, icon, iconButton } from "./controls.js";
 
-export const KINDS = { predict: "Predict", make: "Make it happen", break: "Break the bug" };
+const KINDS = { predict: "Predict", make: "Make it happen", break: "Break the bug" };
+
+/** @param {Lesson} lesson */
+export function about({ kind, section }) {
+  return section ? `${KINDS[kind]} · §${section}` : KINDS[kind];
+}
 
 /** @param {Frame} frame */
 export function lessonPanel({ lesson: attempt }) {
@@ -23,29 +28,31 @@ export function lessonPanel({ lesson: attempt }) {
     h(
       "div.heading",
       {},
-      h("p.eyebrow", {}, `Lesson ${number} · ${KINDS[kind]} · §${current.section}`),
-      iconButton("close", "Leave the lesson", () => openFresh()),
+      h("p.eyebrow", {}, `Lesson ${number} · ${about(current)}`),
+      iconButton("close", "Leave the lesson", () => openFresh(current.file ? { seed: 1 } : {})),
     ),
     h("h2", {}, current.title),
     prose(current.text),
-    kind === "predict" ? prediction(current) : goal(current, attempt),
+    kind === "predict" ? prediction(current, attempt) : goal(current, attempt),
     h("div", { role: "status" }, verdict(current, attempt, lessons[number])),
     hints
       .slice(0, attempt.hintsShown)
       .map((hint, i) => h("p.hint", {}, h("b", {}, `Hint ${i + 1}. `), inline(hint))),
-    h(
-      "details",
-      {},
-      h("summary", {}, "Solution"),
-      h("pre", {}, solution.join("\n")),
-      button("Carry it out", () => carryOut(solution)),
-    ),
+    solution.length > 0 &&
+      h(
+        "details",
+        {},
+        h("summary", {}, "Solution"),
+        h("pre", {}, solution.join("\n")),
+        button("Carry it out", () => carryOut(solution)),
+      ),
     h(
       "div.row.actions",
       { key: "buttons" },
       kind !== "predict" &&
         button("Check", () => tell("check"), { class: !attempt.verdict?.passed && "primary" }),
-      button("Hint", () => tell("hint"), { disabled: attempt.hintsShown >= hints.length }),
+      hints.length > 0 &&
+        button("Hint", () => tell("hint"), { disabled: attempt.hintsShown >= hints.length }),
       button("Start again", () => tell("again")),
       button("Hand in", save, { title: "Saves your attempt as a file" }),
     ),
@@ -54,8 +61,9 @@ export function lessonPanel({ lesson: attempt }) {
 
 /**
  * @param {Lesson} lesson
+ * @param {Attempt} attempt
  */
-function prediction({ choices }) {
+function prediction({ choices }, { prediction }) {
   return h(
     "div.answers",
     { key: "answers", role: "group", "aria-label": "Your prediction" },
@@ -63,9 +71,10 @@ function prediction({ choices }) {
       const letter = String.fromCharCode("a".charCodeAt(0) + i);
       const line = `predict ${letter}`;
       return button([h("b", {}, letter), h("span", {}, inline(choice))], () => tell(line), {
-        "aria-pressed": state.predicted === line,
+        "aria-pressed": prediction === letter,
       });
     }),
+    h("p.quiet", {}, "Your first prediction is the one that counts."),
   );
 }
 
@@ -73,14 +82,14 @@ function prediction({ choices }) {
  * @param {Lesson} lesson
  * @param {Attempt} attempt
  */
-function goal({ goal, allowed }, { verdict }) {
+function goal({ goal, allowed }, { verdict, later }) {
   const lines = goal.map((line, i) => {
-    const judged = verdict?.goals[i];
+    const result = (later ?? verdict)?.goals[i];
     return h(
       "li",
-      { class: classes({ met: judged && !judged.unmet, unmet: judged?.unmet }) },
-      judged ? icon(judged.unmet ? "close" : "check") : h("i.open"),
-      h("div", {}, h("code", {}, line), judged?.unmet && h("p", {}, judged.unmet)),
+      { class: classes({ met: result && !result.unmet, unmet: result?.unmet }) },
+      result ? icon(result.unmet ? "close" : "check") : h("i.open"),
+      h("div", {}, h("code", {}, line), result?.unmet && h("p", {}, result.unmet)),
     );
   });
   return h(
@@ -97,12 +106,13 @@ function goal({ goal, allowed }, { verdict }) {
  * @param {Attempt} attempt
  * @param {Lesson | undefined} next
  */
-function verdict({ kind, moral }, { verdict }, next) {
-  const { predicted, mended } = state;
-  const watch = (predicted || mended) && button("Watch it happen", replay);
+function verdict({ kind, moral }, { prediction, verdict, later }, next) {
+  const { mended } = state;
+  const hasRun = prediction && state.tape.orders.some(({ typed }) => typed);
+  const watch = (hasRun || mended) && button("Watch it happen", replay);
   const onward =
     next && button("Next lesson", () => open({ lesson: next.name }), { class: "primary" });
-  if (mended && !state.frame?.lamps.some(({ violation }) => violation)) {
+  if (mended && verdict?.passed && !state.frame?.lamps.some(({ violation }) => violation)) {
     return h(
       "div.verdict.passed",
       {},
@@ -113,13 +123,19 @@ function verdict({ kind, moral }, { verdict }, next) {
   }
   if (!verdict) return null;
   if (!verdict.passed) {
-    const text = kind === "predict" ? "That is not what happens." : "Not yet.";
-    return h("div.verdict", {}, h("h3", {}, icon("close"), text), watch && h("div.row", {}, watch));
+    return h(
+      "div.verdict",
+      {},
+      h("h3", {}, icon("close"), prediction ? "Your prediction is not what happens." : "Not yet."),
+      (prediction || kind !== "predict") && h("p.quiet", {}, judged(verdict, later, prediction)),
+      prediction && [prose(moral), h("div.row", {}, watch, onward)],
+    );
   }
   return h(
     "div.verdict.passed",
     {},
     h("h3", {}, icon("check"), "Solved"),
+    h("p.quiet", {}, judged(verdict, later, prediction)),
     prose(moral),
     h(
       "div.row",
@@ -129,4 +145,20 @@ function verdict({ kind, moral }, { verdict }, next) {
       onward,
     ),
   );
+}
+
+/**
+ * Says what was judged, and that later attempts do not change it.
+ * @param {Verdict} verdict
+ * @param {Verdict | null} later
+ * @param {string | null} prediction
+ */
+function judged({ passed, at }, later, prediction) {
+  if (prediction) {
+    const second = later ? `Your last choice is ${later.passed ? "right" : "wrong"}. ` : "";
+    return `${second}You hand in your first prediction, ${prediction}.`;
+  }
+  if (!passed) return `The goal does not hold at ${seconds(at)}.`;
+  const now = later ? ` It does not hold at ${seconds(later.at)}.` : "";
+  return `The goal held at ${seconds(at)}. You hand in that run, whatever you try now.${now}`;
 }

@@ -3,7 +3,7 @@
 /** @import { Frame } from "../protocol.js" */
 import { byId, h } from "../dom.js";
 import { recall, remember } from "../preferences.js";
-import { save } from "../runs.js";
+import { fragment, lessonFragment, ownLesson, save } from "../runs.js";
 import { changed, notify, state } from "../state.js";
 import { seconds } from "../words.js";
 import { button, facts, field } from "./controls.js";
@@ -25,6 +25,7 @@ export function share(frame) {
       {},
       "The link is the run: it holds the seed, every order and this moment. Nothing is uploaded.",
     ),
+    ownLesson("file") && field("The link opens", contents()),
     h(
       "div.fields",
       {},
@@ -48,6 +49,20 @@ export function share(frame) {
       ["fingerprint", frame.fingerprint],
     ]),
   ];
+}
+
+/** A teacher's lesson travels in the link. */
+function contents() {
+  /** @param {{ target: { value: "" | "file" | "exam" } }} event */
+  const onchange = async ({ target: { value } }) =>
+    changed({ shared: (await (value ? lessonFragment(value) : fragment())) ?? "" });
+  return h(
+    "select",
+    { onchange },
+    h("option", { value: "" }, "this moment, with the whole lesson"),
+    h("option", { value: "file" }, "the lesson, from its start"),
+    h("option", { value: "exam" }, "the lesson for an exam: no solution, hints or moral"),
+  );
 }
 
 function selectLink() {

@@ -1,19 +1,17 @@
 // The sheets that open over the page: lessons, talks, runs, sharing and help.
 
 /** @import { Child } from "../dom.js" */
-/** @import { Frame } from "../protocol.js" */
+/** @import { Frame, Lesson } from "../protocol.js" */
 /** @import { Sheet } from "../state.js" */
 import { h } from "../dom.js";
-import { isSolved } from "../lessons.js";
+import { forget, isSolved } from "../lessons.js";
 import { open, openFile, openFresh, openLink, openTalk, save } from "../runs.js";
 import { changed, notify, state } from "../state.js";
 import { beginTalk } from "../talk.js";
 import { button, field, fileButton, icon, iconButton, submits } from "./controls.js";
-import { KINDS } from "./lesson.js";
+import { about } from "./lesson.js";
 import { help } from "./sheet-help.js";
 import { share } from "./sheet-share.js";
-
-const DEMO = "demo";
 
 /** @type {Record<Sheet, [string, (frame: Frame) => Child]>} */
 const SHEETS = {
@@ -38,70 +36,48 @@ export function sheet(frame) {
 }
 
 function lessons() {
-  const { lessons = [], museum } = state.hello ?? {};
-  const lacking = !museum && lessons.some(({ bug }) => bug);
+  const all = state.hello?.lessons ?? [];
+  const own = all.filter(({ file }) => file);
+  /** @param {Lesson} lesson */
+  const entry = (lesson) =>
+    button(
+      [
+        h("b.number", {}, isSolved(lesson) ? icon("check") : all.indexOf(lesson) + 1),
+        h("span", {}, lesson.title, h("small", {}, about(lesson), isSolved(lesson) && " · solved")),
+      ],
+      () => open({ lesson: lesson.name }),
+      { class: isSolved(lesson) && "solved", "data-lesson": lesson.name },
+    );
+  const reset = async () => {
+    await openFresh({ seed: 1 });
+    all.forEach(forget);
+    notify("This browser has forgotten your predictions and solutions.");
+  };
   return [
-    h("p.quiet", {}, "In the order of the paper. The engine itself checks your answer."),
-    h(
-      "div.shelf",
-      {},
-      lessons.map(({ name, title, kind, section, bug }, i) =>
-        button(
-          [
-            h("b.number", {}, isSolved(name) ? icon("check") : i + 1),
-            h(
-              "span",
-              {},
-              title,
-              h("small", {}, `${KINDS[kind]} · §${section}`, isSolved(name) && " · solved"),
-            ),
-          ],
-          () => open({ lesson: name }),
-          {
-            class: isSolved(name) && "solved",
-            "data-lesson": name,
-            disabled: bug !== null && !museum,
-          },
-        ),
-      ),
-    ),
-    lacking &&
-      h(
-        "p.quiet",
-        {},
-        "Lessons with a bug need the single file, or a program built with the feature museum.",
-      ),
+    own.length > 0 && [h("h3", {}, "From your teacher"), h("div.shelf", {}, own.map(entry))],
+    h("p.quiet", {}, "The course follows the paper. The engine itself checks your answer."),
+    h("div.shelf", {}, all.filter(({ file }) => !file).map(entry)),
+    h("div.row", {}, fileButton("Open a lesson…", openFile), button("Forget my work", reset)),
   ];
 }
 
 function talks() {
-  const examples = state.hello?.examples ?? [];
   const present = () => {
     changed({ sheet: null });
     return beginTalk();
   };
   return [
-    h(
-      "p.quiet",
-      {},
-      "A scenario’s comments become captions, and the right arrow plays the next stop.",
-    ),
-    h(
-      "div.row",
-      {},
-      button([icon("play"), "Raft in five minutes"], () => openTalk(DEMO), { class: "primary" }),
-      state.tape.captions.length > 0 && button("Present this run", present),
-    ),
-    h("h3", {}, "Classic situations"),
+    h("p.quiet", {}, "In the order of the paper. The right arrow plays the next stop."),
     h(
       "div.shelf",
       {},
-      examples
-        .filter(({ name }) => name !== DEMO)
-        .map(({ name, title }) =>
-          button(h("span", {}, title), () => openTalk(name), { "data-example": name }),
-        ),
+      state.hello?.talks.map(({ name, title }, i) =>
+        button([h("b.number", {}, i + 1), h("span", {}, title)], () => openTalk(name), {
+          "data-talk": name,
+        }),
+      ),
     ),
+    state.tape.captions.length > 0 && h("div.row", {}, button("Present this run", present)),
   ];
 }
 
@@ -145,5 +121,13 @@ function runs() {
     h("h3", {}, "A scenario file"),
     h("div.row", {}, fileButton("Open a file…", openFile), button("Save this run", save)),
     h("p.quiet", {}, "You can also drop one anywhere on the page."),
+    h("h3", {}, "Classic situations"),
+    h(
+      "div.shelf",
+      {},
+      state.hello?.examples.map(({ name, title }) =>
+        button(h("span", {}, title), () => openFresh({ example: name }), { "data-example": name }),
+      ),
+    ),
   ];
 }

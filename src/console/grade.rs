@@ -1,0 +1,97 @@
+//! Grades the work of a student. Lines such as `play`, `rewind` and `check` are typed into a session, so
+//! that they mean what they meant at the student's prompt.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+
+use jangada_lab::lesson::{Attempt, Lesson, Verdict};
+use jangada_lab::replay::Timeline;
+use jangada_raft::Time;
+use jangada_script::Scenario;
+
+use crate::{Session, Transcript};
+
+/// The virtual seconds that the lines of one file may take, with all that is run again for them.
+const MAX_SECONDS: u64 = 20 * 60;
+
+/// Returns the verdict on a text: that of its first `check` that passes, or else of its end.
+///
+/// # Errors
+/// Why the text does not count.
+#[doc(hidden)]
+pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
+    let work = lesson.read(text)?;
+    if !work.needs_prompt {
+        return lesson.grade(text);
+    }
+    let seconds = Rc::new(Cell::new(0));
+    let spend = move |more: u64| seconds.replace(seconds.get() + more) + more > MAX_SECONDS;
+    let tick = spend.clone();
+    let transcript = Rc::new(Transcript::new(move || tick(1)));
+    let timeline = Timeline::new(&Scenario::default(), Path::new(""));
+    let mut session = Session::transcribed(timeline, transcript).map_err(|it| it.to_string())?;
+    let attempt = Attempt::begin(lesson.clone(), &mut session.debugger);
+    session.attempt = Some(attempt.map_err(|it| it.to_string())?);
+
+    let verdict = |session: &Session| session.attempt.as_ref()?.verdict().cloned();
+    for line in &work.lines {
+        let before = session.debugger.now();
+        // As at the prompt, a move that fails is just a move.
+        let _ = session.carry_out(line).map_err(|it| it.to_string())?;
+        if let Some(passed) = verdict(&session).filter(|it| it.passed) {
+            return Ok(passed);
+        }
+        let replays = line == "check" || line == "mend" || session.debugger.has_future();
+        if spend(if replays { before.since(Time::default()).as_secs() } else { 0 }) {
+            return Err(format!("with its replays, it runs longer than {} min", MAX_SECONDS / 60));
+        }
+    }
+    work.mistake.map_or(Ok(()), Err)?;
+    session.carry_out("check").map_err(|it| it.to_string())?.map_err(|it| it.to_string())?;
+    Ok(verdict(&session).expect("invariant: a check that succeeds has a verdict"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RIGHT: &str = "timer all expire\nplay 100ms\ntimer 2 expire\n";
+
+    fn passes(name: &str, text: &str) -> Result<bool, String> {
+        grade(&Lesson::named(name).unwrap(), text).map(|verdict| verdict.passed)
+    }
+
+    #[test]
+    fn right_answers_pass_as_students_write_them() {
+        for text in [
+            RIGHT,
+            &RIGHT.to_uppercase(),
+            &format!("# Lesson 4\n{RIGHT}check # solved\nsave ana.jangada\nquit"),
+            &format!("# lesson 4\n# predict nothing\n// my notes\nhint\n{RIGHT}why no-leader"),
+            &format!("Ana, group 2\nLesson 4: Split a vote\n=====\n```\n{RIGHT}```"),
+            &format!("timer 2 expire\nplay 100ms\ncheck\nrewind 100ms\n{RIGHT}"),
+            &format!("timer 2 expire\nstep 6\nagain\n{RIGHT}"),
+            &format!("{RIGHT}play 100ms\ngoto 0s"),
+            &format!("{RIGHT}check\nagain\ncrash 2\ncarsh 3"),
+            "0.180s> timer all expire\n  0.180 s  S2 is candidate\n0.180s> step event\n0.195s> timer 2 expire",
+        ] {
+            assert_eq!(passes("split-vote", text), Ok(true), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_was_taken_back_does_not_count_and_the_rules_hold() {
+        for undo in ["again", "rewind 100ms\nfork\ndrop every RequestVote"] {
+            assert_eq!(passes("split-vote", &format!("{RIGHT}{undo}")), Ok(false), "{undo}");
+        }
+        for (text, reason) in [
+            ("play 1ms\npartition 2\ncrash 1\ncheck", "line 2: `partition` is not allowed"),
+            ("crash 1\nplay 1s\ncarsh 2", "line 3: "),
+            ("crash all\nplay 24h", "longer than 20 min"),
+        ] {
+            let refused = passes("new-leader", text).unwrap_err();
+            assert!(refused.contains(reason), "{text}: {refused}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads what a student hands in: a file that `save` has written, or lines as they were typed.
+
+use std::collections::BTreeMap;
+
+use jangada_script::{Scenario, Setting, Statement, Variables};
+
+use super::file::scenario;
+use super::moves::Move;
+use super::{Kind, Lesson};
+
+/// The most lines that are handed in.
+const MAX_LINES: usize = 2_000;
+
+/// The lines of a student, without headings, comments and the lesson's set-up.
+#[derive(Debug, Default)]
+pub struct Work {
+    /// The first prediction.
+    pub(super) prediction: Option<usize>,
+    /// The lines before the first mistake.
+    pub lines: Vec<String>,
+    /// Whether some of them, such as `play` or `check`, are understood at a prompt only.
+    pub needs_prompt: bool,
+    /// What is wrong with the line after them.
+    pub mistake: Option<String>,
+    pub(super) orders: usize,
+}
+
+impl Lesson {
+    /// Returns the name of the lesson that a text says it is the work on.
+    pub fn named_in(text: &str) -> Option<&str> {
+        let mut lines = text.trim_start_matches('\u{feff}').lines();
+        lines.find_map(|line| line.strip_prefix("# lesson ")).map(str::trim)
+    }
+
+    /// Reads the work of a student.
+    ///
+    /// # Errors
+    /// If it is for another lesson, has other settings, or is too long.
+    pub fn read(&self, text: &str) -> Result<Work, String> {
+        self.check_name(text)?;
+        let mut work = Work::default();
+        // By their numbers: the lines that count, and the mistakes.
+        let (mut lines, mut mistakes) = (BTreeMap::new(), BTreeMap::new());
+        let mut rest = commands(text);
+        for (number, line) in (1..).zip(&mut rest) {
+            let (is_comment, lower) = (line.starts_with('#'), line.to_lowercase());
+            let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
+            match jangada_text::words(bare).collect::<Vec<_>>()[..] {
+                ["predict", choice] => match self.choice(choice) {
+                    Ok(choice) => work.prediction = work.prediction.or(Some(choice)),
+                    Err(_) if is_comment => {}
+                    Err(why) => _ = mistakes.insert(number, why),
+                },
+                _ if is_comment => {}
+                ["lesson" | "hint" | "solution" | "why", ..] => {}
+                [word @ ("check" | "again" | "mend")] => _ = lines.insert(number, word.to_owned()),
+                _ => match jangada_script::parse(line, &Variables::new()) {
+                    Ok(Some(Statement::TimeTravel(_))) => {
+                        _ = lines.insert(number, line.to_string())
+                    }
+                    _ => continue,
+                },
+            }
+            *line = "";
+        }
+        work.needs_prompt = !lines.is_empty();
+
+        let parse = |lines: &[&str]| Scenario::parse(lines.join("\n").as_bytes());
+        let given = parse(&rest).or_else(|error| {
+            let Some(first) = error.errors.first() else { return Err(error) };
+            mistakes.insert(first.number, first.error.to_string());
+            parse(&rest[..rest.len().min(first.number - 1)])
+        });
+        let given = given.map_err(|error| error.to_string())?;
+        for (step, statement) in given.statements().into_iter().skip(self.setup_steps_in(&given)?) {
+            let it = Move::of(&statement);
+            match (statement, self.permit(&it)) {
+                (Statement::Quit, _) => break,
+                (Statement::AsTyped, _) => {}
+                // The student has copied the line that was to write this file.
+                (Statement::Save(_), _) if work.orders > 0 => {}
+                (_, Err(why)) => _ = mistakes.insert(step.number, why),
+                (_, Ok(())) => _ = lines.insert(step.number, step.text.clone()),
+            }
+            work.orders += usize::from(matches!(it, Move::Order(_)));
+        }
+        if let Some((number, why)) = mistakes.pop_first() {
+            lines.retain(|other, _| *other < number);
+            work.mistake = Some(format!("line {number}: {why}"));
+        }
+        if self.kind == Kind::Predict {
+            // Nothing but the prediction counts.
+            let (prediction, mistake) = (work.prediction, work.mistake);
+            let mistake = mistake.filter(|_| prediction.is_none());
+            return Ok(Work { prediction, mistake, ..Work::default() });
+        }
+        match lines.len() {
+            ..=MAX_LINES => Ok(Work { lines: lines.into_values().collect(), ..work }),
+            count => Err(format!("it has {count} lines; the limit is {MAX_LINES}")),
+        }
+    }
+
+    /// Whether a text that was handed in is for this lesson. The title counts, too, because the file of
+    /// a lesson may get another name on its way to the student.
+    pub fn is_named_in(&self, text: &str) -> bool {
+        let [name, title] = self.heading();
+        text.lines().any(|line| line.trim().eq_ignore_ascii_case(&name) || line.trim() == title)
+    }
+
+    /// The first lines of what is handed in.
+    pub(super) fn heading(&self) -> [String; 2] {
+        [("lesson", &self.name), ("title:", &self.title)].map(|(label, text)| {
+            format!("# {label} {}", text.split_whitespace().collect::<Vec<_>>().join(" "))
+        })
+    }
+
+    /// A heading such as `# lesson 4` names no other lesson.
+    fn check_name(&self, text: &str) -> Result<(), String> {
+        let was_saved = text.lines().any(|line| line.starts_with("# title: "));
+        match Self::named_in(text).filter(|name| was_saved || Self::named(name).is_ok()) {
+            Some(other) if !self.is_named_in(text) => {
+                Err(format!("this is for the lesson `{other}`, not for `{}`", self.name))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns how many steps of a scenario repeat the set-up: all of those, or none.
+    fn setup_steps_in(&self, given: &Scenario) -> Result<usize, String> {
+        let setup = scenario(&[&self.setup])?;
+        let (mut own, sandbox) = (setup.settings(), setup.sandbox());
+        own.extend([Setting::Servers(sandbox.servers), Setting::Seed(sandbox.seed)]);
+        if let Some(other) = given.settings().iter().find(|it| !own.contains(it)) {
+            return Err(format!("`{other}` is not a setting of this lesson"));
+        }
+        // In a line that ends with a text, a comment would be part of that.
+        let words = |scenario: &Scenario| -> Vec<String> {
+            let bare = scenario.steps.iter().filter_map(|step| step.text.split('#').next());
+            bare.map(|line| jangada_text::words(line).collect::<String>().to_lowercase()).collect()
+        };
+        Ok(if words(given).starts_with(&words(&setup)) { setup.steps.len() } else { 0 })
+    }
+}
+
+/// Returns the lines of a text, with an empty one in place of each that is not meant as a command.
+fn commands(text: &str) -> Vec<&str> {
+    let lines = || text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
+    if lines().any(|line| after_prompt(line).is_some()) {
+        return lines().map(|line| after_prompt(line).unwrap_or_default()).collect();
+    }
+    let is_command = |line: &str| {
+        matches!(jangada_script::parse(line, &Variables::new()), Ok(Some(_)))
+            || line.to_lowercase().starts_with("predict ")
+    };
+    let first = lines().position(is_command).unwrap_or(0);
+    let command = |(place, line): (usize, &str)| {
+        // What begins with a small letter is rather a command with a typing error.
+        let is_heading =
+            place < first && !line.starts_with(|it: char| it.is_lowercase() || it == '#');
+        !is_heading && !line.starts_with("```") && !line.starts_with("//")
+    };
+    lines().enumerate().map(|it| if command(it) { it.1 } else { "" }).collect()
+}
+
+/// Returns what was typed, if a line of a terminal begins with a prompt such as `0.180s>`.
+fn after_prompt(line: &str) -> Option<&str> {
+    let (time, typed) = line.split_once("s>")?;
+    time.parse::<f64>().ok().map(|_| typed.trim_start())
+}

@@ -1,0 +1,48 @@
+//! The lessons of an engine: the course, and those of a teacher.
+
+use jangada_lab::lesson::Lesson;
+
+use super::rescue;
+use crate::protocol::{LessonFile, ListedLesson};
+
+/// The most lessons of a teacher.
+pub(crate) const MAX_OWN: usize = 64;
+
+/// Adds a lesson, in place of one that has its name.
+pub(super) fn add(file: LessonFile) -> Result<(), String> {
+    let checked = Lesson::parse(&file.name, &file.text).and_then(|lesson| lesson.try_setup());
+    checked.map_err(|why| format!("{}.lesson: {why}", file.name))?;
+    rescue::note(|notes| {
+        notes.lessons.retain(|it| !it.name.eq_ignore_ascii_case(&file.name));
+        if notes.lessons.len() == MAX_OWN {
+            return Err(format!("the page takes at most {MAX_OWN} lessons besides its own"));
+        }
+        notes.lessons.push(file);
+        Ok(())
+    })
+}
+
+pub(super) fn all() -> Vec<ListedLesson> {
+    let of_course = |lesson| ListedLesson { lesson, file: None, exam: None };
+    let mut all: Vec<_> = Lesson::all().into_iter().map(of_course).collect();
+    for LessonFile { name, text } in rescue::note(|notes| notes.lessons.clone()) {
+        let Ok(lesson) = Lesson::parse(&name, &text) else { continue };
+        let own = ListedLesson { lesson, exam: Some(Lesson::for_exam(&text)), file: Some(text) };
+        match all.iter_mut().find(|it| it.lesson.name.eq_ignore_ascii_case(&name)) {
+            Some(known) => *known = own,
+            None => all.push(own),
+        }
+    }
+    all
+}
+
+pub(super) fn named(name: &str) -> Result<Lesson, String> {
+    let found = all().into_iter().find(|it| it.lesson.name.eq_ignore_ascii_case(name));
+    found.map_or_else(|| Lesson::named(name), |it| Ok(it.lesson))
+}
+
+/// Returns the lesson that a scenario is the work on, if it is, and this engine has that lesson.
+pub(super) fn worked_on_in(text: &str) -> Option<Lesson> {
+    let by_title = || all().into_iter().map(|it| it.lesson).rfind(|it| it.is_named_in(text));
+    named(Lesson::named_in(text)?).ok().or_else(by_title)
+}

@@ -1,0 +1,135 @@
+//! A scenario as a talk: each comment is the caption of a stop, which has the lines below it.
+//!
+//! Three lines of a comment are not part of its caption: `title: TEXT`, `show: PANEL`, and `after: N`,
+//! by which a stop goes on from stop N, and so begins another ending.
+
+use std::ops::Range;
+
+use jangada_lab::replay::Step;
+use jangada_raft::Time;
+
+use crate::protocol::{Caption, Moment};
+
+const PANELS: [&str; 10] =
+    ["logs", "ring", "roles", "terms", "rules", "network", "files", "locks", "events", "lamps"];
+
+#[derive(Clone, Default)]
+pub(super) struct Talk {
+    source: String,
+    stops: Vec<Stop>,
+}
+
+#[derive(Clone, Default)]
+struct Stop {
+    caption: Caption,
+    /// The numbers of its lines, with those of the comment.
+    lines: Range<usize>,
+    /// The stop from which it goes on, if that is not the one before it.
+    after: Option<usize>,
+}
+
+impl Talk {
+    pub(super) fn parse(source: &str) -> Self {
+        let source =
+            source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        let lines: Vec<(usize, &str)> = (1..).zip(source.lines().map(str::trim)).collect();
+        let mut stops: Vec<Stop> = Vec::new();
+        for block in lines.chunk_by(|one, other| one.1.starts_with('#') && other.1.starts_with('#'))
+        {
+            let (first, line) = block[0];
+            let mut stop = Stop { lines: first..usize::MAX, ..Stop::default() };
+            for text in block.iter().filter_map(|(_, line)| line.strip_prefix('#')) {
+                stop.add_comment(text.trim(), stops.len());
+            }
+            stop.caption.text.truncate(stop.caption.text.trim_end().len());
+            if !stop.caption.text.is_empty() {
+                stops.last_mut().into_iter().for_each(|last| last.lines.end = first);
+                stops.push(stop);
+            } else if let Some(last) = stops.last_mut() {
+                last.add_line(line);
+            }
+        }
+        Self { source, stops }
+    }
+
+    pub(super) fn source(&self) -> &str {
+        &self.source
+    }
+
+    pub(super) fn captions(&self) -> Vec<Caption> {
+        self.stops.iter().map(|stop| stop.caption.clone()).collect()
+    }
+
+    /// Returns the stops that lead to this one, itself, and those that follow up to the next ending.
+    fn path_through(&self, stop: usize) -> Vec<usize> {
+        let rest = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
+        let last = Some(stop + rest.count()).filter(|last| *last < self.stops.len());
+        std::iter::successors(last, |it| self.stops[*it].after.or(it.checked_sub(1))).collect()
+    }
+
+    /// Returns the scenario that has this stop. The lines of other endings are empty in it.
+    pub(super) fn scenario_with(&self, stop: usize) -> String {
+        let mut lines: Vec<&str> = self.source.split('\n').collect();
+        let mut is_kept = vec![false; self.stops.len()];
+        self.path_through(stop).into_iter().for_each(|place| is_kept[place] = true);
+        for (other, _) in self.stops.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept) {
+            let end = lines.len().min(other.lines.end - 1);
+            lines[other.lines.start - 1..end].fill("");
+        }
+        lines.join("\n")
+    }
+
+    /// Notes when the stops begin and end, from the run of the scenario that has this one.
+    pub(super) fn time(&mut self, stop: usize, steps: &[Step], end: Time) {
+        let moment = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
+        for Stop { caption, .. } in &mut self.stops {
+            (caption.from, caption.to) = (Moment(end), Moment(end));
+        }
+        for place in self.path_through(stop) {
+            let Stop { caption, lines, .. } = &mut self.stops[place];
+            caption.from = Moment(moment(lines.start).unwrap_or(end));
+            caption.to = Moment(moment(lines.end).unwrap_or(end));
+        }
+    }
+
+    /// Returns the caption of a stop, and how many steps are done at its end.
+    pub(super) fn place(&self, stop: usize, steps: &[Step]) -> Result<(&Caption, usize), String> {
+        let stop = self.stops.get(stop).ok_or("the talk has no such stop")?;
+        Ok((&stop.caption, steps_before(stop.lines.end, steps)))
+    }
+}
+
+impl Stop {
+    /// Takes a line of the comment of the stop at this place.
+    fn add_comment(&mut self, line: &str, place: usize) {
+        let lower = line.to_lowercase();
+        let (key, value) = lower.split_once(':').unwrap_or_default();
+        let panel = PANELS.into_iter().find(|it| *it == value.trim());
+        let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=place).contains(it));
+        let text = &mut self.caption.text;
+        match (key, panel, earlier) {
+            ("title", ..) => {}
+            ("show", Some(panel), _) => self.caption.panel = Some(panel),
+            ("after", _, Some(earlier)) => {
+                self.after = Some(earlier - 1).filter(|_| earlier < place)
+            }
+            _ if text.is_empty() || text.ends_with('\n') => text.push_str(line),
+            _ if line.is_empty() => text.push_str("\n\n"),
+            _ => text.extend([" ", line]),
+        }
+    }
+
+    /// Keeps the `expect` lines with which the stop ends.
+    fn add_line(&mut self, line: &str) {
+        match line.split_whitespace().next() {
+            Some("expect") => self.caption.expects.push(line.to_owned()),
+            None | Some("quit" | "#") => {}
+            Some(_) => self.caption.expects.clear(),
+        }
+    }
+}
+
+/// Counts the steps before a line. One that has no line belongs to the last stop.
+fn steps_before(line: usize, steps: &[Step]) -> usize {
+    steps.partition_point(|step| step.line.unwrap_or(usize::MAX - 1) < line)
+}
