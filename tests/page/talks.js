@@ -1,48 +1,70 @@
-// The talk mode, with the demo and the classic situations.
+// Every stop of every talk shows what its `expect` lines say, and can be read from the last row.
 
 import assert from "node:assert/strict";
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
-import { ENGINES, address, visit, visitRun } from "./support.js";
+import { illegible } from "./legibility.js";
+import { ENGINES, ROOT, address, visit, visitRun } from "./support.js";
+
+const TALKS = readdirSync(join(ROOT, "examples/talks")).map((it) => it.match(/_(.*)\./)[1]);
+
+/** Runs in the page: has its engine check the lines of the stop that is shown. */
+async function judgeStop() {
+  const load = (name) => import(new URL(name, location.href));
+  const [{ state }, { ask }] = await Promise.all([load("state.js"), load("session.js")]);
+  const [{ expects }, errors] = [state.tape.captions[state.stop], []];
+  for (const line of expects) errors.push((await ask({ op: "run", line })).error);
+  return { expects, errors: errors.filter(Boolean) };
+}
+
+/** Checks a line about roles or terms against the ring itself. */
+async function assertDrawn(user, line) {
+  const [, what, ids, value] = line.match(/^expect (role|term) ([\d,]+) (?:= )?(\w+)$/) ?? [];
+  for (const id of ids?.split(",") ?? []) {
+    const label = await user.page
+      .locator(`#ring [aria-label^="S${id},"]`)
+      .getAttribute("aria-label");
+    const shown = what === "term" ? `term ${value}` : value.replace("dead", "crashed");
+    assert.match(label, new RegExp(`, ${shown}\\b`), line);
+  }
+}
+
+test("every stop of every talk shows what its caption says", async (t) => {
+  const user = await visit(t, await address("native"), { viewport: { width: 1024, height: 768 } });
+  assert(TALKS.length >= 12);
+  for (const name of TALKS) {
+    await t.test(name, async () => {
+      await user.key("Escape");
+      await user.press("Talks");
+      await user.page.locator(`[data-talk=${name}]`).click();
+      await user.reads("#caption", "1 of ");
+      await user.idle();
+      for (let more = true; more; await user.key("ArrowRight")) {
+        const caption = await user.text("#caption .words");
+        assert.deepEqual(await illegible(user.page), [], caption);
+        const { expects, errors } = await user.page.evaluate(judgeStop);
+        assert(expects.length > 0 && !/ within /.test(expects.join()), caption);
+        assert.deepEqual(errors, [], caption);
+        for (const line of expects) await assertDrawn(user, line);
+        assert.equal(await user.text("#notice"), "", caption);
+        more = await user.page.locator("#next-stop").isEnabled();
+      }
+    });
+  }
+});
 
 for (const engine of ENGINES) {
-  test(`${engine}: the demo shows what its captions say, one stop a key press`, async (t) => {
-    const user = await visit(t, await address(engine));
-    await user.press("Talks");
-    await user.press("Raft in five minutes");
-    const shows = [
-      [/no two are alike/, "#ring .follower", 5],
-      [/A majority makes it the\s+leader/, "#ring .leader", 1],
-      [/Nobody is told/, "#ring .leader", 0],
-      [/Two servers believe/, "#ring .leader", 2],
-      [/is overwritten/, ".logs .overwritten", 1],
-      [/three servers down/, "#ring .down", 3],
-      [/lamps stayed green/, ".lamp.violated", 0],
-    ];
-    for (const [caption, selector, count] of shows) {
-      while (!caption.test(await user.text("#caption"))) {
-        assert(await user.button("Next stop").isEnabled(), `no caption says ${caption}`);
-        await user.key("ArrowRight");
-      }
-      assert.equal(await user.count(selector), count, String(caption));
-    }
-    assert.equal(await user.text("#notice"), "");
-    await user.press("Previous stop");
-    await user.reads("#caption", "loses nothing");
+  test(`${engine}: a link opens a stop of another ending, and the arrow leads back`, async (t) => {
+    const user = await visit(t, `${await address(engine)}#talk=figure_8&stop=5`);
+    await user.reads("#caption", "(e)");
+    await user.sees(1, "leader");
+    await user.key("ArrowLeft");
+    await user.sees(5, "leader");
     await user.key("Escape");
-    await user.button("Crash the leader").waitFor();
-  });
-
-  test(`${engine}: every classic situation opens as a talk`, async (t) => {
-    const user = await visit(t, await address(engine));
-    await user.press("Talks");
-    const titles = await user.page.locator("[data-example]").allTextContents();
-    assert(titles.length >= 20);
-    for (const title of titles) {
-      await user.press(title, "#sheet");
-      assert((await user.text("#caption")).startsWith(title.slice(0, 20)), title);
-      assert.equal(await user.text("#notice"), "", title);
-      await user.press("Talks");
-    }
+    await user.press("Runs");
+    await user.page.locator("[data-example=demo]").click();
+    await user.sees(5, "follower");
   });
 
   test(`${engine}: a stop plays up to the next order, and no further`, async (t) => {
@@ -50,8 +72,7 @@ for (const engine of ENGINES) {
     const user = await visitRun(t, engine, text, 0, { reducedMotion: "no-preference" });
     await user.press("Talks");
     await user.press("Present this run");
-    await user.button("Play").waitFor();
-    assert.equal((await user.moment()).now, 9);
+    await user.page.waitForSelector('html[data-now="10"]', { state: "attached" });
     await user.sees(1, "follower");
     await user.press("Next stop");
     await user.sees(1, "crashed");
