@@ -49,7 +49,7 @@ const MAX_FILE_LINES: usize = 1000;
 
 /// So no flag, setting, variable or message of a server leads to a bug of the museum.
 const MAY_SWITCH_BUGS: [&str; 3] =
-    ["museum/lib.rs", "actors/sandbox/virtual_time.rs", "actors/supervisor/interventions.rs"];
+    ["museum/lib", "actors/sandbox/virtual_time", "actors/supervisor/interventions"];
 
 #[test]
 fn sources_follow_the_rules() {
