@@ -3,13 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import axe from "axe-core";
-import { CALM, ENGINES, address, visit, visitRun } from "./support.js";
-
-// None of this depends on the engine.
-const [engine] = ENGINES;
+import { ANY_ENGINE, CALM, address, visit, visitRun } from "./support.js";
 
 test("the keyboard alone crashes a server, moves in time, and chooses a tab", async (t) => {
-  const user = await visitRun(t, engine);
+  const user = await visitRun(t, ANY_ENGINE);
   const focused = () =>
     user.page.evaluate(
       () => document.activeElement.ariaLabel ?? document.activeElement.textContent,
@@ -48,7 +45,7 @@ test("the keyboard alone crashes a server, moves in time, and chooses a tab", as
 });
 
 test("with reduced motion, nothing moves until it is asked to", async (t) => {
-  const user = await visit(t, await address(engine));
+  const user = await visit(t, await address(ANY_ENGINE));
   assert.equal(await user.button("Play").count(), 1);
   await user.type("wait leader");
   assert.equal(await user.count(".suggested"), 1);
@@ -56,7 +53,7 @@ test("with reduced motion, nothing moves until it is asked to", async (t) => {
 });
 
 test("the chosen theme is remembered", async (t) => {
-  const user = await visitRun(t, engine);
+  const user = await visitRun(t, ANY_ENGINE);
   const ground = () =>
     user.page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor);
   const light = await ground();
@@ -74,7 +71,10 @@ for (const [width, height, colorScheme] of [
 ]) {
   test(`at ${width} px and ${colorScheme}, all fits, and axe finds no fault`, async (t) => {
     const text = `# A talk\n${CALM}write a.txt one\ncrash 1\ntimer 2 expire\nwait 1s\n`;
-    const user = await visitRun(t, engine, text, 400, { viewport: { width, height }, colorScheme });
+    const user = await visitRun(t, ANY_ENGINE, text, 400, {
+      viewport: { width, height },
+      colorScheme,
+    });
     await user.page.evaluate(axe.source);
     const audit = async (view) => {
       const { violations } = await user.page.evaluate(() =>

@@ -2,11 +2,13 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ENGINES, address, visit } from "./support.js";
+import { ANY_ENGINE, ENGINES, address, visit } from "./support.js";
 
-for (const engine of ENGINES) {
-  test(`${engine}: crash the leader, drag back, ask why, solve a lesson, send a link`, async (t) => {
-    const user = await visit(t, await address(engine), { reducedMotion: "no-preference" });
+const WAYS = [...ENGINES.map((engine) => [engine, "chromium"]), [ANY_ENGINE, "firefox"]];
+
+for (const [engine, browser] of WAYS) {
+  test(`${engine}, ${browser}: crash the leader, drag back, ask why, solve a lesson, send a link`, async (t) => {
+    const user = await visit(t, await address(engine), { browser, reducedMotion: "no-preference" });
     await user.reads(".tour", "1 of 4");
     await user.press("Crash the leader");
     const [, old] = /^crash (\d)$/.exec(await user.lastLine());
@@ -35,14 +37,17 @@ for (const engine of ENGINES) {
     await user.reads(".verdict", "Solved");
 
     await user.press("Back to the last event");
-    const [sent, picture] = [await user.moment(), await user.text("#ring")];
+    // Which labels have room depends on the browser's fonts, but not what they say.
+    const servers = ({ page }) =>
+      page.locator("#ring .server").evaluateAll((all) => all.map((it) => it.ariaLabel));
+    const [sent, picture] = [await user.moment(), await servers(user)];
     const link = await user.link();
     assert.match(link, /^#run=/, "it gives away neither the secret nor a path");
     const reader = await visit(t, (await address(ENGINES.at(-1))) + link, {
       reducedMotion: "no-preference",
     });
     assert.deepEqual(await reader.moment(), sent);
-    assert.equal(await reader.text("#ring"), picture);
+    assert.deepEqual(await servers(reader), picture);
     await reader.reads("#lessonPanel", "Lesson 1 ");
   });
 }

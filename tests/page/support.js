@@ -1,23 +1,25 @@
-// Starts Chromium and the engines, and gives the tests the page as a user has it.
+// Starts the browsers and the engines, and gives the tests the page as a user has it.
 //
 // JANGADA is the program, by default the optimized one of scripts/check, which has the museum.
-// JANGADA_ENGINES=native or =file tests one engine alone. CHROMIUM is the browser, if it is not on
-// the PATH. JANGADA_SCREENSHOTS is a folder for the last picture of every page.
+// JANGADA_ENGINES=native or =file tests one engine alone. CHROMIUM and FIREFOX are the browsers, if
+// they are not on the PATH. JANGADA_SCREENSHOTS is a folder for the last picture of every page.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { chromium } from "playwright-core";
 import { encode } from "../../src/web/page/fragment.js";
+import { launch } from "./browsers.js";
 
 export const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 export const PROGRAM = process.env.JANGADA ?? join(ROOT, "target/optimized/debug/jangada");
 export const ENGINES = (process.env.JANGADA_ENGINES ?? "native,file").split(",");
+/** For the tests of what the page does by itself. That the engines agree is tested without it. */
+export const [ANY_ENGINE] = ENGINES;
 
 const SCREENSHOTS = process.env.JANGADA_SCREENSHOTS;
 
@@ -35,7 +37,7 @@ wait 130ms
 `;
 
 const cleanups = [];
-let browser;
+const browsers = {};
 let native;
 let taken = 0;
 
@@ -72,26 +74,24 @@ export async function address(engine) {
   return pathToFileURL(join(ROOT, "target/page/index.html")).href;
 }
 
-async function launch() {
-  const onPath = process.env.PATH.split(delimiter).map((folder) => join(folder, "chromium"));
-  const executablePath = process.env.CHROMIUM ?? onPath.find(existsSync);
-  assert(executablePath, "there is no chromium on the PATH: run scripts/need chromium");
-  const launched = await chromium.launch({
-    executablePath,
-    args: ["--disable-gpu", "--disable-quic"],
-  });
-  cleanups.push(() => launched.close());
-  return launched;
+async function started(name) {
+  const browser = await launch[name]();
+  cleanups.push(() => browser.close());
+  return browser;
 }
 
 /**
  * Opens a page in a browser profile of its own, until the end of the test `t`. With reduced motion,
  * which is the default here, no time passes unless the test says so.
  */
-export async function visit(t, url, options = {}) {
+export async function visit(t, url, { browser = "chromium", ...options } = {}) {
   const context = await (
-    await (browser ??= launch())
-  ).newContext({ viewport: { width: 1440, height: 900 }, reducedMotion: "reduce", ...options });
+    await (browsers[browser] ??= started(browser))
+  ).newContext({
+    viewport: { width: 1440, height: 900 },
+    reducedMotion: "reduce",
+    ...options,
+  });
   context.setDefaultTimeout(PATIENCE_MS);
   // The page draws the seed of a new run from this.
   await context.addInitScript(() => (Math.random = () => 0.000011));
