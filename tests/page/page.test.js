@@ -1,4 +1,4 @@
-// All tests in the browser, in one process: they share one browser and one `jangada web`.
+// All tests in the browser, in one process: they share the browsers and one `jangada web`.
 
 import { after } from "node:test";
 import { stop } from "./support.js";
@@ -9,6 +9,7 @@ import "./lessons.js";
 import "./talks.js";
 import "./sharing.js";
 import "./access.js";
+import "./layout.js";
 import "./watching.js";
 
 after(stop);
