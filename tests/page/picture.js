@@ -18,7 +18,7 @@ try {
     MOMENT,
     looks,
   );
-  await user.page.screenshot({ path: join(ROOT, "docs/page.png") });
+  await user.page.screenshot({ path: join(ROOT, "docs/page.png"), animations: "disabled" });
 } finally {
   for (const close of closing) await close();
   await stop();
