@@ -2,7 +2,7 @@
 """Follows docs/embedding.md and docs/upgrading.md in crates outside the checkout: run.py PROGRAM
 
 The crates depend on the last commit, by its URL. Needs Linux: the services have fixed ports, so they run in
-namespaces of their own.
+namespaces of their own. `run.py --build` only builds what they depend on, for a later run.
 """
 
 import os
@@ -24,6 +24,8 @@ def main() -> None:
     if os.getpid() != 1:
         with tempfile.TemporaryDirectory() as outside:
             service.build_and_simulate(Path(outside))
+            if sys.argv[1] == "--build":
+                return
             upgrade.build_and_simulate(Path(outside))
     folder = rerun_in_namespaces()
     os.environ["PATH"] = f"{Path(sys.argv[1]).resolve().parent}:{os.environ['PATH']}"

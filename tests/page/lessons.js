@@ -9,6 +9,9 @@ import { pathToFileURL } from "node:url";
 import { decode } from "../../src/web/page/fragment.js";
 import { ENGINES, PROGRAM, ROOT, address, folder, serve, visit } from "./support.js";
 
+/** One engine is enough for the course: engines.test.js shows that both answer alike. */
+const ENGINE = ENGINES.at(-1);
+
 const OWN = `== title Down </script>
 == setup
 servers 3
@@ -21,89 +24,86 @@ expect role 1 dead
 == moral A secret.
 `;
 
-for (const engine of ENGINES) {
-  test(`${engine}: every lesson is unsolved at first, and solved by its solution`, async (t) => {
-    const user = await visit(t, await address(engine));
-    await user.press("Lessons");
-    const count = await user.count("[data-lesson]");
-    assert(count >= 15);
-    await user.page.locator("[data-lesson]").first().click();
-    for (let number = 1; number <= count; number++) {
-      await user.reads(".eyebrow", `Lesson ${number} `);
-      const [kind, title] = [await user.text(".eyebrow"), await user.text("#lessonPanel h2")];
-      if (!kind.includes("Predict")) {
-        await user.press("Check");
-        assert.match(await user.text(".verdict"), /^Not yet/, title);
-      }
-      await user.page.getByText("Solution", { exact: true }).click();
-      await user.press("Carry it out");
-      assert.match(await user.text(".verdict"), /^Solved/, title);
-      if (kind.includes("Break")) {
-        assert((await user.count(".lamp.violated")) > 0, title);
-        await user.press("Same moves, right code");
-        assert.equal(await user.count(".lamp.violated"), 0, title);
-        assert.match(await user.text(".verdict"), /every property holds/, title);
-      }
-      assert.equal(await user.text("#notice"), "", title);
-      if (number < count) await user.press("Next lesson");
+test("every lesson is unsolved at first, and solved by its solution", async (t) => {
+  const user = await visit(t, await address(ENGINE));
+  await user.press("Lessons");
+  const count = await user.count("[data-lesson]");
+  assert(count >= 15);
+  await user.page.locator("[data-lesson]").first().click();
+  for (let number = 1; number <= count; number++) {
+    await user.reads(".eyebrow", `Lesson ${number} `);
+    const [kind, title] = [await user.text(".eyebrow"), await user.text("#lessonPanel h2")];
+    if (!kind.includes("Predict")) {
+      await user.press("Check");
+      assert.match(await user.text(".verdict"), /^Not yet/, title);
     }
-    await user.press("Lessons");
-    assert.equal(await user.count("[data-lesson].solved"), count);
-  });
+    await user.page.getByText("Solution", { exact: true }).click();
+    await user.press("Carry it out");
+    assert.match(await user.text(".verdict"), /^Solved/, title);
+    if (kind.includes("Break")) {
+      assert((await user.count(".lamp.violated")) > 0, title);
+      await user.press("Same moves, right code");
+      assert.equal(await user.count(".lamp.violated"), 0, title);
+      assert.match(await user.text(".verdict"), /every property holds/, title);
+    }
+    assert.equal(await user.text("#notice"), "", title);
+    if (number < count) await user.press("Next lesson");
+  }
+  await user.press("Lessons");
+  assert.equal(await user.count("[data-lesson].solved"), count);
+});
 
-  test(`${engine}: a lesson has hints and only its own orders, and is handed in`, async (t) => {
-    const user = await visit(t, `${await address(engine)}#lesson=new-leader`);
-    assert.equal(await user.button("Write").count(), 0);
-    await user.type("partition 1");
-    await user.reads(".transcript .error", "not allowed");
-    await user.press("Hint");
-    await user.reads(".hint", "Hint 1");
-    await user.press("Crash the leader");
-    await user.press("Start again");
-    await user.sees(1, "leader");
-    await user.tell(1, "Crash");
-    await user.type("play 1s");
-    assert.equal(await grade(user, "new-leader"), "pass");
-    await user.press("Leave the lesson");
-    await user.button("Write").waitFor();
-  });
+test("a lesson has hints and only its own orders, and is handed in", async (t) => {
+  const user = await visit(t, `${await address(ENGINE)}#lesson=new-leader`);
+  assert.equal(await user.button("Write").count(), 0);
+  await user.type("partition 1");
+  await user.reads(".transcript .error", "not allowed");
+  await user.press("Hint");
+  await user.reads(".hint", "Hint 1");
+  await user.press("Crash the leader");
+  await user.press("Start again");
+  await user.sees(1, "leader");
+  await user.tell(1, "Crash");
+  await user.type("play 1s");
+  assert.equal(await grade(user, "new-leader"), "pass");
+  await user.press("Leave the lesson");
+  await user.button("Write").waitFor();
+});
 
-  test(`${engine}: the first prediction counts, and can be watched`, async (t) => {
-    const user = await visit(t, `${await address(engine)}#lesson=does-it-survive`);
-    const asked = await user.moment();
-    await user.press(/S2 deletes it/);
-    await user.reads(".verdict", "not what happens");
-    await user.press(/It is committed/);
-    await user.reads(
-      ".verdict",
-      "Your last choice is right. You hand in your first prediction, a.",
-    );
-    const end = await user.moment();
-    assert(end.now > asked.now);
-    await user.page.getByLabel("Pace").selectOption("3× slower");
-    await user.press("Watch it happen");
-    await user.reads("#prompt", "goto");
-    await user.button("Play").waitFor();
-    assert.deepEqual(await user.moment(), end);
-    await reopen(user, "does-it-survive");
-    await user.press(/It is committed/);
-    assert.equal(await grade(user, "does-it-survive"), "fail");
-  });
+test("the first prediction counts, and can be watched", async (t) => {
+  const user = await visit(t, `${await address(ENGINE)}#lesson=does-it-survive`);
+  const asked = await user.moment();
+  await user.press(/S2 deletes it/);
+  await user.reads(".verdict", "not what happens");
+  await user.press(/It is committed/);
+  await user.reads(".verdict", "Your last choice is right. You hand in your first prediction, a.");
+  const end = await user.moment();
+  assert(end.now > asked.now);
+  await user.page.getByLabel("Pace").selectOption("3× slower");
+  await user.press("Watch it happen");
+  await user.reads("#prompt", "goto");
+  await user.button("Play").waitFor();
+  assert.deepEqual(await user.moment(), end);
+  await reopen(user, "does-it-survive");
+  await user.press(/It is committed/);
+  assert.equal(await grade(user, "does-it-survive"), "fail");
+});
 
-  test(`${engine}: what is called solved passes, whatever is tried afterwards`, async (t) => {
-    const user = await visit(t, `${await address(engine)}#lesson=two-leaders`);
-    await user.type("partition 1", "play 1s", "check", "heal", "play 200ms", "check");
-    await user.reads(".verdict", /^Solved.*It does not hold/);
-    assert.equal(await grade(user, "two-leaders"), "pass");
-    await reopen(user, "two-leaders");
-    assert.equal(await grade(user, "two-leaders"), "pass");
-    await user.press("Lessons");
-    await user.press("Forget my work");
-    await reopen(user, "two-leaders");
-    assert.equal(await grade(user, "two-leaders"), "fail");
-    await user.reads("#notice", "would not pass");
-  });
+test("what is called solved passes, whatever is tried afterwards", async (t) => {
+  const user = await visit(t, `${await address(ENGINE)}#lesson=two-leaders`);
+  await user.type("partition 1", "play 1s", "check", "heal", "play 200ms", "check");
+  await user.reads(".verdict", /^Solved.*It does not hold/);
+  assert.equal(await grade(user, "two-leaders"), "pass");
+  await reopen(user, "two-leaders");
+  assert.equal(await grade(user, "two-leaders"), "pass");
+  await user.press("Lessons");
+  await user.press("Forget my work");
+  await reopen(user, "two-leaders");
+  assert.equal(await grade(user, "two-leaders"), "fail");
+  await user.reads("#notice", "would not pass");
+});
 
+for (const engine of ENGINES) {
   test(`${engine}: a teacher's lesson is dropped, and sent as an exam`, async (t) => {
     const teacher = await visit(t, await address(engine));
     await teacher.drop("week 3.lesson", `\ufeff${OWN.replaceAll("\n", "\r\n")}`);
