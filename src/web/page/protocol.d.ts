@@ -65,7 +65,7 @@ export interface Answer {
   frame?: Frame;
   /** With a frame, if it has changed since it was last sent; always after `open` and `frame`. */
   tape?: Tape;
-  /** After `run`, `play` and a `step` forwards: what has happened since the frame before, at most the last 200. */
+  /** After `run`, `play` and a `step` forwards: what has happened since the frame before, at most the last 200. After `stop`: since the start. */
   happenings?: Happening[];
   hello?: Hello;
   /** Also after a `run` of a question. */

@@ -28,6 +28,7 @@ export async function ask(request) {
     state.playing = false;
   }
   if (request.op === "open" && answer.frame && !answer.error) forget();
+  if (request.op === "stop") state.story = [];
   keep(answer);
   changed({ waiting: state.waiting - 1 });
   return answer;

@@ -200,6 +200,12 @@ impl Run {
 
     /// Goes to a moment, or as near as the limits allow, and shows nothing of the way.
     fn jump(&mut self, time: Time) -> Result<(), String> {
+        self.travel(time)?;
+        self.chronicle.borrow_mut().take_happenings();
+        Ok(())
+    }
+
+    fn travel(&mut self, time: Time) -> Result<(), String> {
         let time = tick(time).min(self.last_moment());
         loop {
             let next = time.min(self.now() + SLICE);
@@ -210,7 +216,6 @@ impl Run {
             }
         }
         self.complete_moment();
-        self.chronicle.borrow_mut().take_happenings();
         Ok(())
     }
 
@@ -250,7 +255,9 @@ impl Run {
         let (&Caption { from, to, .. }, steps) =
             self.talk.place(stop, self.debugger().timeline().steps())?;
         self.session.debugger.set_horizon(to.0, steps).map_err(text)?;
-        self.goto(if end { to.0 } else { from.0 })
+        rescue::note(|it| it.moves = true);
+        self.travel(if end { to.0 } else { from.0 })?;
+        self.show(Ok(()))
     }
 
     /// Has the attempt at a lesson take the verdict of earlier work.

@@ -2,13 +2,15 @@
 
 /** @import { Frame } from "../protocol.js" */
 import { classes, h } from "../dom.js";
-import { isLive } from "../state.js";
-
+import { isLive, state } from "../state.js";
 import { seconds } from "../words.js";
 
 /** @param {Frame} frame */
 export function headline({ headline, lamps, leader }) {
   const violation = lamps.find((lamp) => lamp.violation)?.violation;
+  // At the end of a stop, its caption says what matters, and the last event may be beside the point.
+  const isTold = state.stop !== null && !state.playing && !state.tape.orders.some((it) => it.typed);
+  if (isTold && !violation) return h("p", { "aria-live": "polite" }, "\u00a0");
   const shown = violation ?? headline;
   const quiet = leader === null ? "No server leads yet." : `S${leader} leads.`;
   return h(
