@@ -85,6 +85,13 @@ impl Suspect {
         self.orders.iter().any(is_fault) || self.interventions.iter().any(disturbs)
     }
 
+    /// Whether it only makes something happen sooner or later, and puts nothing out of action.
+    pub fn only_shifts_timing(&self) -> bool {
+        let expires =
+            |it: &_| matches!(it, Intervention::Timer { action: TimerAction::Expire, .. });
+        self.orders.iter().all(shifts_timing) && self.interventions.iter().all(expires)
+    }
+
     pub fn changes_members(&self) -> bool {
         use Order::{Add, Members, Remove, Salvage};
         let changes = |it: &Order| matches!(it, Add { .. } | Remove(_) | Members(_) | Salvage(_));
@@ -127,6 +134,23 @@ fn is_fault(order: &Order) -> bool {
         | Order::Priority { .. }
         | Order::Transfer(_)
         | Order::Salvage(_) => true,
+    }
+}
+
+fn shifts_timing(order: &Order) -> bool {
+    match order {
+        // What is lost is sent again.
+        Order::Loss { probability, .. } => *probability < 1.0,
+        Order::Speed { .. }
+        | Order::DiskLatency { .. }
+        | Order::ApplyLatency { .. }
+        | Order::Delay { .. }
+        | Order::Duplicate { .. }
+        | Order::Reorder { .. }
+        | Order::ClockRate { .. }
+        | Order::Timeout(_)
+        | Order::Transfer(_) => true,
+        _ => false,
     }
 }
 

@@ -225,8 +225,7 @@ impl Symptom {
             ) => (a, b, c) == (d, e, f),
             _ => true,
         };
-        let (one, two) = (self.at(), other.at());
-        same && one.since(two).max(two.since(one)) <= slack(timing)
+        same && are_close(self.at(), other.at(), timing)
     }
 
     pub fn at(&self) -> Time {
@@ -279,12 +278,28 @@ impl Symptom {
         moved
     }
 
+    /// Whether a run that reproduces the symptom has come to it in the same way: the same leader
+    /// was lost at about the same time, or the same entry is stuck.
+    pub fn arises_alike_in(&self, observation: &Observation, timing: &Timing) -> bool {
+        let there = match *self {
+            Self::NoLeader { at, .. } => Self::no_leader(at, observation),
+            Self::LostLeadership { server, .. } => Self::lost_leadership(server, observation),
+            Self::NotCommitted { index, at, .. } => Self::not_committed(index, at, observation),
+            Self::RefusedVote { .. } => return true,
+        };
+        there.is_ok_and(|it| self.resembles(&it) && are_close(self.onset(), it.onset(), timing))
+    }
+
     /// Whether another run, observed at these times, reproduces the symptom.
     pub fn is_shown_by(&self, observation: &Observation, timing: &Timing) -> Reproduced {
         match self {
-            Self::NoLeader { at, .. } => {
+            Self::NoLeader { at, last, .. } => {
                 let leadership = Leadership::of(&observation.run_log, observation.servers);
-                Reproduced::from(leadership.at(*at).1.is_none())
+                // A run that has never had a leader says nothing about why one was lost.
+                match (last, leadership.last_until(*at)) {
+                    (Some(_), None) => Reproduced::Unclear,
+                    _ => Reproduced::from(leadership.at(*at).1.is_none()),
+                }
             }
             Self::LostLeadership { server, since, at, .. } => {
                 let reigns = reigns(*server, &observation.run_log);
@@ -341,6 +356,10 @@ impl From<bool> for Reproduced {
 /// By how much the times of two runs may differ if they are to count as the same.
 fn slack(timing: &Timing) -> Duration {
     timing.election_timeout_max.saturating_mul(2)
+}
+
+fn are_close(one: Time, other: Time, timing: &Timing) -> bool {
+    one.since(other).max(other.since(one)) <= slack(timing)
 }
 
 struct Reign<'a> {

@@ -38,6 +38,10 @@ fn assert_cause(answer: &Answer, line: usize) {
     assert_eq!(cause.line, Some(line), "{answer}");
 }
 
+fn named_lines(answer: &Answer) -> Vec<usize> {
+    answer.verdict.causes().iter().filter_map(|cause| cause.line).collect()
+}
+
 #[test]
 fn corrects_false_premises() {
     let calm = "servers 3\nseed 7\nwait leader\nload Cargo.toml\nwait 1s\n";
@@ -418,6 +422,37 @@ fn an_order_that_is_enough_by_itself_is_named_alone() {
     let scenario = "servers 3\nseed 7\nwait leader\nwait 1s\ntimeout 1\nwait 500ms\ntimeout 3\n\
                     wait 500ms\ncrash 3\nwait 60ms\n";
     assert_cause(&ask(scenario, "why no-leader"), 9);
+}
+
+/// Each obstacle would also leave a cluster without a leader if it had never had one.
+#[test]
+fn names_what_ended_a_leader_that_an_order_had_elected() {
+    for (election, obstacle, end) in [
+        ("timer 1 expire", "drop every RequestVote", "crash 1"),
+        ("timer 1 expire", "timer all hold", "pause 1"),
+        ("timeout 1", "hold every RequestVoteReply", "stop leader"),
+        ("timeout 1", "election-timeout 5s..6s", "crash 1"),
+        ("clock-jump 1 +1s", "drop every RequestVote 3,4,5 -> all", "crash 1,2"),
+        ("timer 1 expire", "drop every RequestVoteReply", "timeout 2"),
+    ] {
+        let scenario = format!(
+            "raft paper\nlatency 15ms\n{election}\nwait 100ms\n{obstacle}\nwait 60ms\n{end}\nwait 1s\n"
+        );
+        assert_eq!(named_lines(&ask(&scenario, "why no-leader")), [5, 7], "{scenario}");
+    }
+}
+
+#[test]
+fn an_order_that_would_cause_another_incident_is_not_named_alone() {
+    for (orders, lines) in [
+        // By itself, the first crash would never be repaired.
+        ("crash 1,2\nrecover 2\nspeed 2 slow\nwait 800ms", [4, 6]),
+        // By itself, the crash would hit S3 as the leader.
+        ("transfer 1\nwait 100ms\ncrash 3\ndelay 1 -> 2 1s\ntimeout 2\nwait 50ms", [6, 8]),
+    ] {
+        let answer = ask(&format!("servers 3\nseed 7\nwait 500ms\n{orders}\n"), "why no-leader");
+        assert!(lines.iter().all(|line| named_lines(&answer).contains(line)), "{answer}");
+    }
 }
 
 /// Two crashes would be too many for the three founders, but there are five members by then.

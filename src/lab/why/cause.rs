@@ -118,16 +118,28 @@ impl Search<'_, '_> {
 
     /// Returns the verdict on orders that are each necessary.
     fn necessary(&mut self, needed: &[usize]) -> io::Result<Verdict> {
-        // Without a change of members, other majorities decide. An order is enough by itself only
-        // if it is so with the changes, too.
-        let changes = |one: &usize| self.suspects[*one].changes_members();
-        let changes: Vec<usize> = (0..self.suspects.len()).filter(changes).collect();
         for one in needed.iter().rev().take(FEW).filter(|_| needed.len() > 1) {
-            if self.is_enough(*one, &[])? && self.is_enough(*one, &changes)? {
+            if self.stands_alone(*one, needed)? {
                 return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*one) }));
             }
         }
         Ok(self.named(needed))
+    }
+
+    /// Whether this order may be named without the others that are `needed`. They must be about
+    /// timing only, and it must bring about the same incident by itself.
+    fn stands_alone(&mut self, one: usize, needed: &[usize]) -> io::Result<bool> {
+        let suspects = self.suspects;
+        let matters = |it: &usize| self.is_near(*it) && !suspects[*it].only_shifts_timing();
+        if except(needed, &[one]).iter().any(matters) {
+            return Ok(false);
+        }
+        // With other members or settings, or without its repair, an order may do more harm than it
+        // did. So it must be enough with these, too.
+        let others = suspects.iter().filter(|it| it.step != suspects[one].step);
+        let faults = others.clone().filter(|it| it.is_fault() && !it.changes_members());
+        Ok(self.trials.shows_alike(&others.map(|it| it.step).collect())?
+            && self.trials.shows_alike(&faults.map(|it| it.step).collect())?)
     }
 
     /// Returns the verdict on orders without all of which the symptom does not occur, although it

@@ -9,8 +9,8 @@
 //!
 //! Two runs are never identical: a single message less changes every random draw after it.
 //! Therefore runs are compared with some tolerance (`symptom.rs`), an order that is enough by
-//! itself is named alone, and an order that was undone long before is not named along with those
-//! that were not (`cause.rs`).
+//! itself is named without those that only shift the timing, and an order that was undone long
+//! before is not named along with those that were not (`cause.rs`).
 
 mod cause;
 mod failure;

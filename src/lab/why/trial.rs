@@ -60,6 +60,8 @@ pub(super) struct Trials<'a> {
     /// The results by the steps that were left out, because the same replay always has the same
     /// result.
     shown: BTreeMap<BTreeSet<usize>, Reproduced>,
+    /// The replays in which the symptom has also come about in the same way.
+    alike: BTreeSet<BTreeSet<usize>>,
 }
 
 impl<'a> Trials<'a> {
@@ -70,7 +72,15 @@ impl<'a> Trials<'a> {
         never: BTreeSet<usize>,
         given_up: &'a dyn Fn() -> bool,
     ) -> Self {
-        Self { timeline, symptom, timing, never, given_up, shown: BTreeMap::new() }
+        Self {
+            timeline,
+            symptom,
+            timing,
+            never,
+            given_up,
+            shown: BTreeMap::new(),
+            alike: BTreeSet::new(),
+        }
     }
 
     /// Returns how many replays there were.
@@ -104,6 +114,14 @@ impl<'a> Trials<'a> {
             shows => shows,
         };
         self.shown.insert(without.clone(), shows);
+        if symptom.arises_alike_in(&trial.observation, &self.timing) {
+            self.alike.insert(without.clone());
+        }
         Ok(shows)
+    }
+
+    /// Whether a replay without these steps reproduces the symptom, and in the same way.
+    pub(super) fn shows_alike(&mut self, without: &BTreeSet<usize>) -> io::Result<bool> {
+        Ok(self.shows(without)? == Reproduced::Yes && self.alike.contains(without))
     }
 }
