@@ -8,14 +8,17 @@ use std::time::Duration;
 use clap::Args;
 use jangada::raft::Time;
 use jangada::replay::Timeline;
-use jangada::script::{Inquiry, Scenario, parse_duration, read_scenario};
+use jangada::script::{Scenario, parse_duration, read_scenario};
 use jangada::why::{self, Verdict};
+use jangada_lab::why::{explain_any_trace, explain_unless};
+use jangada_script::AnyInquiry;
 
 use super::{Outcome, invalid, print};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// `no-leader`, `2 lost leadership`, `3 refused its vote` or `17 is not committed`
+    /// `no-leader`, `2 lost leadership`, `3 refused its vote`, `17 is not committed` or
+    /// `4 was overwritten` (with its term: `4@1`)
     #[arg(required = true, value_name = "QUESTION")]
     question: Vec<String>,
     /// The scenario
@@ -46,29 +49,33 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     Ok(ExitCode::from(u8::from(answer.verdict == Verdict::NotTrue)))
 }
 
-fn of_scenario(path: &Path, seed: Option<u64>, inquiry: &Inquiry) -> Result<why::Answer, String> {
+fn of_scenario(
+    path: &Path,
+    seed: Option<u64>,
+    inquiry: &AnyInquiry,
+) -> Result<why::Answer, String> {
     let scenario = read_scenario(path).map_err(|failure| failure.to_string())?;
     let scenario = Scenario { seed: seed.or(scenario.seed), ..scenario };
     let timeline = Timeline::new(&scenario, path);
     let answer = || {
         let end = timeline.finish()?;
         let at = inquiry.at.map_or(end, |at| Time::default() + at);
-        why::explain(&timeline, inquiry, end.max(at))
+        explain_unless(&|| false, &timeline, &[], inquiry, end.max(at))
     };
     answer().map_err(|error: io::Error| format!("cannot start the async runtime: {error}"))
 }
 
-fn of_trace(path: &Path, inquiry: &Inquiry) -> Result<why::Answer, String> {
+fn of_trace(path: &Path, inquiry: &AnyInquiry) -> Result<why::Answer, String> {
     let named = |error: &dyn std::fmt::Display| format!("{}: {error}", jangada_text::name(path));
     let file =
         super::streams::open(path).map_err(|error| named(&format!("cannot be opened: {error}")))?;
-    why::explain_trace(file, inquiry).map_err(|error| named(&error))
+    explain_any_trace(file, inquiry).map_err(|error| named(&error))
 }
 
 /// Parses the question, as at the prompt.
-fn inquiry(arguments: &Arguments) -> Result<Inquiry, String> {
+fn inquiry(arguments: &Arguments) -> Result<AnyInquiry, String> {
     let text = format!("why {}", arguments.question.join(" "));
-    let inquiry = Inquiry::parse(&text);
+    let inquiry = AnyInquiry::parse(&text);
     let inquiry = inquiry.map_err(|error| format!("{error}\n{}", error.excerpt(&text)))?;
-    Ok(Inquiry { at: arguments.at.or(inquiry.at), ..inquiry })
+    Ok(AnyInquiry { at: arguments.at.or(inquiry.at), ..inquiry })
 }

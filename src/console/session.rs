@@ -13,7 +13,7 @@ use jangada_lab::replay::passing;
 use jangada_lab::run::{Cluster, Failure, Flow, Runner, Screen};
 use jangada_lab::why::{LiveRun, explain_live};
 use jangada_raft::ServerId;
-use jangada_script::{Inquiry, Statement, pluralize};
+use jangada_script::{AnyInquiry, Statement, pluralize};
 use rustyline::ExternalPrinter;
 use tokio::sync::oneshot;
 
@@ -46,7 +46,7 @@ struct Session<C: Explain> {
 
 /// A cluster that can answer `why`.
 trait Explain: Cluster {
-    async fn explain(runner: &Runner<Self>, inquiry: Inquiry) -> Result<String, Failure>
+    async fn explain(runner: &Runner<Self>, inquiry: AnyInquiry) -> Result<String, Failure>
     where
         Self: Sized;
 }
@@ -297,7 +297,7 @@ impl<C: Explain> Session<C> {
 }
 
 impl Explain for Sandbox {
-    async fn explain(runner: &Runner, inquiry: Inquiry) -> Result<String, Failure> {
+    async fn explain(runner: &Runner, inquiry: AnyInquiry) -> Result<String, Failure> {
         let sandbox = runner.cluster();
         let status = sandbox.status().await?;
         let live = LiveRun {
@@ -329,8 +329,8 @@ async fn aside<T: Send + 'static>(
 }
 
 impl Explain for RemoteCluster {
-    async fn explain(runner: &Runner<Self>, inquiry: Inquiry) -> Result<String, Failure> {
-        runner.cluster().why(&inquiry).await.map_err(|error| Failure::Other(error.to_string()))
+    async fn explain(runner: &Runner<Self>, inquiry: AnyInquiry) -> Result<String, Failure> {
+        runner.cluster().answer(&inquiry).await.map_err(|error| Failure::Other(error.to_string()))
     }
 }
 

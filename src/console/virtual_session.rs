@@ -14,7 +14,7 @@ use jangada_lab::run::{Failure, Flow, Screen, show_remarks};
 use jangada_lab::why::{explain_failure, explain_unless};
 use jangada_raft::Time;
 use jangada_script::{
-    Expectation, Inquiry, LineError, Statement, TimeTravel, Variables, Wait, pluralize,
+    AnyInquiry, Expectation, LineError, Statement, TimeTravel, Variables, Wait, pluralize,
 };
 
 use super::notices::{Notice, NoticeFilter};
@@ -144,11 +144,11 @@ impl Session {
     }
 
     /// Answers this question or, without one, explains what has gone wrong.
-    fn explain(&self, inquiry: Option<&Inquiry>) -> io::Result<()> {
+    fn explain(&self, inquiry: Option<&AnyInquiry>) -> io::Result<()> {
         let given_up = || self.wall_clock.take_interrupt();
         let (timeline, present) = (self.debugger.timeline(), self.debugger.present());
         let answer = match inquiry {
-            Some(inquiry) => explain_unless(&given_up, timeline, None, inquiry, present.now())
+            Some(inquiry) => explain_unless(&given_up, timeline, &[], inquiry, present.now())
                 .map(|answer| answer.to_string()),
             None => explain_failure(&given_up, timeline, present),
         };

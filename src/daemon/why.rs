@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jangada_actors::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
 use jangada_raft::{Index, Status, Time};
-use jangada_script::{Inquiry, Question};
+use jangada_script::{AnyInquiry, AnyQuestion};
 use jangada_why::explain_events;
 use tokio::sync::mpsc;
 
@@ -24,27 +24,32 @@ pub(super) async fn answer(
 ) -> Result<String, Problem> {
     let inquiry = parse_inquiry(question)?;
     match inquiry.question {
-        Question::NotCommitted(index) if inquiry.at.is_none() => {
+        AnyQuestion::NotCommitted(index) if inquiry.at.is_none() => {
             let seen = handle.observe().await.ok_or_else(unanswered)?;
             return Ok(explain_uncommitted(index, &seen.raft));
         }
-        Question::NotCommitted(_) => {
+        AnyQuestion::NotCommitted(_) => {
             let detail = "a server keeps no earlier states of its log: ask without `at`";
             return Err(Problem::new(Code::Refused, detail));
         }
-        Question::RefusedVote(_) => {
+        AnyQuestion::Overwritten(..) => {
+            let detail = "a server keeps no earlier states of its log, but its recording does: ask \
+                          on the page of `jangada web DIR...`";
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        AnyQuestion::RefusedVote(_) => {
             let detail = format!(
                 "a server keeps no messages, but its recording does: run `jangada replay DIR... \
                  --trace FILE`, then `jangada {inquiry} --trace FILE`"
             );
             return Err(Problem::new(Code::Refused, detail));
         }
-        Question::LostLeadership(server) if server != handle.id() => {
+        AnyQuestion::LostLeadership(server) if server != handle.id() => {
             let own = handle.id();
             let detail = format!("{own} can answer this only about itself: ask {server}");
             return Err(Problem::new(Code::Refused, detail));
         }
-        Question::LostLeadership(_) | Question::NoLeader => {}
+        AnyQuestion::LostLeadership(_) | AnyQuestion::NoLeader => {}
     }
     let history = |server: &Replica| {
         let events = server.events().latest(usize::MAX);
@@ -85,8 +90,8 @@ fn explain_uncommitted(index: Index, raft: &Status) -> String {
     )
 }
 
-fn parse_inquiry(question: &str) -> Result<Inquiry, Problem> {
-    Inquiry::parse(question).map_err(|_| {
+fn parse_inquiry(question: &str) -> Result<AnyInquiry, Problem> {
+    AnyInquiry::parse(question).map_err(|_| {
         let detail = format!(
             "`{question}` is not a question: ask `why no-leader`, `why S1 lost leadership` or \
              `why 17 is not committed`"

@@ -8,7 +8,7 @@ use jangada_raft::ServerId;
 use super::display::MaybeQuoted;
 use super::expect::EXPECTATIONS;
 use super::keywords::{self, Grammar, Keyword};
-use super::{Bound, glossary};
+use super::{Bound, glossary, why};
 
 /// The names in the cluster that completion offers.
 #[derive(Clone, Debug, Default)]
@@ -103,6 +103,7 @@ fn arguments_after(words: &[&str]) -> &'static str {
         ["expect", "refused", first, ..] if *first != "because" => arguments_after(&words[2..]),
         ["if-lock", _, _, _, change @ ..] if !change.is_empty() => arguments_after(change),
         ["try", order @ ..] if !order.is_empty() => arguments_after(order),
+        ["why", question @ ..] => why::arguments_after(question),
         ["duplicate"] => "message/next/every",
         ["drop" | "hold" | "release" | "deliver" | "duplicate", "message", ..] => "",
         ["duplicate", "next" | "every", ..] => arguments_of(keywords::all(), "drop", &words[1..]),

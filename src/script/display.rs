@@ -13,8 +13,7 @@ use super::remark::TYPOGRAPHIC_QUOTES;
 use super::value::{CONSISTENCIES, DISK_KINDS, ROLES, Time};
 use super::{
     Binding, Bound, Clients, ClusterState, Content, Expectation, FileCall, FileCommand, FileView,
-    Inquiry, Load, OneServer, Question, Role, Setting, Snapshots, Statement, TimeTravel, Wait,
-    WatchFiles, Workload,
+    Load, OneServer, Role, Setting, Snapshots, Statement, TimeTravel, Wait, WatchFiles, Workload,
 };
 
 impl Display for OneServer {
@@ -329,18 +328,6 @@ impl Display for WatchFiles {
         f.write_str("watch files")?;
         self.from.map_or(Ok(()), |from| write!(f, " from {from}"))?;
         self.time.map_or(Ok(()), |time| write!(f, " for {}", Time(time)))
-    }
-}
-
-impl Display for Inquiry {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.question {
-            Question::NoLeader => f.write_str("why no-leader")?,
-            Question::LostLeadership(server) => write!(f, "why {} lost leadership", server.0)?,
-            Question::NotCommitted(index) => write!(f, "why {index} is not committed")?,
-            Question::RefusedVote(server) => write!(f, "why {} refused its vote", server.0)?,
-        }
-        self.at.map_or(Ok(()), |at| write!(f, " at {}", Time(at)))
     }
 }
 

@@ -96,6 +96,11 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     if word.usage.contains("JSON") {
         text.push_str(JSON_HELP);
     }
+    if word.name() == "why" {
+        text.push_str(
+            "  S is a server, N an index. `why 4@1 was overwritten` names the term, too.\n",
+        );
+    }
     if word.name() == "expect" {
         EXPECTATIONS.iter().for_each(|word| text.push_str(&entry(word)));
         text.push_str(

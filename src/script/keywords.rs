@@ -297,11 +297,11 @@ const INSPECTION: &[Keyword] = &[
     },
     Keyword {
         names: &["why"],
-        usage: "why [no-leader|S lost leadership|S refused its vote|INDEX is not committed] [at TIME]",
+        usage: "why [no-leader|S lost leadership|S refused its vote|N is not committed|N was overwritten] [at TIME]",
         help: "Finds the commands that caused this, or else a violation or a failed call, and explains \
                how",
         example: "why 2 lost leadership",
-        arguments: "no-leader/NUMBERS lost/refused/is/at leadership/its/not vote/committed/at at",
+        arguments: "",
         grammar: Grammar::Statement(why::why),
     },
     Keyword {

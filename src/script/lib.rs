@@ -92,3 +92,4 @@ pub use statement::{
     WatchFiles, Workload,
 };
 pub use value::{DISK_KINDS, MAX_DURATION, NORMAL, Percent, SLOW, Time, pluralize};
+pub use why::{AnyInquiry, AnyQuestion};

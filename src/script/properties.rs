@@ -69,6 +69,8 @@ const STATEMENTS: &[&str] = &[
     "why NUMBER lost leadership",
     "why NUMBER refused its vote",
     "why NUMBER is not committed",
+    "why NUMBER was overwritten",
+    "why entry ENTRY is overwritten at TIME",
     "play TIME",
     "pace RATE",
     "step COUNT",

@@ -12,7 +12,7 @@ use jangada_raft::{Index, Position, ServerId};
 use jangada_storage::DiskKind;
 use uuid::Uuid;
 
-use super::{Claim, Json, Take};
+use super::{AnyInquiry, Claim, Json, Take};
 
 /// A parsed line of the language. Its `Display` is canonical text that parses back to an equal
 /// statement.
@@ -85,7 +85,7 @@ pub enum Statement {
     /// Writes the history of file commands and their answers, to this path on the host.
     History(String),
     Quit,
-    Why(Inquiry),
+    Why(AnyInquiry),
     /// `why` alone, which is about whatever has gone wrong.
     WhyFailed,
     TimeTravel(TimeTravel),

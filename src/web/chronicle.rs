@@ -81,7 +81,7 @@ pub(crate) struct Past {
     pub(crate) overwritten: VecDeque<Overwritten>,
 }
 
-fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
+pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
     if queue.len() == most {
         queue.pop_front();
     }

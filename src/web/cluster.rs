@@ -10,7 +10,7 @@ use jangada_console::Transcript;
 use jangada_console::fleet::server_status;
 use jangada_lab::run::{Screen, Table};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{Inquiry, Question, Statement, Variables};
+use jangada_script::{AnyInquiry, AnyQuestion, Statement, Variables};
 
 use crate::chronicle::Chronicle;
 use crate::frame;
@@ -192,11 +192,11 @@ impl ClusterEngine {
         files.map_err(|error: jangada_client::Error| error.to_string())
     }
 
-    fn why(&self, inquiry: &Inquiry) -> Result<Why, String> {
+    fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
         let client = match inquiry.question {
             // Only the server itself can answer these.
-            Question::LostLeadership(id) | Question::RefusedVote(id) => self.client_of(id)?,
-            Question::NoLeader | Question::NotCommitted(_) => {
+            AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) => self.client_of(id)?,
+            AnyQuestion::NoLeader | AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) => {
                 self.client(self.endpoints.clone())?
             }
         };
@@ -241,7 +241,7 @@ impl Engine for ClusterEngine {
             Request::Open(_) | Request::Frame => self.show(),
             Request::Files { server } => Ok(Asked::Files(self.files(server)?).into()),
             Request::Why { question } => {
-                let inquiry = Inquiry::parse(&question).map_err(|error| error.to_string())?;
+                let inquiry = AnyInquiry::parse(&question).map_err(|error| error.to_string())?;
                 Ok(Answer { why: Some(self.why(&inquiry)?), ..Answer::default() })
             }
             Request::Run { line, columns, .. } => self.look(&line, columns),

@@ -1,10 +1,11 @@
 //! The part of a frame that all engines make alike: from the status of a cluster, and its past.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 use jangada_raft::{Index, PeerStatus, RoleKind, ServerId};
-use jangada_script::{Inquiry, NORMAL, Question, SLOW, Time};
+use jangada_script::{AnyInquiry, AnyQuestion, NORMAL, SLOW, Time};
 use jangada_storage::DiskSpeed;
 
 use crate::chronicle::{Chronicle, MAX_MESSAGES, Past, Violated};
@@ -13,8 +14,8 @@ use crate::protocol::{
     self, Dated, Entry, Frame, Lamp, Link, Log, Members, Moment, Peer, Server, Timer, milliseconds,
 };
 
-/// The most entries that a frame offers a question about.
-const MAX_OPEN_ENTRIES: usize = 40;
+/// The most entries that a frame offers each kind of question about.
+const MAX_ASKED_ENTRIES: usize = 40;
 
 /// Returns a frame without lamps and questions. `entries` returns the end of a server's log.
 pub(crate) fn frame(
@@ -185,7 +186,7 @@ pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
 /// Returns the questions that have an answer now.
 pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<protocol::Question> {
     let ask = |question, about, server: Option<ServerId>, index| {
-        let line = Inquiry { question, at: None }.to_string();
+        let line = AnyInquiry { question, at: None }.to_string();
         protocol::Question { line, about, server, index }
     };
     let mut questions = Vec::new();
@@ -195,20 +196,30 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
         status.configuration().is_none_or(|members| members.reached_by_quorum(follows))
     };
     if !status.leader().is_some_and(followers) {
-        questions.push(ask(Question::NoLeader, "cluster", None, None));
+        questions.push(ask(AnyQuestion::NoLeader, "cluster", None, None));
     }
     for (&id, past) in &chronicle.servers {
         if past.lost_leadership {
-            questions.push(ask(Question::LostLeadership(id), "server", Some(id), None));
+            questions.push(ask(AnyQuestion::LostLeadership(id), "server", Some(id), None));
         }
         if past.refused_vote {
-            questions.push(ask(Question::RefusedVote(id), "vote", Some(id), None));
+            questions.push(ask(AnyQuestion::RefusedVote(id), "vote", Some(id), None));
         }
     }
     let most =
         |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
     let open = most(|it| it.commit_index).0 + 1..=most(|it| it.last_log.index).0;
-    let entry = |index| ask(Question::NotCommitted(index), "entry", None, Some(index));
-    questions.extend(open.rev().take(MAX_OPEN_ENTRIES).map(Index).map(entry));
+    let entry = |index| ask(AnyQuestion::NotCommitted(index), "entry", None, Some(index));
+    questions.extend(open.rev().take(MAX_ASKED_ENTRIES).map(Index).map(entry));
+    let lost = chronicle.servers.values().flat_map(|past| &past.overwritten);
+    let lost: BTreeSet<_> = lost.map(|it| (it.index, it.term)).collect();
+    for (index, term) in lost.into_iter().rev().take(MAX_ASKED_ENTRIES) {
+        questions.push(ask(
+            AnyQuestion::Overwritten(index, Some(term)),
+            "entry",
+            None,
+            Some(index),
+        ));
+    }
     questions
 }

@@ -491,6 +491,24 @@ pub(crate) struct Why {
     pub(crate) without: Option<Script>,
 }
 
+impl From<jangada_why::Answer> for Why {
+    fn from(answer: jangada_why::Answer) -> Self {
+        let cause = |it: &jangada_why::Cause| Cause {
+            order: it.step,
+            at: Moment(it.at),
+            line: it.text.clone(),
+        };
+        let link = |it: &jangada_why::ChainLink| Dated { at: Moment(it.at), text: it.text.clone() };
+        Self {
+            text: answer.to_string().trim_end().to_owned(),
+            causes: answer.verdict.causes().iter().map(cause).collect(),
+            chain: answer.chain.iter().map(link).collect(),
+            statement: answer.statement,
+            without: None,
+        }
+    }
+}
+
 #[derive(Serialize)]
 pub(crate) struct Cause {
     pub(crate) order: usize,

@@ -3,6 +3,9 @@
 //! A recording can be far larger than memory, and its cores only run forwards. So one replay makes
 //! the tape, and a window of steps around the present moment is kept, which another replay moves.
 
+mod losses;
+mod why;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -16,21 +19,22 @@ use jangada_console::{LineKind, Transcript};
 use jangada_invariants::blackbox::{Recording, Report, replay_watched};
 use jangada_lab::run::{Screen, Table};
 use jangada_raft::{Index, Node, Seconds, ServerId, Status, Term, Time, Timing};
-use jangada_script::{Statement, TimeTravel, Variables};
+use jangada_script::{AnyInquiry, Statement, TimeTravel, Variables};
 
 use crate::chronicle::{Chronicle, MAX_ENTRIES, Track, Violated};
 use crate::frame;
 use crate::protocol::{
-    Answer, Asked, Engine, Entry, Frame, Hello, Mark, Moment, Output, Request, Stride, Tape,
+    Answer, Asked, Engine, Entry, Frame, Hello, Mark, Moment, Output, Request, Stride, Tape, Why,
 };
+use losses::Losses;
 
 /// How many items are in memory.
 const WINDOW: usize = 100_000;
 /// The number of items between two whose time is remembered.
 const DISTANCE: usize = 100;
 
-const ONLY_LOOKS: &str = "a recording has no files and takes no orders: `status`, `members` and \
-                          `goto` work here, and `jangada why` answers questions about it";
+const ONLY_LOOKS: &str = "a recording has no files and takes no orders: `status`, `members`, \
+                          `goto` and `why` with a question work here";
 
 /// What is known of the whole of some recordings.
 pub(crate) struct Incident {
@@ -38,7 +42,10 @@ pub(crate) struct Incident {
     track: Track,
     /// The time of every [`DISTANCE`]th item.
     times: Vec<Time>,
+    /// When the recording of each server begins.
+    begun: BTreeMap<ServerId, Time>,
     end: Time,
+    losses: Losses,
     violation: Option<Violated>,
     /// What `jangada replay` says about them.
     report: String,
@@ -97,16 +104,23 @@ impl Incident {
     pub(crate) fn open(folders: &[PathBuf]) -> Result<Self, String> {
         let (mut chronicle, mut times, mut end) =
             (Chronicle::default(), Vec::new(), Time::default());
+        let (mut begun, mut losses) = (BTreeMap::new(), Losses::default());
         let report = replay(folders, |number, at, item| {
             end = at;
             if number % DISTANCE == 0 {
                 times.push(at);
             }
-            if let Item::Line(line) = item
+            if let Item::Core(node, _) = item {
+                begun.entry(node.id()).or_insert(at);
+                losses.see(at, node);
+            } else if let Item::Line(line) = item
                 && !is_routine(line)
                 && let Ok(line) = line.parse()
             {
                 chronicle.add_line(&line);
+                if let TraceKind::Started { server, .. } = line.kind {
+                    losses.forget(server);
+                }
             }
         })?;
         let violation = report.violation().map(|(at, text)| {
@@ -114,7 +128,7 @@ impl Incident {
             Violated { at: Moment(at), property: property.to_owned(), text: text.to_owned() }
         });
         let (folders, track, report) = (folders.to_vec(), chronicle.track, report.to_string());
-        Ok(Self { folders, track, times, end, violation, report })
+        Ok(Self { folders, track, times, begun, end, losses, violation, report })
     }
 
     fn name(&self) -> String {
@@ -211,7 +225,9 @@ impl Kept {
 
 impl State {
     fn of(node: &Node, local: Time, at: Time) -> Self {
-        let raft = node.status(local);
+        let mut raft = node.status(local);
+        // A founder begins like a server that has lost its disk, but nothing is wrong with it.
+        raft.recovering &= !node.may_bootstrap();
         let last = raft.last_log.index.0;
         let shown = raft.log_base.0.max(last.saturating_sub(MAX_ENTRIES as u64)) + 1..=last;
         Self {
@@ -292,6 +308,7 @@ impl RecordingEngine {
                 self.chronicle.add_line(line);
             }
         }
+        self.incident.losses.tell(&mut self.chronicle, time);
         self.now = time;
         Ok(())
     }
@@ -328,7 +345,9 @@ impl RecordingEngine {
         self.goto(time)?;
         let entries =
             |it: &ServerStatus| self.states.0.get(&it.id).map_or_else(Vec::new, State::entries);
-        let frame = frame::frame(&self.status(), &self.chronicle, entries);
+        let status = self.status();
+        let questions = frame::questions(&status, &self.chronicle);
+        let frame = Frame { questions, ..frame::frame(&status, &self.chronicle, entries) };
         let violation = self.incident.violation.clone().filter(|it| it.at.0 <= self.now);
         let (end, lamps) = (Moment(self.incident.end), frame::lamps(violation.as_slice()));
         let happenings = self.chronicle.take_happenings();
@@ -359,16 +378,19 @@ impl RecordingEngine {
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
-        let mut time = self.now;
+        let (mut time, mut why) = (self.now, None);
         match jangada_script::parse(line, &Variables::new()).map_err(|error| error.to_string())? {
             None => {}
             Some(Statement::Status) => transcript.table(&Table::Status(self.status())),
             Some(Statement::Members) => transcript.table(&Table::Members(self.status())),
             Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
             Some(Statement::TimeTravel(TimeTravel::Goto(to))) => time = Time::default() + to,
+            Some(Statement::Why(inquiry)) => {
+                transcript.print(&why.insert(Why::from(self.explain(&inquiry)?)).text);
+            }
             Some(_) => return Err(ONLY_LOOKS.to_owned()),
         }
-        Ok(Answer { output: Output::take(&transcript), ..self.jump(time)? })
+        Ok(Answer { output: Output::take(&transcript), why, ..self.jump(time)? })
     }
 }
 
@@ -382,7 +404,9 @@ impl Engine for RecordingEngine {
             Request::Open(open) => {
                 let transcript = Transcript::new(|| false);
                 transcript.add(LineKind::Result, &self.incident.report);
-                let answer = self.jump(open.at.unwrap_or_default().0)?;
+                // Any earlier, some servers would be missing.
+                let whole = self.incident.begun.values().copied().max().unwrap_or_default();
+                let answer = self.jump(open.at.map_or(whole, |at| at.0))?;
                 Ok(Answer { output: Output::take(&transcript), ..self.with_tape(answer) })
             }
             Request::Frame => self.jump(self.now).map(|answer| self.with_tape(answer)),
@@ -397,9 +421,11 @@ impl Engine for RecordingEngine {
             Request::Complete { .. } => {
                 Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
             }
-            Request::Why { .. } | Request::Script | Request::Files { .. } => {
-                Err(ONLY_LOOKS.to_owned())
+            Request::Why { question } => {
+                let inquiry = AnyInquiry::parse(&question).map_err(|error| error.to_string())?;
+                Ok(Answer { why: Some(self.explain(&inquiry)?.into()), ..Answer::default() })
             }
+            Request::Script | Request::Files { .. } => Err(ONLY_LOOKS.to_owned()),
         }
     }
 }

@@ -33,7 +33,7 @@ pub struct Answer {
 }
 
 /// How the orders before a symptom were examined.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct Examined {
     /// How many were carried out.
@@ -43,6 +43,9 @@ pub struct Examined {
     pub in_groups: usize,
     /// How many others were refused. No replay has them.
     pub refused: usize,
+    /// The orders that stayed when others were found to be enough, because without them there
+    /// would be nothing to ask about.
+    pub given: Vec<Cause>,
 }
 
 /// What leaving out orders has shown.
@@ -169,6 +172,9 @@ impl Display for Symptom {
                 "Entry {index} is in a log and not committed, at {at} s. The log is committed up \
                  to {committed}."
             ),
+            Self::Overwritten { entry, server, at, .. } => {
+                write!(f, "Entry {entry} was overwritten in the log of {server} at {at} s.")
+            }
             Self::RefusedVote { voter, candidate, at, pre_vote, reason, .. } => {
                 let kind = if *pre_vote { "pre-vote" } else { "vote" };
                 write!(f, "{voter} refused {candidate} its {kind} at {at} s: {reason}.")
@@ -181,7 +187,7 @@ impl Display for Answer {
     /// Writes several lines: the symptom, its causes, and how it came about.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.statement)?;
-        let orders = self.examined;
+        let orders = &self.examined;
         match &self.verdict {
             Verdict::NotTrue => return Ok(()),
             Verdict::Because(cause) if cause.alone => writeln!(
@@ -214,6 +220,10 @@ impl Display for Answer {
         for cause in self.verdict.causes() {
             let line = cause.line.map_or(String::new(), |line| format!("   (line {line})"));
             writeln!(f, "  {:>8} s  {}{line}", cause.at, cause.text)?;
+        }
+        if !orders.given.is_empty() {
+            let given: Vec<_> = orders.given.iter().map(|it| format!("`{}`", it.text)).collect();
+            writeln!(f, "(That is with what the question presupposes: {}.)", given.join(", "))?;
         }
         if orders.refused > 0 && self.verdict != Verdict::Unconfirmed {
             writeln!(f, "(Orders that were refused were left out of every replay.)")?;

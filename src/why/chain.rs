@@ -4,6 +4,7 @@
 mod campaign;
 mod commit;
 mod messages;
+mod overwrite;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,6 +92,7 @@ pub fn chain(
             builder.lost_leadership(*server, *term, (*at, *seq), how, Rank::End);
         }
         Symptom::NotCommitted { index, at, .. } => builder.not_committed(*index, *at),
+        Symptom::Overwritten { seq, .. } => builder.overwritten(*seq),
         Symptom::RefusedVote { voter, candidate, at, seq, term, pre_vote, reason } => {
             builder.refused_vote((*voter, *candidate), (*at, *seq), *term, *pre_vote, *reason);
         }

@@ -8,6 +8,7 @@
 
 mod answer;
 mod chain;
+mod entry;
 mod leadership;
 mod phrase;
 mod recorded;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangada_actors::TraceEvent;
 use jangada_raft::{Time, Timing};
-use jangada_script::{Inquiry, Question};
+use jangada_script::{AnyInquiry, AnyQuestion};
 
 use super::answer::{Answer, Verdict};
 use super::chain;
@@ -14,15 +14,15 @@ use super::symptom::{Observation, Symptom};
 /// Answers a question about the events that a single server has recorded. `timing` is the
 /// server's own.
 #[doc(hidden)]
-pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &Inquiry) -> Answer {
+pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &AnyInquiry) -> Answer {
     let until = Time::default() + inquiry.at.unwrap_or(Duration::MAX);
     from_trace_alone(RunLog::of(events, until), timing, inquiry)
 }
 
 /// Answers a question from the records of a run. No cause is named: only a replay could confirm one.
 #[doc(hidden)]
-pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &Inquiry) -> Answer {
-    if let Question::NotCommitted(_) = inquiry.question {
+pub fn from_trace_alone(run_log: RunLog, timing: Timing, inquiry: &AnyInquiry) -> Answer {
+    if let AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) = inquiry.question {
         return Answer::not_true(
             "This trace does not show what is in the logs, and its scenario does not reproduce it."
                 .to_owned(),
@@ -56,7 +56,7 @@ pub fn compose_answer(
         }
         confirmed => {
             let (replays, examined) =
-                confirmed.as_ref().map(|it| (it.replays, it.examined)).unwrap_or_default();
+                confirmed.as_ref().map(|it| (it.replays, it.examined.clone())).unwrap_or_default();
             let verdict = confirmed.map_or(Verdict::Unconfirmed, |it| it.verdict);
             let replayed = verdict != Verdict::Unconfirmed;
             let chain = chain::chain(&symptom, &[], observation, timing);

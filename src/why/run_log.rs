@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use jangada_actors::{Intervention, Order, Servers, TraceEvent, TraceKind};
+use jangada_invariants::Fact;
 use jangada_raft::{
-    Configuration, HandoverReason, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time,
+    Configuration, HandoverReason, Index, Message, Node, Position, RoleChangeReason, RoleKind,
+    ServerId, Term, Time,
 };
 use jangada_script::{Statement, Variables};
+
+use super::entry::EntryWatch;
 
 /// What a run reports while it goes on.
 #[derive(Clone, Copy, Debug)]
@@ -32,12 +36,13 @@ pub struct RunLog {
     thorough: bool,
     /// The sequence number of the last record.
     last_seq: u64,
-    /// The highest index whose command a leader applied.
-    applied: Index,
+    /// The highest index that a server has known to be committed.
+    committed: Index,
     /// The roles of the servers, to resolve orders about the leader or the followers.
     roles: BTreeMap<ServerId, (RoleKind, Term)>,
     /// Whether events were dropped, and whether messages were.
     dropped: (bool, bool),
+    watch: Option<EntryWatch>,
 }
 
 /// Something that happened.
@@ -96,6 +101,18 @@ pub(super) enum Event {
     },
     /// A server that had lost its disk votes again.
     Recovered(ServerId),
+    /// A server has this entry at the watched index from now on.
+    Stored {
+        server: ServerId,
+        entry: Position,
+    },
+    /// A server gave up its entry at the watched index, for another or for none.
+    Overwritten {
+        server: ServerId,
+        entry: Position,
+        by: Option<Position>,
+        committed: bool,
+    },
 }
 
 impl Event {
@@ -147,6 +164,23 @@ impl RunLog {
         Self { thorough, ..Self::default() }
     }
 
+    /// Returns a log that also records the entries at this index, from facts or from cores.
+    #[must_use]
+    pub fn watching(self, index: Option<Index>) -> Self {
+        Self { watch: index.map(EntryWatch::new), ..self }
+    }
+
+    pub fn record_fact(&mut self, at: Time, fact: &Fact<'_>) {
+        let events = self.watch.as_mut().map(|watch| watch.see_fact(fact));
+        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+    }
+
+    pub fn record_core(&mut self, at: Time, node: &Node) {
+        self.committed = self.committed.max(node.commit_index());
+        let events = self.watch.as_mut().map(|watch| watch.see_core(node));
+        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+    }
+
     /// Records these lines of a trace, up to this moment.
     pub fn of(lines: &[TraceEvent], until: Time) -> Self {
         let mut run_log = Self::new(true);
@@ -167,6 +201,14 @@ impl RunLog {
     /// Returns the events, oldest first.
     pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Record<Event>> {
         self.events.iter()
+    }
+
+    /// Returns the servers that stored this entry, each with its event, oldest first.
+    pub(super) fn copies(&self, of: Position) -> impl Iterator<Item = (ServerId, &Record<Event>)> {
+        self.events().filter_map(move |event| match event.what {
+            Event::Stored { server, entry } if entry == of => Some((server, event)),
+            _ => None,
+        })
     }
 
     /// Returns the orders that were carried out, and when they were given.
@@ -193,9 +235,9 @@ impl RunLog {
         self.messages.iter()
     }
 
-    /// Returns the highest index whose command a leader applied.
-    pub(super) fn applied(&self) -> Index {
-        self.applied
+    /// Returns the highest index that a server has known to be committed.
+    pub(super) fn committed(&self) -> Index {
+        self.committed
     }
 
     /// Whether no event was dropped.
@@ -209,7 +251,7 @@ impl RunLog {
     }
 
     /// Returns the highest number of a server that has started.
-    pub(super) fn servers(&self) -> u64 {
+    pub fn servers(&self) -> u64 {
         self.started(u64::MAX).last().map_or(0, |server| server.0)
     }
 
@@ -291,7 +333,9 @@ impl RunLog {
             }
             TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
             TraceKind::OrderRefused { .. } => return self.refusal(),
-            TraceKind::Applied { index, .. } => return self.applied = self.applied.max(index),
+            TraceKind::Applied { index, .. } | TraceKind::Committed { index, .. } => {
+                return self.committed = self.committed.max(index);
+            }
             TraceKind::Started { server, .. } => {
                 self.roles.insert(server, (RoleKind::Follower, Term(0)));
                 Event::Started(server)
@@ -388,6 +432,7 @@ impl RunLog {
 
     fn ended(&mut self, server: ServerId, how: &str) -> Event {
         self.roles.remove(&server);
+        self.watch.iter_mut().for_each(|watch| watch.forget(server));
         // The advice after the first sentence is not part of what happened.
         let how = how.split(". ").next().unwrap_or(how).to_owned();
         Event::Ended { server, how }

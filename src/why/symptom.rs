@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, ServerStatus};
 use jangada_raft::{
-    Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
+    Index, Message, Position, RoleChangeReason, RoleKind, ServerId, Term, Time, Timing, VoteRefusal,
 };
-use jangada_script::Question;
+use jangada_script::AnyQuestion;
 
 use super::leadership::Leadership;
 use super::phrase::list;
@@ -44,6 +44,8 @@ pub enum Symptom {
         pre_vote: bool,
         reason: VoteRefusal,
     },
+    /// This server was the first to give up this entry, which had existed `since` then.
+    Overwritten { entry: Position, server: ServerId, since: Time, at: Time, seq: u64 },
 }
 
 /// How a leader stops leading.
@@ -100,9 +102,9 @@ const KEPT: &str = "in the last part of the run; the rest is too far back, ask w
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
 /// moment.
 #[doc(hidden)]
-pub fn observation_times(question: Question, at: Time) -> Vec<Time> {
+pub fn observation_times(question: AnyQuestion, at: Time) -> Vec<Time> {
     match question {
-        Question::NotCommitted(_) => AGES.iter().map(|age| before(at, *age)).collect(),
+        AnyQuestion::NotCommitted(_) => AGES.iter().map(|age| before(at, *age)).collect(),
         _ => vec![at],
     }
 }
@@ -114,12 +116,19 @@ fn before(at: Time, age: Duration) -> Time {
 impl Symptom {
     /// Returns the symptom that the question is about. If there is none at this moment, returns a
     /// sentence that says what is the case instead.
-    pub fn find(question: Question, at: Time, observation: &Observation) -> Result<Self, String> {
+    pub fn find(
+        question: AnyQuestion,
+        at: Time,
+        observation: &Observation,
+    ) -> Result<Self, String> {
         match question {
-            Question::NoLeader => Self::no_leader(at, observation),
-            Question::LostLeadership(server) => Self::lost_leadership(server, observation),
-            Question::NotCommitted(index) => Self::not_committed(index, at, observation),
-            Question::RefusedVote(voter) => Self::refused_vote(voter, observation),
+            AnyQuestion::NoLeader => Self::no_leader(at, observation),
+            AnyQuestion::LostLeadership(server) => Self::lost_leadership(server, observation),
+            AnyQuestion::NotCommitted(index) => Self::not_committed(index, at, observation),
+            AnyQuestion::RefusedVote(voter) => Self::refused_vote(voter, observation),
+            AnyQuestion::Overwritten(index, term) => {
+                Self::overwritten(index, term, &observation.run_log)
+            }
         }
     }
 
@@ -203,6 +212,38 @@ impl Symptom {
         })
     }
 
+    fn overwritten(index: Index, term: Option<Term>, run_log: &RunLog) -> Result<Self, String> {
+        let is_meant = |entry: Position| term.is_none_or(|term| term == entry.term);
+        let losses = || {
+            run_log.events().filter_map(|event| match event.what {
+                Event::Overwritten { server, entry, .. } if is_meant(entry) => {
+                    Some((entry, server, event))
+                }
+                _ => None,
+            })
+        };
+        let first = losses().next_back().and_then(|latest| losses().find(|it| it.0 == latest.0));
+        if let Some((entry, server, &Record { at, seq, .. })) = first {
+            let since = run_log.copies(entry).next().map_or(at, |(_, event)| event.at);
+            return Ok(Self::Overwritten { entry, server, since, at, seq });
+        }
+        let name = term.map_or(index.to_string(), |term| Position::new(term, index).to_string());
+        let stores =
+            |it: &Record<Event>| matches!(it.what, Event::Stored { entry, .. } if is_meant(entry));
+        Err(if !run_log.has_all_events() {
+            format!("Entry {name} was not overwritten {KEPT}.")
+        } else if run_log.events().any(stores) {
+            format!("Entry {name} has not been overwritten in any log.")
+        } else {
+            format!("No server has stored an entry {name} in this run.")
+        })
+    }
+
+    /// Returns the index that the log of another run must watch, to reproduce it.
+    pub fn watched_index(&self) -> Option<Index> {
+        if let Self::Overwritten { entry, .. } = self { Some(entry.index) } else { None }
+    }
+
     /// Whether a run that differs only in its times has the same symptom.
     pub(super) fn resembles(&self, other: &Self) -> bool {
         match (self, other) {
@@ -233,7 +274,8 @@ impl Symptom {
             Self::NoLeader { at, .. }
             | Self::LostLeadership { at, .. }
             | Self::NotCommitted { at, .. }
-            | Self::RefusedVote { at, .. } => *at,
+            | Self::RefusedVote { at, .. }
+            | Self::Overwritten { at, .. } => *at,
         }
     }
 
@@ -241,14 +283,16 @@ impl Symptom {
     pub fn seq(&self) -> u64 {
         match self {
             Self::NoLeader { .. } | Self::NotCommitted { .. } => u64::MAX,
-            Self::LostLeadership { seq, .. } | Self::RefusedVote { seq, .. } => *seq,
+            Self::LostLeadership { seq, .. }
+            | Self::RefusedVote { seq, .. }
+            | Self::Overwritten { seq, .. } => *seq,
         }
     }
 
     /// Returns when it began, as far as that is known.
     pub fn onset(&self) -> Time {
         match self {
-            Self::NoLeader { since, .. } => *since,
+            Self::NoLeader { since, .. } | Self::Overwritten { since, .. } => *since,
             Self::LostLeadership { at, .. } | Self::RefusedVote { at, .. } => *at,
             Self::NotCommitted { at, age, .. } => before(*at, *age),
         }
@@ -258,7 +302,9 @@ impl Symptom {
     pub fn observation_times(&self, timing: &Timing) -> Vec<Time> {
         match self {
             Self::NoLeader { at, .. } => vec![*at],
-            Self::LostLeadership { at, .. } | Self::RefusedVote { at, .. } => {
+            Self::LostLeadership { at, .. }
+            | Self::RefusedVote { at, .. }
+            | Self::Overwritten { at, .. } => {
                 vec![*at + slack(timing)]
             }
             Self::NotCommitted { at, age, .. } => vec![before(*at, *age), *at],
@@ -270,7 +316,9 @@ impl Symptom {
     pub fn moved(&self, there: impl Fn(Time) -> Time) -> Self {
         let mut moved = self.clone();
         match &mut moved {
-            Self::NoLeader { at, since, .. } | Self::LostLeadership { at, since, .. } => {
+            Self::NoLeader { at, since, .. }
+            | Self::LostLeadership { at, since, .. }
+            | Self::Overwritten { at, since, .. } => {
                 (*at, *since) = (there(*at), there(*since));
             }
             Self::NotCommitted { at, .. } | Self::RefusedVote { at, .. } => *at = there(*at),
@@ -285,7 +333,7 @@ impl Symptom {
             Self::NoLeader { at, .. } => Self::no_leader(at, observation),
             Self::LostLeadership { server, .. } => Self::lost_leadership(server, observation),
             Self::NotCommitted { index, at, .. } => Self::not_committed(index, at, observation),
-            Self::RefusedVote { .. } => return true,
+            Self::RefusedVote { .. } | Self::Overwritten { .. } => return true,
         };
         there.is_ok_and(|it| self.resembles(&it) && are_close(self.onset(), it.onset(), timing))
     }
@@ -322,6 +370,15 @@ impl Symptom {
                     Reproduced::No
                 } else {
                     Reproduced::Unclear
+                }
+            }
+            Self::Overwritten { entry, .. } => {
+                let run_log = &observation.run_log;
+                match run_log.copies(*entry).next() {
+                    None => Reproduced::Unclear,
+                    Some(_) => {
+                        Self::overwritten(entry.index, Some(entry.term), run_log).is_ok().into()
+                    }
                 }
             }
             Self::RefusedVote { voter, candidate, at, pre_vote, reason, .. } => {
@@ -385,7 +442,7 @@ fn reigns(server: ServerId, run_log: &RunLog) -> Vec<Reign<'_>> {
 /// since.
 fn committed(status: &ClusterStatus, run_log: &RunLog) -> Index {
     let known = status.servers.iter().map(|server| server.commit_index).max();
-    known.unwrap_or_default().max(run_log.applied())
+    known.unwrap_or_default().max(run_log.committed())
 }
 
 /// Describes which servers know that this entry is committed, and which have a conflicting one.

@@ -6,6 +6,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
+import { fileURLToPath } from "node:url";
 import { ENGINES, PROGRAM, folder, serve, start, visit } from "./support.js";
 
 const IDS = [1, 2, 3];
@@ -60,6 +61,7 @@ test(
     }
     const past = await visit(t, await serve(...servers.map(({ data }) => data)));
     await past.reads(".subject", "Black box");
+    assert.equal(await past.button(/^S\d,/, "#ring").count(), IDS.length);
     while ((await past.count("#ring .leader")) === 0) {
       const { now } = await past.moment();
       await past.press("On to the next event");
@@ -69,5 +71,40 @@ test(
     await past.sees(3, "stopped");
     assert((await past.count(".logs td .entry:not(.missing)")) >= 2 * IDS.length);
     assert.equal(await past.button(/Crash|Recover|Share/).count(), 0);
+
+    await past.press("Why?");
+    await past.reads("#tabs .statement", /No server leads.*The last was S\d/);
+    await past.reads("#tabs", "S1, S2 and S3 cannot answer");
+    await past.press(/^why \d lost leadership/, "#tabs");
+    await past.reads("#tabs .statement", /S\d lost its leadership of term/);
+  },
+);
+
+// These black boxes are of three servers that were started 0.4 s apart. S2 and S3 were killed, and
+// S1 took a write and was stopped. Then S2 and S3 were started, and S1 after their election.
+const BOXES = IDS.map((id) => fileURLToPath(new URL(`overwritten/${id}`, import.meta.url)));
+
+test(
+  "black boxes say why an entry was overwritten",
+  { skip: !ENGINES.includes("native") },
+  async (t) => {
+    const user = await visit(t, await serve(...BOXES));
+    assert.equal(await user.button(/^S\d,/, "#ring").count(), IDS.length);
+    assert.doesNotMatch(await user.text("#ring"), /faulty/);
+    await user.page.getByRole("slider").press("End");
+    await user.tab("Causes");
+    await user.press("why 4@1 was overwritten", "#tabs");
+    await user.reads("#tabs", /S1 appended 4@1.*only S1 had 4@1.*replaced 4@1 with 4@2/);
+    // All servers have stopped by now.
+    await user.type("why 3 is not committed");
+    await user.reads("#tabs", "3 is committed");
+    await user.type("goto 3.6s");
+    await user.press("why 4 is not committed", "#tabs");
+    await user.reads("#tabs .statement", "Entry 4 is in a log and not committed");
+    assert.equal(await user.button("why 4@1 was overwritten").count(), 0);
+
+    const partial = await visit(t, await serve(BOXES[1]));
+    await partial.type("why no-leader at 4.5s");
+    await partial.reads("#tabs .statement", "there is no recording of S1, S3");
   },
 );

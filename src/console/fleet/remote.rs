@@ -11,7 +11,7 @@ use jangada_lab::run::Cluster;
 use jangada_net::tls::{Tls, TlsFiles};
 use jangada_net::{Role, Security};
 use jangada_raft::{Index, ServerId};
-use jangada_script::{Inquiry, Question, Snapshots};
+use jangada_script::{AnyInquiry, AnyQuestion, Inquiry, Snapshots};
 use uuid::Uuid;
 
 use super::connections::{Connections, Credentials, process_error};
@@ -120,12 +120,21 @@ impl RemoteCluster {
     /// # Errors
     /// If no server can answer the question.
     pub async fn why(&self, inquiry: &Inquiry) -> Result<String, jangada_client::Error> {
+        self.answer(&inquiry.into()).await
+    }
+
+    pub(crate) async fn answer(
+        &self,
+        inquiry: &AnyInquiry,
+    ) -> Result<String, jangada_client::Error> {
         let server = match inquiry.question {
             // Only the server itself can answer these.
-            Question::LostLeadership(id) | Question::RefusedVote(id) => {
+            AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) => {
                 self.connections.http(id).ok()
             }
-            Question::NoLeader | Question::NotCommitted(_) => None,
+            AnyQuestion::NoLeader | AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) => {
+                None
+            }
         };
         server.as_deref().unwrap_or(&self.any).why(&inquiry.to_string()).await
     }

@@ -128,6 +128,7 @@ impl Replayer {
                 .any(|word| text.contains(word))
         };
         options.monitor = listener.is_none() || timeline.steps.iter().any(asks_monitor);
+        options.monitor |= timeline.needs_facts;
         let trace_sink = TraceSink::new(checkpoints, listener);
         let replay_screen = Rc::new(ReplayScreen::new(screen, trace_sink.clone()));
         let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;

@@ -35,6 +35,8 @@ pub struct Timeline {
     pub(super) end: Time,
     /// Whether a violation is what the run is for, and so fails no step.
     pub(crate) expects_violation: bool,
+    /// Whether a listener needs the facts that the monitor is told.
+    pub(crate) needs_facts: bool,
     bytes: usize,
 }
 
@@ -105,6 +107,7 @@ impl Timeline {
             checkpoints: Rc::default(),
             end: Time::default(),
             expects_violation,
+            needs_facts: false,
             bytes,
         }
     }

@@ -25,25 +25,25 @@ const MAX_SIFTING: usize = 160;
 const REACH: Duration = Duration::from_secs(1);
 
 /// Finds the cause of a symptom by replaying the run without some of the suspects, which are steps
-/// of this timeline.
+/// of this timeline. Also returns the orders that the verdict takes as given.
 pub(super) fn find(
     timeline: &Timeline,
     suspects: &[Suspect],
     symptom: &Symptom,
     trials: &mut Trials<'_>,
-) -> io::Result<Verdict> {
+) -> io::Result<(Verdict, Vec<Cause>)> {
     if trials.shows(&BTreeSet::new())? != Reproduced::Yes {
-        return Ok(Verdict::Unconfirmed);
+        return Ok((Verdict::Unconfirmed, Vec::new()));
     }
     let all: Vec<usize> = (0..suspects.len()).collect();
     let faults: Vec<usize> = all.iter().copied().filter(|one| suspects[*one].is_fault()).collect();
-    let mut search = Search { timeline, suspects, symptom, trials };
-    let verdict = search.among(&faults)?;
-    if verdict != Verdict::NoOrder || faults == all {
-        return Ok(verdict);
+    let mut search = Search { timeline, suspects, symptom, trials, given: Vec::new() };
+    let mut verdict = search.among(&faults)?;
+    if verdict == Verdict::NoOrder && faults != all {
+        // No fault explains it, but an order that repaired something may.
+        verdict = search.among(&all)?;
     }
-    // No fault explains it, but an order that repaired something may.
-    search.among(&all)
+    Ok((verdict, search.given))
 }
 
 /// The search for the cause. Suspects are named by their indexes, and lists of them are sorted.
@@ -52,6 +52,7 @@ struct Search<'a, 'b> {
     suspects: &'a [Suspect],
     symptom: &'a Symptom,
     trials: &'a mut Trials<'b>,
+    given: Vec<Cause>,
 }
 
 /// The orders that make a difference if they alone are left out.
@@ -155,6 +156,7 @@ impl Search<'_, '_> {
                 return Ok(Verdict::JointlyNecessary(causes));
             }
         }
+        self.given = given.iter().map(|one| self.cause(*one)).collect();
         Ok(Verdict::EachSufficient(causes))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use jangada_raft::Time;
-use jangada_script::{ClusterState, Expectation, Inquiry, Question, Statement, pluralize};
+use jangada_script::{AnyInquiry, AnyQuestion, ClusterState, Expectation, Statement, pluralize};
 use jangada_why::Verdict;
 
 use super::{PATIENCE, explain_unless};
@@ -84,15 +84,16 @@ impl Run<'_> {
         let servers = then.status().map(|status| status.servers).unwrap_or_default();
         drop(then);
         let committed = servers.iter().map(|server| server.commit_index).max().unwrap_or_default();
-        let mut questions = vec![Question::NoLeader, Question::NotCommitted(committed.next())];
+        let mut questions =
+            vec![AnyQuestion::NoLeader, AnyQuestion::NotCommitted(committed.next())];
         // A command that was not refused may be in a log.
         if call.done.is_none() && command.is_write() {
             questions.reverse();
         }
-        questions.extend(call.server.map(Question::LostLeadership));
+        questions.extend(call.server.map(AnyQuestion::LostLeadership));
         for question in questions {
-            let inquiry = Inquiry { question, at: None };
-            let answer = explain_unless(self.given_up, self.timeline, None, &inquiry, at)?;
+            let inquiry = AnyInquiry { question, at: None };
+            let answer = explain_unless(self.given_up, self.timeline, &[], &inquiry, at)?;
             if answer.verdict != Verdict::NotTrue {
                 return Ok(format!("{what}\n{answer}"));
             }

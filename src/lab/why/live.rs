@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use jangada_actors::{ClusterStatus, Order, TraceEvent};
 use jangada_raft::{Time, VoteRefusal};
-use jangada_script::{Inquiry, Question, Statement, Variables};
+use jangada_script::{AnyInquiry, AnyQuestion, Statement, Variables};
 use jangada_storage::DiskKind;
 use jangada_why::RunLog;
 use jangada_why::compose_answer;
 use jangada_why::{Answer, Verdict};
 use jangada_why::{Observation, Symptom};
 
-use super::explain_unless;
+use super::{explain_unless, restage};
 use crate::replay::Timeline;
 
 /// What is known about a run in real time.
@@ -39,20 +39,23 @@ pub struct LiveRun {
 pub fn explain_live(
     given_up: &dyn Fn() -> bool,
     live: LiveRun,
-    inquiry: &Inquiry,
+    inquiry: &AnyInquiry,
 ) -> io::Result<Answer> {
-    let LiveRun { settings, lines, mut events, votes, status } = live;
-    let (now, timing) = (status.at, status.timing.unwrap_or_default());
+    let (now, timing) = (live.status.at, live.status.timing.unwrap_or_default());
     let at = inquiry.at.map_or(now, |at| Time::default() + at);
     if at > now {
         return Ok(Answer::not_yet(at, now));
     }
-    if matches!(inquiry.question, Question::NotCommitted(_)) && at < now {
+    if let AnyQuestion::Overwritten(..) = inquiry.question {
+        return restage::explain(given_up, &live, inquiry.question, at);
+    }
+    let LiveRun { settings, lines, mut events, votes, status } = live;
+    if matches!(inquiry.question, AnyQuestion::NotCommitted(_)) && at < now {
         let instead = "What was in the logs then is not known any more: ask without `at`.";
         return Ok(Answer::not_true(instead.to_owned()));
     }
     // Other explanations count messages, and would take those that are not recorded for lost.
-    if let Question::RefusedVote(_) = inquiry.question {
+    if let AnyQuestion::RefusedVote(_) = inquiry.question {
         events.extend(votes);
         events.sort_by_key(|event| event.at);
     }
@@ -66,15 +69,15 @@ pub fn explain_live(
         // Who runs now says nothing about that moment.
         observation.statuses.clear();
     }
-    let inquiry = Inquiry { at: None, ..*inquiry };
+    let inquiry = AnyInquiry { at: None, ..*inquiry };
     let mut lines = lines;
     if let Some(lines) = &mut lines {
         // Every line has its time, so there is no need to wait.
         lines.retain(|(_, line)| !line.starts_with("wait"));
     }
-    let again = |lines: &[(Time, String)], added| -> io::Result<Option<Answer>> {
+    let again = |lines: &[(Time, String)], added: Option<usize>| -> io::Result<Option<Answer>> {
         let Some(timeline) = Timeline::recorded(settings, lines) else { return Ok(None) };
-        let mut answer = explain_unless(given_up, &timeline, added, &inquiry, at)?;
+        let mut answer = explain_unless(given_up, &timeline, added.as_slice(), &inquiry, at)?;
         // In the replay, `leader` may be another server than it was.
         let mut meant = lines.to_vec();
         let forced = added.map(|added| (added, meant.remove(added)));
@@ -189,13 +192,13 @@ mod tests {
     const LINES: [&str; 5] =
         ["wait leader", "wait 1s", "crash leader", "wait 80ms", "try crash leader"];
 
-    fn ask(live: LiveRun, question: Question) -> Answer {
-        explain_live(&|| false, live, &Inquiry { question, at: None }).unwrap()
+    fn ask(live: LiveRun, question: AnyQuestion) -> Answer {
+        explain_live(&|| false, live, &AnyInquiry { question, at: None }).unwrap()
     }
 
     #[test]
     fn a_replay_confirms_the_cause() {
-        let answer = ask(live(7, &LINES), Question::NoLeader);
+        let answer = ask(live(7, &LINES), AnyQuestion::NoLeader);
         let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
         assert_eq!(cause.text, "crash 3", "with the server that was meant");
         assert!(answer.to_string().contains("The same was done again"), "{answer}");
@@ -208,7 +211,7 @@ mod tests {
         (live.events, live.lines, live.status) =
             (observation.events, observation.lines, observation.status);
         live.settings.1 = 4;
-        let answer = ask(live, Question::NoLeader);
+        let answer = ask(live, AnyQuestion::NoLeader);
         assert_eq!(answer.verdict.causes().len(), 1, "{answer}");
         assert!(answer.to_string().contains("The last was S3"), "{answer}");
     }
@@ -219,7 +222,7 @@ mod tests {
         for crash in [&["crash leader"][..], &["let it = leader", "crash $it"]] {
             let between = ["wait 1s", "recover all", "wait 500ms"];
             let lines = [&["wait 1s"], crash, &between, crash, &["wait 50ms"]].concat();
-            let answer = ask(live(7, &lines), Question::NoLeader);
+            let answer = ask(live(7, &lines), AnyQuestion::NoLeader);
             let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
             assert_eq!((cause.at.as_nanos(), cause.alone), (2_500_000_000, false), "{answer}");
         }
@@ -228,7 +231,7 @@ mod tests {
     #[test]
     fn mentions_crash_of_last_leader_once() {
         let unknown = LiveRun { lines: None, ..live(7, &LINES) };
-        let answer = ask(unknown, Question::NoLeader);
+        let answer = ask(unknown, AnyQuestion::NoLeader);
         let crashes = answer.chain.iter().filter(|link| link.text.contains("S3 crashed"));
         assert_eq!(crashes.count(), 1, "{answer}");
     }
@@ -236,7 +239,7 @@ mod tests {
     #[test]
     fn uses_events_if_replay_does_not_reproduce_symptom() {
         let unknown = LiveRun { lines: None, ..live(7, &LINES) };
-        let answer = ask(unknown, Question::LostLeadership(ServerId(3)));
+        let answer = ask(unknown, AnyQuestion::LostLeadership(ServerId(3)));
         assert_eq!(answer.verdict, Verdict::Unconfirmed, "{answer}");
         assert!(answer.chain.iter().any(|link| link.text.contains("S3 crashed")), "{answer}");
     }
@@ -248,13 +251,13 @@ mod tests {
             ["wait leader", "wait 1s", "crash all", "wait 1s", "recover all", "wait leader"];
         let ask = |question| {
             let unknown = LiveRun { lines: None, ..live(7, &lines) };
-            let inquiry = Inquiry { question, at: Some(Duration::from_secs(2)) };
+            let inquiry = AnyInquiry { question, at: Some(Duration::from_secs(2)) };
             explain_live(&|| false, unknown, &inquiry).unwrap().to_string()
         };
-        let text = ask(Question::NoLeader);
+        let text = ask(AnyQuestion::NoLeader);
         assert!(text.contains("The last was S3") && !text.contains("believes"), "{text}");
         assert!(text.contains("S1, S2 and S3 cannot answer"), "{text}");
-        let text = ask(Question::NotCommitted(Index(1)));
+        let text = ask(AnyQuestion::NotCommitted(Index(1)));
         assert!(text.contains("is not known any more"), "{text}");
     }
 
@@ -264,7 +267,7 @@ mod tests {
         let lines = ["wait leader", "wait 1s", "cut all -> 1", "wait 500ms"];
         for seed in [7, 4] {
             let live = LiveRun { settings: (3, seed, DiskKind::default()), ..live(7, &lines) };
-            let answer = ask(live, Question::RefusedVote(ServerId(2)));
+            let answer = ask(live, AnyQuestion::RefusedVote(ServerId(2)));
             let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
             assert_eq!(cause.text, "cut all -> 1");
             let text = answer.to_string();
@@ -277,7 +280,7 @@ mod tests {
     fn explains_a_refusal_without_a_replay() {
         let live = live(7, &["wait leader", "wait 1s", "timeout 1,2", "wait 100ms"]);
         let unknown = LiveRun { lines: None, ..live };
-        let text = ask(unknown, Question::RefusedVote(ServerId(3))).to_string();
+        let text = ask(unknown, AnyQuestion::RefusedVote(ServerId(3))).to_string();
         assert!(text.contains("S3 refused S2 its vote"), "{text}");
         assert!(text.contains("S3 gave S1 its vote in term 2"), "{text}");
     }
@@ -309,7 +312,7 @@ mod tests {
         let seed = |server| (1..).find(|seed| last_leader_is(server, *seed)).unwrap();
         let settings = (3, seed("S3"), DiskKind::default());
         let elsewhere = LiveRun { settings, ..live(seed("S1"), &lines) };
-        let answer = ask(elsewhere, Question::LostLeadership(ServerId(1)));
+        let answer = ask(elsewhere, AnyQuestion::LostLeadership(ServerId(1)));
         let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
         assert_eq!(cause.text, "cut 1 -> all");
     }
@@ -319,10 +322,33 @@ mod tests {
     fn last_leader_leads_in_the_replay_too() {
         let lines = ["wait leader", "wait 1s", "pause leader", "wait 80ms"];
         let elsewhere = LiveRun { settings: (3, 4, DiskKind::default()), ..live(7, &lines) };
-        let answer = ask(elsewhere, Question::NoLeader);
+        let answer = ask(elsewhere, AnyQuestion::NoLeader);
         let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
         assert_eq!(cause.text, "pause 3");
         assert!(answer.to_string().contains("the one order before it"), "{answer}");
+    }
+
+    /// With the other seed S2 would be elected first. The second write waits for an election.
+    #[test]
+    fn an_overwritten_entry_is_found_in_a_replay_with_the_same_timeouts() {
+        let lines = [
+            "wait 500ms",
+            "write f a",
+            "wait 50ms",
+            "partition 3",
+            "& at 3 write f b",
+            "write f c",
+            "wait 100ms",
+            "heal",
+            "wait 200ms",
+        ];
+        let question = AnyQuestion::Overwritten(Index(4), None);
+        let elsewhere = LiveRun { settings: (3, 4, DiskKind::default()), ..live(7, &lines) };
+        let answer = ask(elsewhere, question);
+        let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
+        assert_eq!(cause.text, "partition 3");
+        let other = LiveRun { lines: Some(Vec::new()), ..live(7, &lines) };
+        assert!(ask(other, question).to_string().contains("goes differently"));
     }
 
     #[test]
@@ -356,7 +382,7 @@ mod tests {
     #[test]
     fn another_leader_in_the_replay_hides_no_cause() {
         let elsewhere = LiveRun { settings: (3, 4, DiskKind::default()), ..live(7, &LINES) };
-        let answer = ask(elsewhere, Question::LostLeadership(ServerId(3)));
+        let answer = ask(elsewhere, AnyQuestion::LostLeadership(ServerId(3)));
         let Verdict::Because(cause) = &answer.verdict else { panic!("{answer}") };
         assert_eq!(cause.text, "crash 3");
         let text = answer.to_string();

@@ -15,6 +15,7 @@
 mod cause;
 mod failure;
 mod live;
+mod restage;
 mod trace;
 mod trial;
 
@@ -27,9 +28,10 @@ pub use trace::explain_trace;
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use failure::explain_failure;
 pub use live::{LiveRun, explain_live};
+pub use trace::explain_any_trace;
 
 use jangada_raft::Time;
-use jangada_script::{Inquiry, Question, Statement};
+use jangada_script::{AnyInquiry, Inquiry, Statement};
 use jangada_why::{Answer, RunLog, Suspect, Symptom};
 
 use crate::replay::Timeline;
@@ -43,18 +45,18 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// # Errors
 /// If a runtime cannot be created.
 pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<Answer> {
-    explain_unless(&|| false, timeline, None, inquiry, now)
+    explain_unless(&|| false, timeline, &[], &inquiry.into(), now)
 }
 
 /// As [`explain`], but fails with [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up`
-/// says that nobody waits for the answer any more, because it may take many replays. The step
-/// `added` was not part of the original run: it is never left out, and no cause.
+/// says that nobody waits for the answer any more, because it may take many replays. The steps
+/// `added` were not part of the original run: they are never left out, and no causes.
 #[doc(hidden)]
 pub fn explain_unless(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,
-    added: Option<usize>,
-    inquiry: &Inquiry,
+    added: &[usize],
+    inquiry: &AnyInquiry,
     now: Time,
 ) -> io::Result<Answer> {
     let at = inquiry.at.map_or(now, |at| Time::default() + at);
@@ -62,18 +64,26 @@ pub fn explain_unless(
         return Ok(Answer::not_yet(at, now));
     }
     let question = inquiry.question;
+    let (mut timeline, watched) = (timeline.clone(), question.overwritten_index());
+    timeline.needs_facts = watched.is_some();
+    let timeline = &timeline;
     let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
         if given_up() {
             return Err(io::ErrorKind::Interrupted.into());
         }
         let times = jangada_why::observation_times(question, at);
-        let trial = trial::run(timeline, &BTreeSet::new(), &times, RunLog::new(thorough))?;
+        let trial = trial::run(
+            timeline,
+            &BTreeSet::new(),
+            &times,
+            RunLog::new(thorough).watching(watched),
+        )?;
         let symptom = Symptom::find(question, at, &trial.observation);
         Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
     };
     // An event may lie far back. What counts are the messages, the voters and the timeouts of its
     // moment.
-    let is_event = matches!(question, Question::LostLeadership(_) | Question::RefusedVote(_));
+    let is_event = question.is_about_event();
     let observed = match observe(at, !is_event)? {
         Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
         observed => observed,
@@ -91,7 +101,7 @@ pub fn explain_unless(
         return Ok(jangada_why::compose_answer(symptom, None, &observation, timing));
     }
     let (mut suspects, refused) = jangada_why::suspects(run_log, symptom.seq());
-    suspects.retain(|suspect| Some(suspect.step) != added);
+    suspects.retain(|suspect| !added.contains(&suspect.step));
     let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
     drop(replayer);
     for suspect in &suspects {
@@ -107,8 +117,8 @@ pub fn explain_unless(
     let pinned = timeline.pinned(&played, patience);
     let never = refused.into_iter().collect();
     let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
-    let verdict = cause::find(timeline, &suspects, &symptom, &mut trials)?;
-    let (replays, examined) = (trials.count(), trials.examined(suspects.len()));
+    let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
+    let (replays, examined) = (trials.count(), trials.examined(suspects.len(), given));
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
     let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
     let chain = jangada_why::chain(&symptom, &named, &observation, timing);

@@ -5,12 +5,12 @@ use std::io::{self, BufRead};
 use std::time::Duration;
 
 use jangada_raft::{Time, Timing};
-use jangada_script::Inquiry;
+use jangada_script::{AnyInquiry, Inquiry};
 use jangada_why::Answer;
 use jangada_why::RunLog;
 use jangada_why::{TraceItem, from_trace_alone};
 
-use super::explain;
+use super::explain_unless;
 use crate::diagram::TraceLines;
 use crate::replay::{Fingerprint, Header, Timeline, Until};
 
@@ -20,6 +20,12 @@ use crate::replay::{Fingerprint, Header, Timeline, Until};
 /// # Errors
 /// If the trace cannot be read.
 pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answer> {
+    explain_any_trace(trace, &inquiry.into())
+}
+
+/// As [`explain_trace`], for any question of the language.
+#[doc(hidden)]
+pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Answer> {
     let ParsedTrace { header, run_log, latest, settled } = ParsedTrace::read(trace, inquiry)?;
     let runtime =
         |error: io::Error| io::Error::other(format!("cannot start the async runtime: {error}"));
@@ -29,7 +35,7 @@ pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answe
         // The times in a trace are in whole microseconds, and the trace may have been cut off.
         let latest = latest + Duration::from_micros(1);
         let end = timeline.finish().map_err(runtime)?.min(latest);
-        return explain(&timeline, inquiry, end).map_err(runtime);
+        return explain_unless(&|| false, &timeline, &[], inquiry, end).map_err(runtime);
     }
     Ok(from_trace_alone(run_log, Timing::default(), inquiry))
 }
@@ -54,7 +60,7 @@ struct ParsedTrace {
 }
 
 impl ParsedTrace {
-    fn read(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Self> {
+    fn read(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Self> {
         let (mut header, mut run_log) = (Header::default(), RunLog::new(true));
         let (mut latest, mut settled) = (Time::default(), None);
         let (mut whole, mut lines) = (Fingerprint::default(), TraceLines::new(trace));
@@ -80,7 +86,7 @@ impl ParsedTrace {
 mod tests {
     use super::*;
     use jangada_raft::ServerId;
-    use jangada_script::Question;
+    use jangada_script::AnyQuestion;
     use jangada_why::explain_events;
 
     /// The trace of a process that has recorded only its own events, and was killed.
@@ -90,8 +96,8 @@ mod tests {
                      0.100000 S3 follows S2 (term 1): heard from the leader\n\
                      1.000000 S3 is pre-candidate (term 1): the process of its leader has ended\n\
                      1.00";
-        let inquiry = Inquiry { question: Question::NoLeader, at: None };
-        let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+        let inquiry = AnyInquiry { question: AnyQuestion::NoLeader, at: None };
+        let text = explain_any_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
         assert!(text.contains("the process of its leader had ended"), "{text}");
     }
 
@@ -107,7 +113,7 @@ mod tests {
         ];
         let timing =
             Timing { election_timeout_max: Duration::from_millis(600), ..Timing::default() };
-        let inquiry = Inquiry { question: Question::LostLeadership(ServerId(1)), at: None };
+        let inquiry = AnyInquiry { question: AnyQuestion::LostLeadership(ServerId(1)), at: None };
         let text =
             explain_events(&events.map(|line| line.parse().unwrap()), timing, &inquiry).to_string();
         assert!(text.contains("of the last 600ms") && text.contains("it takes 2 of 3"), "{text}");
@@ -119,12 +125,12 @@ mod tests {
                      0.901000 S2 <- S1 #1\n";
         let refused = "1.000000 S2 -> S3 #2 RequestVoteReply term=3 refused: a leader may still \
                        rely on it\n";
-        let inquiry = Inquiry { question: Question::RefusedVote(ServerId(2)), at: None };
+        let inquiry = AnyInquiry { question: AnyQuestion::RefusedVote(ServerId(2)), at: None };
         for (heard, why) in
             [(heard, "more than one leader may rely on it"), ("", "it had just started")]
         {
             let trace = format!("0.000000 S2 started\n{heard}{refused}");
-            let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+            let text = explain_any_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
             assert!(text.contains(why), "{text}");
         }
     }
@@ -146,8 +152,8 @@ mod tests {
                      0.950000 S3 <- S2 #4\n\
                      0.950000 S3 -> S2 #5 RequestPreVoteReply term=2 refused: candidate's log is \
                      behind\n";
-        let inquiry = Inquiry { question: Question::RefusedVote(ServerId(3)), at: None };
-        let text = explain_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
+        let inquiry = AnyInquiry { question: AnyQuestion::RefusedVote(ServerId(3)), at: None };
+        let text = explain_any_trace(trace.as_bytes(), &inquiry).unwrap().to_string();
         assert!(text.contains("0.200 s  S2 heard from S1, the leader of term 1"), "{text}");
         assert!(text.contains("0.700 s  S2 had heard no leader"), "{text}");
         assert!(!text.contains("0.900 s"), "{text}");

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use jangada_actors::{EventKind, OrderError};
 use jangada_raft::{Time, Timing};
-use jangada_why::{Examined, Observation, Reproduced, RunLog, Symptom};
+use jangada_why::{Cause, Examined, Observation, Reproduced, RunLog, Symptom};
 
 use crate::replay::{Replayer, Timeline, Until};
 
@@ -31,6 +31,11 @@ pub(super) fn run(
     let listening = run_log.clone();
     let mut replayer =
         timeline.replayer(Some(Box::new(move |item| listening.borrow_mut().record(item))))?;
+    let listening = run_log.clone();
+    replayer
+        .sandbox()
+        .events()
+        .watch_facts(move |at, fact| listening.borrow_mut().record_fact(at, fact));
     let lacks_server = Rc::new(Cell::new(false));
     let watching = lacks_server.clone();
     replayer.sandbox().events().watch(move |event| {
@@ -89,11 +94,11 @@ impl<'a> Trials<'a> {
     }
 
     /// Returns how this many orders were examined.
-    pub(super) fn examined(&self, orders: usize) -> Examined {
+    pub(super) fn examined(&self, orders: usize, given: Vec<Cause>) -> Examined {
         let in_turn = self.shown.keys().filter(|without| without.len() == 1).count();
         let left_out: BTreeSet<_> = self.shown.keys().flatten().collect();
         let in_groups = left_out.len() - in_turn;
-        Examined { orders, in_turn, in_groups, refused: self.never.len() }
+        Examined { orders, in_turn, in_groups, refused: self.never.len(), given }
     }
 
     /// Whether a replay without these steps reproduces the symptom.
@@ -106,7 +111,8 @@ impl<'a> Trials<'a> {
         }
         let observation_times = self.symptom.observation_times(&self.timing);
         let left_out = without | &self.never;
-        let trial = run(self.timeline, &left_out, &observation_times, RunLog::new(false))?;
+        let run_log = RunLog::new(false).watching(self.symptom.watched_index());
+        let trial = run(self.timeline, &left_out, &observation_times, run_log)?;
         let symptom = self.symptom.moved(|moment| trial.replayer.delayed(moment));
         let shows = match symptom.is_shown_by(&trial.observation, &self.timing) {
             // Without the order that added the server, the others that name it do nothing.

@@ -86,7 +86,7 @@ export interface Output {
 export interface Hello {
   /**
    * `sandbox`: everything works. `cluster`: real servers, now; it answers `frame`, `files`, `why` and `help`, and
-   * `run` of lines that only look. `recording`: a black box; it answers `goto`, `play`, `step`, `frame` and `help`.
+   * `run` of lines that only look. `recording`: a black box; it answers `goto`, `play`, `step`, `frame`, `why` and `help`.
    * These two answer `open` with the first frame, whatever its source.
    */
   engine: "sandbox" | "cluster" | "recording";

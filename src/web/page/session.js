@@ -3,7 +3,7 @@
 /** @import { Answer, Engine, Frame, Request } from "./protocol.js" */
 /** @import { Said } from "./state.js" */
 import { connect } from "./engines/index.js";
-import { changed, notify, state, toured } from "./state.js";
+import { changed, isSandbox, notify, state, toured } from "./state.js";
 
 const TRANSCRIPT_LINES = 300;
 const STORY_LINES = 200;
@@ -96,7 +96,8 @@ function keep({ hello, tape, frame, output, happenings = [] }) {
   story.push(...happenings.filter((happening) => happening.notable));
   state.story = story.slice(-STORY_LINES);
   // Before the first order nothing has a cause, and the questions of later are the better ones.
-  const untouched = !state.tape.orders.some(({ at, acts }) => acts && at && at <= frame.now);
+  const untouched =
+    isSandbox() && !state.tape.orders.some(({ at, acts }) => acts && at && at <= frame.now);
   if (frame.questions.length > 0 && !(untouched && state.doubts && state.doubts.at > frame.now)) {
     state.doubts = { at: frame.now, questions: frame.questions };
   }

@@ -9,7 +9,7 @@ use jangada_invariants::Violation;
 use jangada_lab::replay::{Debugger, Watcher};
 use jangada_lab::run::{Screen, ShownCall};
 use jangada_raft::{Index, ServerId, Time};
-use jangada_script::{CompletionContext, FileCall, Inquiry, OneServer};
+use jangada_script::{AnyInquiry, CompletionContext, FileCall, OneServer};
 use jangada_storage::DiskKind;
 
 use super::run::{Run, text};
@@ -18,8 +18,7 @@ use crate::chronicle::{MAX_ENTRIES, MAX_MESSAGES, Violated};
 use crate::frame;
 use crate::message::Sent;
 use crate::protocol::{
-    Asked, Attempt, Call, Cause, Dated, File, Files, Frame, Goal, Message, Moment, Script, Verdict,
-    Why,
+    Asked, Attempt, Call, Cause, File, Files, Frame, Goal, Message, Moment, Script, Verdict, Why,
 };
 use jangada_lab::lesson;
 
@@ -107,24 +106,13 @@ impl Run {
         Asked::Completion { start, candidates: completion.candidates }
     }
 
-    pub(super) fn why(&self, inquiry: &Inquiry) -> Result<Why, String> {
+    pub(super) fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
         rescue::note(|it| it.moves = false);
-        let answer = jangada_lab::why::explain(self.debugger().timeline(), inquiry, self.now());
-        let answer = answer.map_err(text)?;
-        let cause = |it: &jangada_why::Cause| Cause {
-            order: it.step,
-            at: Moment(it.at),
-            line: it.text.clone(),
-        };
-        let link = |it: &jangada_why::ChainLink| Dated { at: Moment(it.at), text: it.text.clone() };
-        let causes: Vec<_> = answer.verdict.causes().iter().map(cause).collect();
-        Ok(Why {
-            text: answer.to_string().trim_end().to_owned(),
-            chain: answer.chain.iter().map(link).collect(),
-            statement: answer.statement,
-            without: self.without(&causes)?,
-            causes,
-        })
+        let timeline = self.debugger().timeline();
+        let answer =
+            jangada_lab::why::explain_unless(&|| false, timeline, &[], inquiry, self.now());
+        let why = Why::from(answer.map_err(text)?);
+        Ok(Why { without: self.without(&why.causes)?, ..why })
     }
 
     /// Returns the run up to now without these orders, at the moment of the first.

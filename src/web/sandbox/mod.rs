@@ -90,7 +90,7 @@ impl SandboxEngine {
             }
             Request::Recall { work } => self.run()?.recall(&work),
             Request::Why { question } => {
-                let inquiry = jangada_script::Inquiry::parse(&question);
+                let inquiry = jangada_script::AnyInquiry::parse(&question);
                 let why = self.run()?.why(&inquiry.map_err(|error| error.to_string())?)?;
                 Ok(Answer { why: Some(why), ..Answer::default() })
             }

@@ -129,6 +129,8 @@ fn lost_messages_and_overwritten_entries_are_shown() {
     }
     let lost = page.frame()["servers"][0]["log"]["overwritten"].take();
     assert_eq!((each(&lost, "index"), each(&lost, "term")), (json!([4]), json!([1])));
+    assert!(has(&page.frame()["questions"], "line", "why 4@1 was overwritten"));
+    assert!(has(&page.run("why 4@1 was overwritten")["why"]["causes"], "line", "partition 1"));
 }
 
 /// Each is played in uneven slices, and looked at after each.

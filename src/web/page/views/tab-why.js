@@ -18,7 +18,7 @@ export function why() {
       ...doubts.questions.map(({ line }) => button(line, () => askWhy(line, doubts.at))),
     );
   const nothing =
-    "Nothing is amiss. Once a leader is lost, a vote refused or an entry stuck, ask here.";
+    "Nothing is amiss. Once a leader is lost, a vote refused or an entry stuck or overwritten, ask here.";
   return [why && answer(why), questions, !why && !doubts && h("p.quiet", {}, nothing)];
 }
 
@@ -28,7 +28,7 @@ function answer({ statement, causes, chain, without, text }) {
   return [
     h("p.statement", {}, statement),
     causes.length === 0
-      ? h("p.quiet", {}, "No order caused this.")
+      ? h("p.quiet", {}, withoutCause(text))
       : h(
           "div.row",
           {},
@@ -46,4 +46,14 @@ function answer({ statement, causes, chain, without, text }) {
     h("h3", {}, "How it happened"),
     moments(chain),
   ];
+}
+
+/**
+ * Says why no order is named. The console's answer has that in its second line.
+ * @param {string} text
+ */
+function withoutCause(text) {
+  return state.hello?.engine === "recording"
+    ? "A black box records what the servers did, and not what was done to them."
+    : text.split("\n")[1];
 }

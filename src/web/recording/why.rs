@@ -1,0 +1,77 @@
+//! Answers `why` from black boxes. They have no orders, so an answer has events and no cause.
+
+use std::collections::BTreeSet;
+
+use jangada_actors::ClusterStatus;
+use jangada_raft::{ServerId, Time};
+use jangada_script::{AnyInquiry, AnyQuestion};
+use jangada_why::{Answer, Observation, RunLog, Symptom, TraceItem, compose_answer};
+
+use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, replay};
+
+impl RecordingEngine {
+    pub(super) fn explain(&mut self, inquiry: &AnyInquiry) -> Result<Answer, String> {
+        let (now, end) = (self.now, self.incident.end);
+        let at = inquiry.at.map_or(now, |at| Time::default() + at);
+        if at > end {
+            return Ok(Answer::not_true(format!("The recordings end at {end} s.")));
+        }
+        self.goto(at)?;
+        let status = self.status();
+        let voters = self.states.0.values().flat_map(|it| it.raft.configuration.voters());
+        let missing: BTreeSet<_> =
+            voters.filter(|id| !self.incident.begun.contains_key(id)).collect();
+        self.jump(now)?;
+        if let AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) = inquiry.question
+            && !self.incident.begun.contains_key(&id)
+        {
+            return Err(format!(
+                "there is no recording of {id}: give `jangada web` its directory, too"
+            ));
+        }
+        let mut answer = self.incident.explain(inquiry.question, status)?;
+        if !missing.is_empty() {
+            let who = ServerId::comma_separated(&missing);
+            answer
+                .statement
+                .push_str(&format!(" (This may be wrong: there is no recording of {who}.)"));
+        }
+        Ok(answer)
+    }
+}
+
+impl Incident {
+    fn explain(&self, question: AnyQuestion, status: ClusterStatus) -> Result<Answer, String> {
+        let (at, timing) = (status.at, status.timing.unwrap_or_default());
+        let mut observation = self.observe(question, at)?;
+        if !question.is_about_event() {
+            observation.statuses.push(status);
+        }
+        let mut found = Symptom::find(question, at, &observation);
+        // The messages that count are those before the event, which may lie far back.
+        if let Some(then) = found.as_ref().ok().map(Symptom::at).filter(|then| *then < at) {
+            observation = self.observe(question, then)?;
+            found = Symptom::find(question, then, &observation);
+        }
+        Ok(found.map_or_else(Answer::not_true, |it| compose_answer(it, None, &observation, timing)))
+    }
+
+    /// Gathers all events and votes up to this moment, and the other messages of the last
+    /// [`WINDOW`] items.
+    fn observe(&self, question: AnyQuestion, until: Time) -> Result<Observation, String> {
+        let last = self.times.partition_point(|at| *at <= until) * DISTANCE;
+        let mut run_log = RunLog::new(true).watching(question.overwritten_index());
+        replay(&self.folders, |number, at, item| match item {
+            _ if at > until => {}
+            Item::Core(node, _) => run_log.record_core(at, node),
+            Item::Line(line) => {
+                if (number + WINDOW >= last || !is_routine(line) || line.contains("Vote"))
+                    && let Ok(line) = line.parse()
+                {
+                    run_log.record(TraceItem::Line(&line));
+                }
+            }
+        })?;
+        Ok(Observation { servers: run_log.servers(), run_log, statuses: Vec::new() })
+    }
+}

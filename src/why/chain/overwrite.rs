@@ -1,0 +1,110 @@
+//! Why an entry was overwritten: how far it had come, and who was elected without it.
+
+use std::collections::BTreeSet;
+
+use jangada_actors::Order;
+use jangada_raft::{Message, Position, RoleKind, ServerId, Term};
+
+use super::{ChainBuilder, Rank, list};
+use crate::phrase;
+use crate::run_log::{Event, MessageStatus, Record};
+
+impl ChainBuilder<'_> {
+    /// Explains the event with this sequence number, in which a server gave up an entry.
+    pub(super) fn overwritten(&mut self, seq: u64) {
+        let Some(&Record { at, what: Event::Overwritten { server, entry, by, committed }, .. }) =
+            self.run_log().events().find(|event| event.seq == seq)
+        else {
+            return;
+        };
+        let holders = self.spread(entry, seq);
+        let heard = self.last_heard(server, None, seq);
+        if let Some(heard) = heard {
+            self.elected_without(entry, heard.what.from, heard.what.message.term());
+        }
+        let who = list(&holders);
+        let text = if committed {
+            format!("{who} had {entry}, and it was committed: Raft must never lose such an entry")
+        } else if self.members.reached_by_quorum(|id| holders.contains(&id)) {
+            format!(
+                "{who} had {entry}, but a majority of copies commits an entry only in its own term \
+                 (section 5.4.2)"
+            )
+        } else {
+            format!("only {who} had {entry}, so it was not committed: it takes {}", self.quorum())
+        };
+        self.add(Rank::End, seq, at, text);
+        let leader = heard.map_or("its leader".to_owned(), |heard| heard.what.from.to_string());
+        let what =
+            by.map_or(format!("deleted {entry}"), |by| format!("replaced {entry} with {by}"));
+        let text = format!(
+            "{server} heard from {leader}, and {what}: a follower gives up its log from the first \
+             conflict on (section 5.3)"
+        );
+        self.add(Rank::End, seq, at, text);
+    }
+
+    /// Adds how the entry began, what kept it from the other servers, and the last repair before
+    /// this sequence number. Returns the servers that got it.
+    fn spread(&mut self, entry: Position, until: u64) -> Vec<ServerId> {
+        let run_log = self.run_log();
+        let copies = || run_log.copies(entry).take_while(|(_, event)| event.seq < until);
+        let holders: BTreeSet<ServerId> = copies().map(|(server, _)| server).collect();
+        let Some((author, first)) = copies().next() else { return Vec::new() };
+        // A recording may begin later, or be missing.
+        if run_log.elected().get(&entry.term) == Some(&author) {
+            let text = format!("{author} appended {entry}, as the leader of term {}", entry.term);
+            self.add(Rank::End, first.seq, first.at, text);
+            let ends =
+                |it: &&Record<Event>| it.seq > first.seq && it.what.changes() == Some(author);
+            let end = run_log.events().find(ends).map_or(until, |it| until.min(it.seq + 1));
+            let lacking = self.others(author).into_iter().filter(|id| !holders.contains(id));
+            let links: Vec<_> = lacking.map(|id| (author, id)).collect();
+            self.explain_lost_messages(&links, first.seq, end);
+        }
+        let repairs = |event: &Event| {
+            use Order::{Heal, HealLinks, Recover, Resume, Start};
+            let Event::Ordered { order, refused: false } = event else { return false };
+            matches!(order, Heal | HealLinks { .. } | Recover(_) | Resume(_) | Start(_))
+        };
+        if let Some(Record { at, seq, what: Event::Ordered { order, .. } }) =
+            self.event_before(until, repairs).filter(|it| it.seq > first.seq)
+        {
+            let text = phrase::describe(std::slice::from_ref(order), &run_log.started(*seq));
+            self.add(Rank::Far, *seq, *at, text);
+        }
+        holders.into_iter().collect()
+    }
+
+    /// Adds who voted for the leader of this term, which lacks the entry.
+    fn elected_without(&mut self, entry: Position, leader: ServerId, term: Term) {
+        let won = |event: &Event| {
+            matches!(event, Event::Became { server, role: RoleKind::Leader, term: of, .. }
+                if (*server, *of) == (leader, term))
+        };
+        let Some(won) = self.event_before(u64::MAX, won) else { return };
+        let (mut voters, mut last) = (BTreeSet::new(), None);
+        let earlier = self.run_log().messages().take_while(|it| it.seq < won.seq);
+        for it in earlier.map(|it| &it.what).filter(|it| it.message.term() == term) {
+            match it.message {
+                Message::RequestVote(request) if it.from == leader => last = Some(request.last_log),
+                Message::RequestVoteReply(reply)
+                    if (it.to, &it.status) == (leader, &MessageStatus::Delivered)
+                        && reply.vote.is_ok()
+                        && !reply.pre_vote =>
+                {
+                    voters.insert(it.from);
+                }
+                _ => {}
+            }
+        }
+        let mut text = format!("{leader} became the leader of term {term} without {entry}");
+        if let Some(last) = last.filter(|_| !voters.is_empty()) {
+            let voters = list(&Vec::from_iter(voters));
+            text.push_str(&format!(
+                ": its log, up to {last}, was up-to-date enough for {voters} (section 5.4.1)"
+            ));
+        }
+        self.add(Rank::End, won.seq, won.at, text);
+    }
+}
