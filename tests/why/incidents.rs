@@ -110,6 +110,8 @@ struct IncidentBuilder {
     leader: u64,
     /// The first one takes part in the incident, the last one is the target of decoys.
     followers: Vec<u64>,
+    /// Whether clients write during the incident.
+    clients: bool,
 }
 
 impl IncidentBuilder {
@@ -122,7 +124,7 @@ impl IncidentBuilder {
         let (replayer, _) = timeline.run(&BTreeSet::new(), Until::time(end)).unwrap();
         let leader = replayer.sandbox().leader().unwrap().0;
         let followers = (1..=servers).filter(|id| *id != leader).collect();
-        Self { rng, lines, servers, leader, followers }
+        Self { rng, lines, servers, leader, followers, clients: false }
     }
 
     fn below(&mut self, limit: u64) -> u64 {
@@ -174,6 +176,9 @@ impl IncidentBuilder {
     fn plant(&mut self, cause: String, after: (u64, u64)) -> usize {
         self.wait(200, 400);
         self.old_decoys();
+        if self.clients {
+            self.lines.extend(["clients 6 for 20s every 20ms", "wait 100ms"].map(str::to_owned));
+        }
         let before = 1 + self.below(3);
         self.decoys(before);
         self.lines.push(cause);
@@ -246,7 +251,7 @@ fn lost_leadership(mut builder: IncidentBuilder) -> Incident {
 
 fn not_committed(mut builder: IncidentBuilder) -> Incident {
     let (leader, others) = (builder.leader, builder.others());
-    builder.lines.push("clients 6 for 20s every 20ms".to_owned());
+    builder.clients = true;
     let (cause, after) = match builder.below(7) {
         0 => (format!("crash {others}"), (150, 250)),
         1 => (format!("cut {leader} -> {others}"), (110, 140)),

@@ -1,8 +1,10 @@
 //! Tests of `why`: incidents with a known cause, and other questions.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test that called")]
 
+mod all_orders;
 mod incidents;
 mod long_runs;
+mod overwritten;
 mod replay;
 
 use std::path::Path;
@@ -13,6 +15,8 @@ use jangada::replay::Timeline;
 use jangada::script::{Inquiry, Scenario};
 use jangada::sim::{World, WorldOptions};
 use jangada::why::{Answer, Verdict, explain};
+use jangada_lab::why::explain_unless;
+use jangada_script::AnyInquiry;
 
 /// Returns the run of a scenario, and when it ends.
 fn run(scenario: &str) -> (Timeline, Time) {
@@ -29,7 +33,7 @@ fn inquiry(question: &str) -> Inquiry {
 /// Asks at the end of a scenario.
 fn ask(scenario: &str, question: &str) -> Answer {
     let (timeline, end) = run(scenario);
-    explain(&timeline, &inquiry(question), end).unwrap()
+    explain_unless(&|| false, &timeline, &[], &AnyInquiry::parse(question).unwrap(), end).unwrap()
 }
 
 /// Checks that the order in this line is named as the only cause.
@@ -146,7 +150,7 @@ fn distinguishes_slow_disk_state_machine_and_network() {
         ("transfer", "handed over to S"),
     ] {
         let scenario = format!(
-            "servers 3\nseed 7\nwait leader\nclients 2 for 5s every 10ms\nwait 1s\n{order}\n\
+            "servers 3\nseed 7\nwait leader\nclients 2 for 2s every 30ms\nwait 1s\n{order}\n\
              wait 2s\n"
         );
         let answer = ask(&scenario, "why 3 lost leadership");
@@ -274,7 +278,7 @@ fn explains_waiting_for_previous_lease() {
 
 #[test]
 fn a_server_that_lost_its_disk_says_why_it_does_not_vote() {
-    let scenario = "servers 3\nseed 7\ndisks simulated\nwait leader\nclients 2 for 5s every 10ms\n\
+    let scenario = "servers 3\nseed 7\ndisks simulated\nwait leader\nclients 2 for 2s every 30ms\n\
                     wait 1s\ncrash 1\ndisk-destroy 1\ncut 1 -> all\nrejoin 1\nwait 1s\n\
                     crash 3\nheal\nwait 300ms\n";
     let answer = ask(scenario, "why 1 refused its vote");
@@ -341,9 +345,9 @@ fn names_each_sufficient_order() {
     // Without the order that made it the leader there would be nothing to lose.
     let scenario = "servers 3\nseed 7\nwait leader\nwait 1s\ntransfer 1\nwait 500ms\n\
                     cut all -> 1\nwait 250ms\ntimeout 1\nwait 60ms\n";
-    let Verdict::EachSufficient(causes) = ask(scenario, "why 1 lost leadership").verdict else {
-        panic!()
-    };
+    let answer = ask(scenario, "why 1 lost leadership");
+    assert!(answer.to_string().contains("the question presupposes: `transfer 1`."), "{answer}");
+    let Verdict::EachSufficient(causes) = answer.verdict else { panic!() };
     assert_eq!(causes.iter().filter_map(|cause| cause.line).collect::<Vec<_>>(), [7, 9]);
     // The first order created an entry. Without any order, there would be none to ask about.
     let scenario = "servers 3\nseed 7\nwait leader\nwait 1s\ntimeout 1\nwait 500ms\n\
