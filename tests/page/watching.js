@@ -72,6 +72,7 @@ test(
     assert((await past.count(".logs td .entry:not(.missing)")) >= 2 * IDS.length);
     assert.equal(await past.button(/Crash|Recover|Share/).count(), 0);
 
+    await past.type("goto 1000s");
     await past.press("Why?");
     await past.reads("#tabs .statement", /No server leads.*The last was S\d/);
     await past.reads("#tabs", "S1, S2 and S3 cannot answer");
@@ -91,7 +92,7 @@ test(
     const user = await visit(t, await serve(...BOXES));
     assert.equal(await user.button(/^S\d,/, "#ring").count(), IDS.length);
     assert.doesNotMatch(await user.text("#ring"), /faulty/);
-    await user.page.getByRole("slider").press("End");
+    await user.type("goto 1000s");
     await user.tab("Causes");
     await user.press("why 4@1 was overwritten", "#tabs");
     await user.reads("#tabs", /S1 appended 4@1.*only S1 had 4@1.*replaced 4@1 with 4@2/);

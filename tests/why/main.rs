@@ -447,6 +447,12 @@ fn names_what_ended_a_leader_that_an_order_had_elected() {
 }
 
 #[test]
+fn the_order_that_elected_the_leader_is_not_blamed_for_a_setting() {
+    let scenario = "raft paper\ntimer 1 expire\nwait 100ms\nlatency 1s\nwait 1s\n";
+    assert_cause(&ask(scenario, "why no-leader"), 4);
+}
+
+#[test]
 fn an_order_that_would_cause_another_incident_is_not_named_alone() {
     for (orders, lines) in [
         // By itself, the first crash would never be repaired.

@@ -39,8 +39,8 @@ pub(super) fn find(
     let faults: Vec<usize> = all.iter().copied().filter(|one| suspects[*one].is_fault()).collect();
     let mut search = Search { timeline, suspects, symptom, trials, given: Vec::new() };
     let mut verdict = search.among(&faults)?;
-    if verdict == Verdict::NoOrder && faults != all {
-        // No fault explains it, but an order that repaired something may.
+    if matches!(verdict, Verdict::NoOrder | Verdict::Unconfirmed) && faults != all {
+        // No fault explains it, but a repair or a setting may.
         verdict = search.among(&all)?;
     }
     Ok((verdict, search.given))
@@ -75,7 +75,7 @@ impl Search<'_, '_> {
         if without_rest == Reproduced::Unclear && !presupposed.is_empty() {
             rest.retain(|one| !presupposed.contains(one));
             without_rest = self.without(&rest)?;
-            if without_rest == Reproduced::Yes {
+            if without_rest == Reproduced::Yes && among.len() == self.suspects.len() {
                 // These alone caused it: without them, there would be nothing to ask about.
                 return Ok(self.named(&presupposed));
             }
