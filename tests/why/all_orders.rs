@@ -141,7 +141,13 @@ impl Incident {
             _ => wait,
         };
         lines.push(expected);
-        let (run, reason) = Run::of(&lines);
+        let (mut run, mut reason) = Run::of(&lines);
+        // A write may have held up the original run for longer.
+        let early = symptom.at().since(run.replayer.now());
+        if !early.is_zero() {
+            lines.insert(lines.len() - 1, format!("wait {}ms", early.as_millis()));
+            (run, reason) = Run::of(&lines);
+        }
         let is_near = |at: Time| at.since(symptom.at()).max(symptom.at().since(at)) <= later;
         match *symptom {
             Symptom::NoLeader { .. } => matches!(reason, StopReason::Finished),

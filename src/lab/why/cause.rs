@@ -213,7 +213,12 @@ impl Search<'_, '_> {
     /// Whether the symptom occurs with no order but this one and the `given` ones.
     fn is_enough(&mut self, one: usize, given: &[usize]) -> io::Result<bool> {
         let others: Vec<usize> = (0..self.suspects.len()).filter(|it| *it != one).collect();
-        Ok(self.without(&except(&others, given))? == Reproduced::Yes)
+        let steps = except(&others, given).iter().map(|it| self.suspects[*it].step).collect();
+        match self.symptom {
+            // Any stuck entry reproduces this symptom, but the claim is about one of them.
+            Symptom::NotCommitted { .. } => self.trials.shows_alike(&steps),
+            _ => Ok(self.trials.shows(&steps)? == Reproduced::Yes),
+        }
     }
 }
 

@@ -61,11 +61,15 @@ const ELECTIONS: &[&str] = &[
     "raft paper; timer all hold; timer 1 expire",
 ];
 
+/// For a short while the crash alone is enough, although the delay is necessary, too. Chance seldom
+/// brings that about.
+const SLOW_SUCCESSOR: &str = "delay all -> all 30ms; crash leader; timeout X";
+
 /// What makes it likely that there is something to ask about.
 const TROUBLES: &[&str] = &[
     "crash leader",
     "pause 1; timeout 2,3",
-    "delay all -> all 30ms; crash leader; timeout X",
+    SLOW_SUCCESSOR,
     "crash leader; disk all 80ms; timeout X",
     "drop every RequestVote; crash leader",
     "cut all -> 1; & at 1 write f b",
@@ -73,13 +77,16 @@ const TROUBLES: &[&str] = &[
 ];
 
 /// Returns the lines of an incident. Consecutive seeds begin with each of the [`USES`] in turn.
-/// Every order is written with `try`, and no line waits for anything but time.
+/// Every order is written with `try`.
 pub(super) fn incident(seed: u64) -> Vec<String> {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
     let mut below = |limit: usize| (rng.next_u64() % limit as u64) as usize;
     let mut parts = vec![USES[below(USES.len())]];
     parts.insert(below(2), TROUBLES[below(TROUBLES.len())]);
-    let election = ELECTIONS[below(ELECTIONS.len())];
+    let (mut election, mut end) = (ELECTIONS[below(ELECTIONS.len())], [50, 100, 500][below(3)]);
+    if seed.is_multiple_of(5) {
+        (election, parts, end) = (ELECTIONS[0], vec![SLOW_SUCCESSOR], 30);
+    }
     parts.splice(
         ..0,
         [election, "wait 30ms; & write f a; wait 60ms", USES[seed as usize % USES.len()]],
@@ -98,6 +105,6 @@ pub(super) fn incident(seed: u64) -> Vec<String> {
             lines.push(if is_order { format!("try {line}") } else { line.to_owned() });
         }
     }
-    lines.push(format!("wait {}ms", [50, 100, 500][below(3)]));
+    lines.push(format!("wait {end}ms"));
     lines
 }
