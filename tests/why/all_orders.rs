@@ -50,7 +50,7 @@ impl Run {
         for event in &self.trace {
             match event.kind {
                 TraceKind::Became { server, role: RoleKind::Leader, .. } => {
-                    leaders.extend([server])
+                    leaders.insert(server);
                 }
                 TraceKind::Became { server, .. }
                 | TraceKind::Follows { server, .. }
@@ -131,8 +131,11 @@ impl Incident {
     /// may come this much `later`.
     fn shows(&self, symptom: &Symptom, later: Duration, kept: impl Fn(usize) -> bool) -> bool {
         let mut lines = self.lines.clone();
-        for (line, _) in self.orders.iter().filter(|it| *it.1 > symptom.at() || !kept(*it.0)) {
-            lines[line - 1].clear();
+        for (line, at) in self.orders.iter().filter(|it| *it.1 > symptom.at() || !kept(*it.0)) {
+            // A server takes time to stop, and an answer is about the same timing.
+            let ended = (self.keyword(*line) == "stop").then(|| Run::of(&self.lines[..*line]).0);
+            let took = ended.map(|run| run.replayer.now().since(*at)).filter(|it| !it.is_zero());
+            lines[line - 1] = took.map_or(String::new(), |it| format!("wait {}ms", it.as_millis()));
         }
         let wait = format!("wait {}ms", later.as_millis());
         let expected = match symptom {
