@@ -167,6 +167,15 @@ fn run(cli: Cli) -> Outcome {
     if let Some(complaint) = jangada::museum::unavailable() {
         return Err(invalid(complaint));
     }
+    // A server that has a bug on purpose may fail an assertion, which its run reports as a violation.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::is_on)
+            || std::env::var_os("JANGADA_BUG").is_some()
+        {
+            report(panic);
+        }
+    }));
     let quiet = match &cli.command {
         // It starts logging itself, after it has read the filter from its settings.
         Some(Command::Serve(_)) => None,

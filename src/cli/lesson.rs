@@ -8,7 +8,7 @@ use jangada::console::SessionOptions;
 use jangada::files::escape_control;
 use jangada_lab::lesson::{Lesson, Verdict};
 
-use super::{Outcome, failed, invalid, invalid_file, print, print_result};
+use super::{Outcome, failed, invalid, invalid_file, print, print_error, print_result};
 
 const GRADES: &str = "\
 Prints CSV with a row for each file: file, lesson, result (pass, fail, or invalid if the file cannot
@@ -40,6 +40,11 @@ pub(crate) struct Grade {
 
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if arguments.exam {
+        if Lesson::named(&arguments.lesson).is_ok() {
+            return Err(invalid(
+                "the program has the solutions of its course, so --exam needs the file of a lesson of your own",
+            ));
+        }
         let text = read(Path::new(&arguments.lesson))?;
         find(&arguments.lesson)?;
         print_result(Lesson::for_exam(&text).as_bytes()).map_err(failed)?;
@@ -75,7 +80,7 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
 }
 
 /// Finds a lesson of the course, or else reads one, and tries its set-up.
-fn find(name: &str) -> Result<Lesson, super::Failure> {
+pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     let path = Path::new(name);
     let lesson = match Lesson::named(name) {
         Err(_) if path.exists() || path.extension().is_some() => {
@@ -85,6 +90,9 @@ fn find(name: &str) -> Result<Lesson, super::Failure> {
         named => named.map_err(invalid)?,
     };
     lesson.try_setup().map_err(invalid)?;
+    if Lesson::named(name).is_err() {
+        jangada_console::doubts_about(&lesson).iter().for_each(|doubt| print_error(doubt));
+    }
     Ok(lesson)
 }
 

@@ -79,7 +79,10 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
             Subject::recordings(folders).map_err(invalid)
         }
         files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
-            Subject::lessons(files, arguments.exam).map_err(invalid)
+            let subject = Subject::lessons(files, arguments.exam).map_err(invalid)?;
+            // This says what seems wrong with them.
+            files.iter().for_each(|file| _ = super::lesson::find(&file.to_string_lossy()));
+            Ok(subject)
         }
         [file] => Subject::scenario(file).map_err(invalid),
         _ => Err(invalid(

@@ -5,10 +5,10 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-use jangada_lab::lesson::{Attempt, Lesson, Verdict};
+use jangada_lab::lesson::{Attempt, Lesson, Verdict, Work};
 use jangada_lab::replay::Timeline;
 use jangada_raft::Time;
-use jangada_script::Scenario;
+use jangada_script::{Scenario, Statement};
 
 use crate::{Session, Transcript};
 
@@ -25,6 +25,45 @@ pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     if !work.needs_prompt {
         return lesson.grade(text);
     }
+    let attempt = type_in(lesson, work)?.attempt;
+    Ok(attempt.and_then(|it| it.verdict().cloned()).expect("invariant: it has been checked"))
+}
+
+/// Returns the work of a student as `save` would have written it.
+///
+/// # Errors
+/// Why the text does not count.
+#[doc(hidden)]
+pub fn as_saved(lesson: &Lesson, text: &str) -> Result<String, String> {
+    let work = lesson.read(text)?;
+    match work.needs_prompt.then(|| type_in(lesson, work)).transpose()? {
+        Some(Session { attempt: Some(it), debugger, .. }) => {
+            it.hand_in(&debugger).map_err(|it| it.to_string())
+        }
+        _ => Ok(text.to_owned()),
+    }
+}
+
+/// Returns what seems wrong with a lesson that can be set up, for its author.
+#[doc(hidden)]
+pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
+    let unknown = lesson.allowed.iter().filter(|word| jangada_script::help_for(word).is_err());
+    let mut doubts: Vec<_> =
+        unknown.map(|it| format!("it allows `{it}`, which is no command")).collect();
+    if grade(lesson, "").is_ok_and(|verdict| verdict.passed) {
+        doubts.push("it passes without a move".to_owned());
+    }
+    if !lesson.solution.is_empty() {
+        let unmet = |(line, found): (String, Option<String>)| Some(format!("{line}: {}", found?));
+        let graded = grade(lesson, &lesson.solution.join("\n"));
+        let why = graded.map_or_else(Some, |verdict| verdict.goals.into_iter().find_map(unmet));
+        doubts.extend(why.map(|why| format!("its solution does not pass: {why}")));
+    }
+    doubts.into_iter().map(|doubt| format!("check the lesson `{}`: {doubt}", lesson.name)).collect()
+}
+
+/// Returns a session after the first `check` of these lines that passes, or else one at their end.
+fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
     let seconds = Rc::new(Cell::new(0));
     let spend = move |more: u64| seconds.replace(seconds.get() + more) + more > MAX_SECONDS;
     let tick = spend.clone();
@@ -34,13 +73,18 @@ pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     let attempt = Attempt::begin(lesson.clone(), &mut session.debugger);
     session.attempt = Some(attempt.map_err(|it| it.to_string())?);
 
-    let verdict = |session: &Session| session.attempt.as_ref()?.verdict().cloned();
     for line in &work.lines {
+        let line = match jangada_script::parse(line, session.debugger.variables()) {
+            Ok(Some(Statement::Quit)) => break,
+            // It has judged the run, and writes nothing on the teacher's machine.
+            Ok(Some(Statement::Save(_))) => "check",
+            _ => line,
+        };
         let before = session.debugger.now();
         // As at the prompt, a move that fails is just a move.
         let _ = session.carry_out(line).map_err(|it| it.to_string())?;
-        if let Some(passed) = verdict(&session).filter(|it| it.passed) {
-            return Ok(passed);
+        if session.attempt.as_ref().and_then(Attempt::verdict).is_some_and(|it| it.passed) {
+            return Ok(session);
         }
         let replays = line == "check" || line == "mend" || session.debugger.has_future();
         if spend(if replays { before.since(Time::default()).as_secs() } else { 0 }) {
@@ -49,7 +93,7 @@ pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     }
     work.mistake.map_or(Ok(()), Err)?;
     session.carry_out("check").map_err(|it| it.to_string())?.map_err(|it| it.to_string())?;
-    Ok(verdict(&session).expect("invariant: a check that succeeds has a verdict"))
+    Ok(session)
 }
 
 #[cfg(test)]
@@ -72,12 +116,28 @@ mod tests {
             &format!("Ana, group 2\nLesson 4: Split a vote\n=====\n```\n{RIGHT}```"),
             &format!("timer 2 expire\nplay 100ms\ncheck\nrewind 100ms\n{RIGHT}"),
             &format!("timer 2 expire\nstep 6\nagain\n{RIGHT}"),
+            &format!("{RIGHT}quit\nagain"),
+            &format!("{RIGHT}save ana.jangada\nagain"),
+            "0.1s> tmier\n0.1s> crash all\n0.1s> timer all expire\n0.1s> timer 2 expire\n0.1s> save a\n0.1s> again",
             &format!("{RIGHT}play 100ms\ngoto 0s"),
             &format!("{RIGHT}check\nagain\ncrash 2\ncarsh 3"),
             "0.180s> timer all expire\n  0.180 s  S2 is candidate\n0.180s> step event\n0.195s> timer 2 expire",
         ] {
             assert_eq!(passes("split-vote", text), Ok(true), "{text}");
+            let lesson = Lesson::named("split-vote").unwrap();
+            assert!(lesson.grade(&as_saved(&lesson, text).unwrap()).unwrap().passed, "{text}");
         }
+        assert!(!Path::new("a").exists());
+    }
+
+    #[test]
+    fn an_author_is_told_what_seems_wrong() {
+        let text = "== title T\n== allowed crsh\n== goal expect term all = 0\n== solution crash 1";
+        let doubts = doubts_about(&Lesson::parse("own", text).unwrap()).join("\n");
+        for doubt in ["`crsh`, which is no", "without a move", "does not pass: line 1: `crash`"] {
+            assert!(doubts.contains(doubt), "{doubts}");
+        }
+        assert_eq!(Lesson::all().iter().flat_map(doubts_about).next(), None);
     }
 
     #[test]

@@ -49,7 +49,7 @@ mod virtual_session;
 #[cfg(unix)]
 mod wall_clock;
 
-pub use grade::grade;
+pub use grade::{as_saved, doubts_about, grade};
 pub use notices::watch_notices;
 #[cfg(unix)]
 pub use options::{Options, SessionOptions};

@@ -146,7 +146,7 @@ impl Session {
     /// Answers this question or, without one, explains what has gone wrong.
     fn explain(&self, inquiry: Option<&AnyInquiry>) -> io::Result<()> {
         let given_up = || self.wall_clock.take_interrupt();
-        let (timeline, present) = (self.debugger.timeline(), self.debugger.present());
+        let (timeline, present) = (&self.debugger.shown_timeline(), self.debugger.present());
         let answer = match inquiry {
             Some(inquiry) => explain_unless(&given_up, timeline, &[], inquiry, present.now())
                 .map(|answer| answer.to_string()),

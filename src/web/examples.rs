@@ -29,14 +29,20 @@ pub(crate) fn talks() -> Vec<Example> {
     scenarios_of_talks().map(titled).collect()
 }
 
-/// Lists the other scenarios. A talk takes the place of one that has its name.
+/// Returns the other scenarios. One that has the name of a talk goes by that of its file.
+fn other_scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FILES.iter().filter(|(file, _)| !file.contains('/')).filter_map(|(file, text)| {
+        let name = file.strip_suffix(".jangada")?;
+        Some((if scenarios_of_talks().any(|it| it.0 == name) { *file } else { name }, *text))
+    })
+}
+
 pub(crate) fn list() -> Vec<Example> {
-    let is_talk = |name: &str| name.contains('/') || scenarios_of_talks().any(|it| it.0 == name);
-    scenarios().filter(|(name, _)| !is_talk(name)).map(titled).collect()
+    other_scenarios().map(titled).collect()
 }
 
 pub(crate) fn named(name: &str) -> Result<&'static str, String> {
-    let found = scenarios_of_talks().chain(scenarios()).find(|(known, _)| *known == name);
+    let found = scenarios_of_talks().chain(other_scenarios()).find(|(known, _)| *known == name);
     found.map(|(_, text)| text).ok_or_else(|| format!("there is no example `{name}`"))
 }
 

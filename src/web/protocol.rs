@@ -518,6 +518,8 @@ pub(crate) struct Cause {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Script {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) talk: Option<String>,
     pub(crate) text: String,
     pub(crate) at: Moment,
 }

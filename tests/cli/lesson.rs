@@ -105,3 +105,10 @@ fn a_bug_is_for_virtual_time_alone() {
         assert!(!output.status.success() && text(&output.stderr).contains(why), "{output:?}");
     }
 }
+
+#[test]
+fn a_server_that_its_bug_makes_panic_is_a_violation_and_no_crash_report() {
+    let moves = "partition 3\nwrite a.txt x\nheal\ntimer 3 expire\nwait 1s\n";
+    let output = console(&std::env::temp_dir(), &["grade", "any-log", "-"], moves);
+    assert!(output.status.success() && !text(&output.stderr).contains("panicked at"), "{output:?}");
+}

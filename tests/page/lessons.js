@@ -96,6 +96,9 @@ test("what is called solved passes, whatever is tried afterwards", async (t) => 
   assert.equal(await grade(user, "two-leaders"), "pass");
   await reopen(user, "two-leaders");
   assert.equal(await grade(user, "two-leaders"), "pass");
+  await user.drop("ben.jangada", "heal\nplay 10ms\n");
+  await user.page.locator(".verdict").waitFor({ state: "detached" });
+  assert.equal(await grade(user, "two-leaders"), "fail");
   await user.press("Lessons");
   await user.press("Forget my work");
   await reopen(user, "two-leaders");

@@ -76,6 +76,9 @@ for (const engine of ENGINES) {
     await user.sees(1, "follower");
     await user.press("Next stop");
     await user.sees(1, "crashed");
+    await user.page.waitForURL(/stop=2/);
+    await user.page.reload();
+    await user.reads("#caption", "Two");
     await user.press("End the talk");
     assert.equal(await user.text("#caption"), "");
   });

@@ -54,7 +54,11 @@ impl Attempt {
         let later: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(LATER)).collect();
         let present = if later.is_empty() { text } else { &later.join("\n") };
         let run = match lesson.kind {
-            Kind::Predict => Scenario::parse(present.as_bytes()).map_err(other)?,
+            Kind::Predict => {
+                let saved =
+                    Scenario::parse(present.as_bytes()).ok().filter(|it| !it.steps.is_empty());
+                saved.map_or_else(|| scenario(&[&lesson.setup]), Ok).map_err(other)?
+            }
             Kind::Make | Kind::Break => lesson.run_of(present).map_err(other)?,
         };
         debugger.restart(timeline(&run)).map_err(other)?;

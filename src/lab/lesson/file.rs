@@ -58,8 +58,8 @@ impl Lesson {
             }
             match part.as_str() {
                 "solution" | "hint" | "moral" => {}
+                _ if line.trim_start().starts_with('#') => {}
                 "title" | "section" | "text" => exam.extend([line, "\n"]),
-                _ if is_remark(line) => {}
                 _ => exam.extend([without_comment(line), "\n"]),
             }
         }
@@ -133,13 +133,33 @@ fn plain(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// Cuts a command at the `#` after which nothing changes its meaning.
+/// Cuts a command at its comment. In a text without quotes, which is the rest of its line, `#` is a letter.
 fn without_comment(line: &str) -> &str {
-    let meaning = |line| jangada_script::parse(line, &Variables::new()).ok();
-    let mut bare = line.match_indices(" #").map(|(place, _)| line[..place].trim_end());
-    // A line with a variable has no meaning here. In an expectation, a text stands in quotes.
-    let is_plain = line.trim_start().starts_with("expect") && !line.contains(['"', '\'']);
-    bare.find(|bare| meaning(line).map_or(is_plain, |it| meaning(bare) == Some(it))).unwrap_or(line)
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for (place, letter) in line.char_indices() {
+        let before = &line[..place];
+        if letter == '#' && !is_quoted && before.ends_with(char::is_whitespace) {
+            // The line may begin with its part, and any number does for a variable.
+            let meaning = |line: &str| {
+                let words = line.trim_start_matches('=').split_whitespace();
+                let words = words.skip(usize::from(line.starts_with("==")));
+                let words: Vec<_> =
+                    words.map(|it| if it.contains('$') { "1" } else { it }).collect();
+                jangada_script::parse(&words.join(" "), &Variables::new()).ok()
+            };
+            // In the label of a choice, `#2` is no comment.
+            let is_comment = meaning(line).map_or_else(
+                || !line[place + 1..].starts_with(|it: char| it.is_ascii_digit()),
+                |whole| meaning(before) == Some(whole),
+            );
+            if is_comment {
+                return before.trim_end();
+            }
+        }
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+    }
+    line
 }
 
 fn is_remark(line: &str) -> bool {

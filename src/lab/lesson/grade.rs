@@ -83,6 +83,9 @@ impl Lesson {
     /// Reads a text that has no mistake, and returns its lines as those of a scenario.
     fn moves(&self, text: &str) -> Result<Work, String> {
         let mut work = self.read(text)?;
+        if work.needs_prompt {
+            return Err("it has lines that only a prompt understands".to_owned());
+        }
         work.lines.insert(0, Statement::AsTyped.to_string());
         work.mistake.take().map_or(Ok(work), Err)
     }

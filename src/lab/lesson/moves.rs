@@ -3,13 +3,16 @@
 use jangada_script::{Binding, Content, Expectation, FileCall, FileCommand, Statement};
 
 use super::Lesson;
+use super::file::scenario;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Move {
     /// It looks, or moves in time.
     Look,
-    /// It lets time pass, or names something.
+    /// It lets time pass.
     Wait,
+    /// It defines this variable.
+    Let(String),
     /// It acts on the cluster, with this keyword.
     Order(String),
     /// It reads or writes a file of the host, which no student's line may do on a teacher's machine.
@@ -39,7 +42,8 @@ impl Move {
                 Self::of_file(&call.command)
             }
             Statement::Expect(expectation) => Self::of_expectation(expectation),
-            Statement::Wait(_) | Statement::Let { .. } | Statement::AsTyped => Self::Wait,
+            Statement::Let { name, .. } => Self::Let(name.clone()),
+            Statement::Wait(_) | Statement::AsTyped => Self::Wait,
             Statement::Try(order) => Self::keyword(order),
             Statement::TryIntervene(order) => Self::keyword(order),
             // So whatever the language gains is refused until a lesson allows it.
@@ -94,6 +98,14 @@ impl Lesson {
     pub(super) fn permit(&self, it: &Move) -> Result<(), String> {
         match it {
             Move::Look | Move::Wait => Ok(()),
+            // The goal may be about it.
+            Move::Let(name) => {
+                let setup = scenario(&[&self.setup])?;
+                match setup.statements().iter().any(|(_, own)| Move::of(own) == *it) {
+                    true => Err(format!("`${name}` is the lesson's own: choose another name")),
+                    false => Ok(()),
+                }
+            }
             Move::Order(keyword) if self.allowed.contains(keyword) => Ok(()),
             Move::Host => Err("a lesson uses no files of this machine".to_owned()),
             Move::Order(keyword) if self.allowed.is_empty() => Err(format!(

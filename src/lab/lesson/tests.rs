@@ -103,6 +103,7 @@ fn a_file_that_breaks_the_rules_does_not_count() {
         ("save copy.jangada", "no files of this machine"),
         ("servers 2", "`servers 2` is not a setting of this lesson"),
         ("# lesson commit", "this is for the lesson `commit`"),
+        ("lesson commit", "this is for the lesson `commit`"),
         ("fly", "line 1: "),
         (&"wait 1ms\n".repeat(2001), "the limit is 2000"),
     ] {
@@ -189,7 +190,7 @@ fn check_goes_to_the_moment_at_which_the_goal_holds() {
     for _ in 0..2 {
         let answer = student.types("check").unwrap();
         let status = student.debugger.present().status().unwrap();
-        assert!(status.servers.iter().any(|it| it.leads()), "{answer}");
+        assert!(status.servers.iter().any(jangada_actors::ServerStatus::leads), "{answer}");
         assert!(answer.contains(&format!("holds at {} s", status.at)), "{answer}");
         student.debugger.goto(crashed + std::time::Duration::from_millis(5)).unwrap();
         student.types("crash 2,3,4").unwrap();
@@ -225,12 +226,24 @@ fn a_saved_file_counts_with_comments_and_for_a_lesson_that_was_renamed() {
 
 #[test]
 fn an_exam_has_nothing_that_gives_the_answer_away() {
-    let text = "# secret\r\n== title T\n== text\n# One\n\nTwo\n== setup\nwrite a #1\n== choice Yes\n\
-                # secret\nexpect leader # secret\n== HINT secret\n==solution\nsecret\n== moral secret";
+    let text = "# secret\r\n== title T\n== text\nOne\n\nTwo\n# secret\n== setup servers 3 # secret\n\
+                write a #1\nwrite a \" # 2\" # secret\n== then\ncrash $x # secret\n== choice #1 # secret\n\
+                expect leader\t# secret\n== HINT secret\n==solution\nsecret\n== moral secret";
     assert_eq!(
         Lesson::for_exam(text),
-        "== title T\n== text\n# One\n\nTwo\n== setup\nwrite a #1\n== choice Yes\nexpect leader\n"
+        "== title T\n== text\nOne\n\nTwo\n== setup servers 3\nwrite a #1\nwrite a \" # 2\"\n== then\n\
+         crash $x\n== choice #1\nexpect leader\n"
     );
+}
+
+#[test]
+fn the_variables_of_a_set_up_can_be_used_and_not_changed() {
+    let text = "== title T\n== setup\nwait leader\nlet old = leader\n== allowed crash\n\
+                == goal expect role $old dead";
+    let lesson = Lesson::parse("own", text).unwrap();
+    assert!(lesson.grade("crash $old").unwrap().passed);
+    let refused = lesson.grade("\nlet old = follower\ncrash $old").unwrap_err();
+    assert!(refused.starts_with("line 2: `$old` is the lesson's own"), "{refused}");
 }
 
 /// `scripts/shortcuts` searches for such moves.

@@ -28,8 +28,11 @@ pub struct Work {
 impl Lesson {
     /// Returns the name of the lesson that a text says it is the work on.
     pub fn named_in(text: &str) -> Option<&str> {
-        let mut lines = text.trim_start_matches('\u{feff}').lines();
-        lines.find_map(|line| line.strip_prefix("# lesson ")).map(str::trim)
+        let lines = text.trim_start_matches('\u{feff}').lines();
+        let mut heading = lines.take_while(|line| !is_command(line));
+        heading
+            .find_map(|line| line.strip_prefix("# lesson ").or(line.strip_prefix("lesson ")))
+            .map(str::trim)
     }
 
     /// Reads the work of a student.
@@ -41,7 +44,8 @@ impl Lesson {
         let mut work = Work::default();
         // By their numbers: the lines that count, and the mistakes.
         let (mut lines, mut mistakes) = (BTreeMap::new(), BTreeMap::new());
-        let mut rest = commands(text);
+        let (mut rest, is_of_terminal) =
+            (commands(text), text.lines().any(|it| after_prompt(it).is_some()));
         for (number, line) in (1..).zip(&mut rest) {
             let (is_comment, lower) = (line.starts_with('#'), line.to_lowercase());
             let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
@@ -56,7 +60,11 @@ impl Lesson {
                 [word @ ("check" | "again" | "mend")] => _ = lines.insert(number, word.to_owned()),
                 _ => match jangada_script::parse(line, &Variables::new()) {
                     Ok(Some(Statement::TimeTravel(_))) => {
-                        _ = lines.insert(number, line.to_string())
+                        lines.insert(number, line.to_string());
+                    }
+                    // The prompt refuses again what it has refused the student.
+                    _ if is_of_terminal && !line.is_empty() => {
+                        lines.insert(number, line.to_string());
                     }
                     _ => continue,
                 },
@@ -65,22 +73,35 @@ impl Lesson {
         }
         work.needs_prompt = !lines.is_empty();
 
-        let parse = |lines: &[&str]| Scenario::parse(lines.join("\n").as_bytes());
+        // Moves without the set-up may use its variables all the same.
+        let is_missing =
+            |line: &&str| line.starts_with("let ") && !rest.iter().any(|it| it.starts_with(line));
+        let bound: Vec<&str> = self.setup.iter().map(String::as_str).filter(is_missing).collect();
+        let parse =
+            |lines: &[&str]| Scenario::parse([&bound, lines].concat().join("\n").as_bytes());
         let given = parse(&rest).or_else(|error| {
             let Some(first) = error.errors.first() else { return Err(error) };
-            mistakes.insert(first.number, first.error.to_string());
-            parse(&rest[..rest.len().min(first.number - 1)])
+            let before = rest.len().min(first.number.saturating_sub(bound.len() + 1));
+            mistakes.insert(before + 1, first.error.to_string());
+            parse(&rest[..before])
         });
         let given = given.map_err(|error| error.to_string())?;
-        for (step, statement) in given.statements().into_iter().skip(self.setup_steps_in(&given)?) {
-            let it = Move::of(&statement);
+        let repeated = self.setup_steps_in(&given)?.max(bound.len());
+        for (step, statement) in given.statements().into_iter().skip(repeated) {
+            let (it, number) = (Move::of(&statement), step.number - bound.len());
             match (statement, self.permit(&it)) {
-                (Statement::Quit, _) => break,
+                (Statement::Quit, _) => {
+                    lines.retain(|other, _| *other < number);
+                    break;
+                }
                 (Statement::AsTyped, _) => {}
                 // The student has copied the line that was to write this file.
-                (Statement::Save(_), _) if work.orders > 0 => {}
-                (_, Err(why)) => _ = mistakes.insert(step.number, why),
-                (_, Ok(())) => _ = lines.insert(step.number, step.text.clone()),
+                (Statement::Save(_), _) if work.orders > 0 => {
+                    work.needs_prompt = true;
+                    lines.insert(number, "check".to_owned());
+                }
+                (_, Err(why)) => _ = mistakes.insert(number, why),
+                (_, Ok(())) => _ = lines.insert(number, step.text.clone()),
             }
             work.orders += usize::from(matches!(it, Move::Order(_)));
         }
@@ -103,8 +124,9 @@ impl Lesson {
     /// Whether a text that was handed in is for this lesson. The title counts, too, because the file of
     /// a lesson may get another name on its way to the student.
     pub fn is_named_in(&self, text: &str) -> bool {
-        let [name, title] = self.heading();
-        text.lines().any(|line| line.trim().eq_ignore_ascii_case(&name) || line.trim() == title)
+        let [_, title] = self.heading();
+        Self::named_in(text).is_some_and(|name| name.eq_ignore_ascii_case(&self.name))
+            || text.lines().any(|line| line.trim() == title)
     }
 
     /// The first lines of what is handed in.
@@ -148,10 +170,6 @@ fn commands(text: &str) -> Vec<&str> {
     if lines().any(|line| after_prompt(line).is_some()) {
         return lines().map(|line| after_prompt(line).unwrap_or_default()).collect();
     }
-    let is_command = |line: &str| {
-        matches!(jangada_script::parse(line, &Variables::new()), Ok(Some(_)))
-            || line.to_lowercase().starts_with("predict ")
-    };
     let first = lines().position(is_command).unwrap_or(0);
     let command = |(place, line): (usize, &str)| {
         // What begins with a small letter is rather a command with a typing error.
@@ -162,8 +180,13 @@ fn commands(text: &str) -> Vec<&str> {
     lines().enumerate().map(|it| if command(it) { it.1 } else { "" }).collect()
 }
 
+fn is_command(line: &str) -> bool {
+    matches!(jangada_script::parse(line, &Variables::new()), Ok(Some(_)))
+        || line.to_lowercase().starts_with("predict ")
+}
+
 /// Returns what was typed, if a line of a terminal begins with a prompt such as `0.180s>`.
 fn after_prompt(line: &str) -> Option<&str> {
     let (time, typed) = line.split_once("s>")?;
-    time.parse::<f64>().ok().map(|_| typed.trim_start())
+    time.trim().parse::<f64>().ok().map(|_| typed.trim_start())
 }

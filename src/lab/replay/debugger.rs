@@ -74,6 +74,8 @@ impl Debugger {
 
     /// Goes back to before the beginning.
     fn begin_anew(&mut self) -> io::Result<()> {
+        // The end of the old servers is no news.
+        self.replayer.show(false);
         // At a horizon, the trace is not that of the whole run.
         let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
         let (screen, watcher) = (self.screen.clone(), (self.watcher)());
@@ -144,6 +146,17 @@ impl Debugger {
 
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
+    }
+
+    /// Returns the timeline without the steps that a [horizon](Self::set_horizon) holds back.
+    pub fn shown_timeline(&self) -> Timeline {
+        let mut shown = self.timeline.clone();
+        self.horizon.into_iter().for_each(|(_, steps)| shown.truncate(steps));
+        shown
+    }
+
+    pub fn has_horizon(&self) -> bool {
+        self.horizon.is_some()
     }
 
     pub fn variables(&self) -> &Variables {

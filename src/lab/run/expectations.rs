@@ -5,8 +5,8 @@ mod past;
 use std::time::Duration;
 
 use jangada_actors::{
-    ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError, ServerStatus,
-    Servers, Source,
+    Chronicle, ClientError, ClusterStatus, Consistency, LogLine, Membership, OrderError,
+    ServerStatus, Servers, Source,
 };
 use jangada_files::{ByteSize, Query, Refusal};
 use jangada_invariants::LinearizabilityError;
@@ -150,11 +150,11 @@ impl<C: Cluster> Runner<C> {
                 "no term with several candidates has ended without a leader",
             ),
             ClusterState::TiedVote => holds(
-                self.chronicle(|it| it.has_tied_vote())?,
+                self.chronicle(Chronicle::has_tied_vote)?,
                 "in every term, a candidate could have got a majority of the votes",
             ),
             ClusterState::RepeatedCommand => holds(
-                self.chronicle(|it| it.has_repeated_command())?,
+                self.chronicle(Chronicle::has_repeated_command)?,
                 "no command of a client was committed twice",
             ),
             ClusterState::StaleRead => holds(

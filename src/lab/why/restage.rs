@@ -66,7 +66,7 @@ fn timeouts(events: &[TraceEvent]) -> Vec<(Time, String)> {
     for TraceEvent { at, kind, .. } in events {
         match kind {
             TraceKind::OrderIssued { order, .. } if order.ends_with("expire") => {
-                ordered = Some(*at)
+                ordered = Some(*at);
             }
             TraceKind::Became { server, why: RoleChangeReason::ElectionTimeout, .. }
                 if ordered.is_none_or(|ordered| at.since(ordered) > AT_ONCE) =>

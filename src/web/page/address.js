@@ -1,7 +1,6 @@
 // Keeps the browser's address and the run the same, so that reloading loses nothing.
 
-import { encode } from "./fragment.js";
-import { openLink, ownLesson } from "./runs.js";
+import { fragment, openLink } from "./runs.js";
 import { ask } from "./session.js";
 import { onChange, state } from "./state.js";
 
@@ -33,15 +32,6 @@ export function followAddress() {
 
 async function write() {
   const before = location.hash;
-  const fragment = await present();
-  if (fragment && location.hash === before) history.replaceState(null, "", fragment);
-}
-
-async function present() {
-  const { stop, tape, hello } = state;
-  const example = hello?.talks.concat(hello.examples).find(({ name }) => name === tape.title);
-  if (stop !== null && example && !tape.orders.some(({ typed }) => typed))
-    return `#talk=${example.name}${stop > 0 ? `&stop=${stop + 1}` : ""}`;
-  const { script } = await ask({ op: "script" });
-  return script && encode(script, ownLesson("file"));
+  const present = await fragment(ask);
+  if (present && location.hash === before) history.replaceState(null, "", present);
 }

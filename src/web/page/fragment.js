@@ -17,6 +17,14 @@ export async function encode({ text, at }, own) {
   return `${own ? `${await encodeLesson(own)}&` : "#"}run=${await deflate(text)}&at=${at}`;
 }
 
+/**
+ * @param {string} scenario
+ * @param {number} stop
+ */
+export async function encodeTalk(scenario, stop) {
+  return `#run=${await deflate(scenario)}&stop=${stop + 1}`;
+}
+
 /** @param {LessonFile} lesson */
 export async function encodeLesson({ name, text }) {
   return `#lesson=${encodeURIComponent(name)}&file=${await deflate(text)}`;
@@ -39,15 +47,16 @@ async function deflate(text) {
 export async function decode(link, limit) {
   const fields = new URLSearchParams(link.slice(link.indexOf("#") + 1).trim());
   const [run, lesson, talk, time] = ["run", "lesson", "talk", "at"].map((name) => fields.get(name));
-  const example = talk ?? fields.get("example");
+  // A talk has the name of this example, too.
+  const example = talk ?? fields.get("example")?.replace(/^figure_8$/, "$&.jangada");
   if (time != null && !/^\d{1,12}$/.test(time)) throw new Error(DAMAGED);
   const at = time == null ? undefined : Number(time);
   const file = fields.get("file");
   const own =
     lesson && file != null ? { name: lesson, text: await inflate(file, limit) } : undefined;
-  if (run != null) return { source: { text: await inflate(run, limit), at }, own };
+  const stop = talk || fields.has("stop") ? Number(fields.get("stop") ?? 1) - 1 : undefined;
+  if (run != null) return { source: { text: await inflate(run, limit), at }, own, stop };
   if (lesson) return { source: { lesson }, own };
-  const stop = talk == null ? undefined : Number(fields.get("stop") ?? 1) - 1;
   return example ? { source: { example, at }, stop } : null;
 }
 

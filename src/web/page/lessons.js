@@ -15,6 +15,14 @@ export function isSolved(lesson) {
 }
 
 /**
+ * Earlier releases kept only the name of a lesson that was solved, and nothing to hand in.
+ * @param {Lesson} lesson
+ */
+export function wasSolved({ name }) {
+  return recall("solved").split(" ").includes(name);
+}
+
+/**
  * Tells a teacher's lesson from another, or from an earlier version, that has its name.
  * @param {Lesson} lesson
  */
@@ -26,6 +34,7 @@ function key({ name, exam }) {
 export function followLessons() {
   onChange(async () => {
     const [attempt, current] = [state.frame?.lesson, lesson()];
+    if (state.foreign) return;
     const passed = attempt?.verdict?.passed ?? false;
     if (!current || !(passed || attempt?.prediction) || recall(`solved-${key(current)}`)) return;
     remember(`solved-${key(current)}`, String(passed));

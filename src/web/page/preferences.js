@@ -1,6 +1,6 @@
 // What this browser remembers. It may refuse to, as in a private window: then nothing is remembered.
 
-/** @typedef {"theme" | "address" | `solved-${string}` | `work-${string}`} Name */
+/** @typedef {"theme" | "address" | "solved" | `solved-${string}` | `work-${string}`} Name */
 
 /** @type {Map<Name, string>} */
 const known = new Map();

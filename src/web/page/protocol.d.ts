@@ -338,6 +338,8 @@ export interface Why {
 
 /** The whole run as a scenario, and the present moment: `open` with these two gives the same frame. */
 export interface Script {
+  /** At a stop of a talk, `text` ends here, and this is the whole scenario. */
+  talk?: string;
   text: string;
   at: Time;
 }

@@ -1,8 +1,8 @@
 // Opens runs, and hands them out: as links and as files.
 
 /** @import { Source } from "./fragment.js" */
-/** @import { LessonFile } from "./protocol.js" */
-import { decode, encode, encodeLesson, tooLong } from "./fragment.js";
+/** @import { LessonFile, Output } from "./protocol.js" */
+import { decode, encode, encodeLesson, encodeTalk, tooLong } from "./fragment.js";
 import { recallWork, tell } from "./lessons.js";
 import { pause, play, seek } from "./player.js";
 import { demand } from "./session.js";
@@ -20,9 +20,11 @@ const PRELUDE = 20;
 export async function open(source) {
   pause();
   changed({ sheet: null });
-  const { error } = await demand({ op: "open", ...source });
+  const { error, output } = await demand({ op: "open", ...source });
   if (error) return false;
-  await recallWork();
+  if (source.text === undefined) await recallWork();
+  warn(output);
+  for (const box of document.querySelectorAll("html, main, #lessonPanel")) box.scrollTop = 0;
   if (source.lesson) toured("lesson");
   changed({ tour: null });
   return true;
@@ -53,7 +55,7 @@ export async function openTalk(example) {
 export async function openLink(link) {
   try {
     const named = await decode(link, limit());
-    if (named?.own && !(await addLesson(named.own))) return false;
+    if (named?.own && (await demand({ op: "add_lesson", ...named.own })).error) return false;
     if (!named || !(await open(named.source))) return false;
     if (named.stop !== undefined) await beginTalk(named.stop);
     return true;
@@ -70,20 +72,32 @@ export async function openFile(file) {
   if (file.size > limit()) return notify(tooLong(file.name, limit()), true);
   try {
     const text = decodeText(new Uint8Array(await file.arrayBuffer()));
+    const current = lesson();
     const name = file.name.replace(/(.)\.[^.]*$/, "$1");
-    if (!/\.lesson$/i.test(file.name) && !/^==/m.test(text)) await open({ text });
-    else if (await addLesson({ name, text })) await open({ lesson: name });
+    if (!/\.lesson$/i.test(file.name) && !/^==/m.test(text)) {
+      // Bare moves that are dropped on a lesson are the work on it.
+      const isWork = current && !/^\s*((# )?lesson|servers) /m.test(text);
+      const heading = `# lesson ${current?.name}\n`;
+      if (!isWork || !(await open({ text: heading + text }))) await open({ text });
+    } else await openLesson({ name, text });
   } catch {
     notify(`${file.name} cannot be read. A scenario or a lesson is a file of text.`, true);
   }
 }
 
+/** @param {LessonFile} file */
+async function openLesson(file) {
+  const { error, output } = await demand({ op: "add_lesson", ...file });
+  if (!error && (await open({ lesson: file.name }))) warn(output);
+}
+
 /**
- * @param {LessonFile} file
- * @returns {Promise<boolean>} whether the page has it now
+ * Shows the author of a file what is wrong with it, although it has opened.
+ * @param {Output[]} [output]
  */
-async function addLesson(file) {
-  return !(await demand({ op: "add_lesson", ...file })).error;
+function warn(output = []) {
+  const errors = output.filter(({ kind }) => kind === "error");
+  if (errors.length > 0) notify(errors.map(({ text }) => text).join("\n"), true);
 }
 
 /**
@@ -109,10 +123,14 @@ function limit() {
   return state.hello?.limits.scriptBytes ?? 0;
 }
 
-/** The run and the present moment, as the fragment of a URL. */
-export async function fragment() {
-  const { script } = await demand({ op: "script" });
-  return script && encode(script, ownLesson("file"));
+/** The run and the present moment or stop, as the fragment of a URL. */
+export async function fragment(request = demand) {
+  const { script } = await request({ op: "script" });
+  const { stop, tape, hello } = state;
+  if (stop === null || !script?.talk) return script && encode(script, ownLesson("file"));
+  const known = hello?.talks.concat(hello.examples).find(({ name }) => name === tape.title);
+  const isKnown = known && known.name !== hello?.subject;
+  return isKnown ? `#talk=${known.name}&stop=${stop + 1}` : encodeTalk(script.talk, stop);
 }
 
 /** Saves the run as a scenario; that of a lesson is what a student hands in. */
@@ -125,7 +143,9 @@ export async function save() {
   const { script } = await demand({ op: "script" });
   if (!script) return;
   const anchor = document.createElement("a");
-  anchor.href = URL.createObjectURL(new Blob([script.text], { type: "application/octet-stream" }));
+  anchor.href = URL.createObjectURL(
+    new Blob([script.talk ?? script.text], { type: "application/octet-stream" }),
+  );
   anchor.download = `${state.frame?.lesson?.name ?? "run"}.jangada`;
   anchor.click();
   setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);

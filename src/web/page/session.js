@@ -27,7 +27,11 @@ export async function ask(request) {
     answer = { error: `The engine does not answer: ${reason}` };
     state.playing = false;
   }
-  if (request.op === "open" && answer.frame && !answer.error) forget();
+  if (request.op === "open" && answer.frame && !answer.error) {
+    forget();
+    // A run without a verdict becomes the student's own by solving it, as after a reload.
+    state.foreign = Boolean(answer.frame.lesson?.verdict);
+  }
   if (request.op === "stop") state.story = [];
   keep(answer);
   changed({ waiting: state.waiting - 1 });

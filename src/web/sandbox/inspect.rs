@@ -108,7 +108,7 @@ impl Run {
 
     pub(super) fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
         rescue::note(|it| it.moves = false);
-        let timeline = self.debugger().timeline();
+        let timeline = &self.debugger().shown_timeline();
         let answer =
             jangada_lab::why::explain_unless(&|| false, timeline, &[], inquiry, self.now());
         let why = Why::from(answer.map_err(text)?);
@@ -121,12 +121,12 @@ impl Run {
         impl Screen for Unseen {}
         let Some(at) = causes.iter().map(|cause| cause.at).min() else { return Ok(None) };
         let steps = causes.iter().map(|cause| cause.order).collect();
-        let timeline = self.debugger().timeline().without(&steps);
+        let timeline = self.debugger().shown_timeline().without(&steps);
         let watcher = || -> Watcher { Box::new(|_, _| {}) };
         let mut other = Debugger::new(timeline, Rc::new(Unseen), watcher).map_err(text)?;
         // Lines may fail now, such as the recovery of a server that has not crashed.
         other.goto(self.now()).map_err(text)?;
-        Ok(Some(Script { text: other.script().map_err(text)?, at }))
+        Ok(Some(Script { text: other.script().map_err(text)?, at, talk: None }))
     }
 }
 

@@ -9,16 +9,16 @@ use crate::protocol::{LessonFile, ListedLesson};
 pub(crate) const MAX_OWN: usize = 64;
 
 /// Adds a lesson, in place of one that has its name.
-pub(super) fn add(file: LessonFile) -> Result<(), String> {
-    let checked = Lesson::parse(&file.name, &file.text).and_then(|lesson| lesson.try_setup());
-    checked.map_err(|why| format!("{}.lesson: {why}", file.name))?;
+pub(super) fn add(file: LessonFile) -> Result<Lesson, String> {
+    let checked = Lesson::parse(&file.name, &file.text).and_then(|it| it.try_setup().map(|_| it));
+    let lesson = checked.map_err(|why| format!("{}.lesson: {why}", file.name))?;
     rescue::note(|notes| {
         notes.lessons.retain(|it| !it.name.eq_ignore_ascii_case(&file.name));
         if notes.lessons.len() == MAX_OWN {
             return Err(format!("the page takes at most {MAX_OWN} lessons besides its own"));
         }
         notes.lessons.push(file);
-        Ok(())
+        Ok(lesson)
     })
 }
 

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use jangada_console::{LineKind, Transcript, doubts_about};
 use jangada_invariants::panic_message;
 use jangada_lab::confinement::Confinement;
 use jangada_lab::lesson::Lesson;
@@ -30,7 +31,7 @@ pub(crate) use self::rescue::Rescue;
 use self::run::Run;
 use crate::examples;
 use crate::protocol::{
-    Answer, Asked, Engine, Hello, LessonFile, Limits, Moment, Open, Request, Script,
+    Answer, Asked, Engine, Hello, LessonFile, Limits, Moment, Open, Output, Request, Script,
 };
 
 /// What the user of `jangada web` has named: a scenario and the files that it reads, or lessons.
@@ -86,7 +87,11 @@ impl SandboxEngine {
             Request::Step { by, back } => self.run()?.step(by, back),
             Request::Stop { stop, end } => self.run()?.go_to_stop(stop, end),
             Request::AddLesson(file) => {
-                lessons::add(file).map(|()| Asked::Hello(self.hello()).into())
+                let doubts = Transcript::new(|| false);
+                for doubt in doubts_about(&lessons::add(file)?) {
+                    doubts.add(LineKind::Error, &doubt);
+                }
+                Ok(Answer { output: Output::take(&doubts), ..Asked::Hello(self.hello()).into() })
             }
             Request::Recall { work } => self.run()?.recall(&work),
             Request::Why { question } => {
@@ -129,7 +134,7 @@ impl SandboxEngine {
             },
             _ => (None, playground(seed.unwrap_or(jangada_script::Scenario::SEED))),
         };
-        let script = Script { text, at: at.unwrap_or_default() };
+        let script = Script { text, at: at.unwrap_or_default(), talk: None };
         rescue::note(|it| it.opening = Some((title.clone(), script.clone())));
         let run = Run::open(title, &script, None, self.budget.clone())?;
         self.run.insert(run).show_all()

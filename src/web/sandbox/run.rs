@@ -62,10 +62,13 @@ impl Run {
         let text = script.text.clone();
         let Some(lesson) = lessons::worked_on_in(&text) else {
             let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
-            return Self { wall, text, ..run }.survey(0, script.at.0);
+            let run = Self { wall, text, ..run }.survey(0, script.at.0)?;
+            run.talk.doubts().for_each(|doubt| run.transcript.add(LineKind::Error, doubt));
+            return Ok(run);
         };
+        let text = jangada_console::as_saved(&lesson, &text)?;
         let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
-        let attempt = Attempt::resume(lesson, &script.text, &mut run.session.debugger);
+        let attempt = Attempt::resume(lesson, &run.text, &mut run.session.debugger);
         run.session.attempt = Some(attempt.map_err(self::text)?);
         run.survey(0, script.at.0)
     }
@@ -383,7 +386,13 @@ impl Run {
         if self.session.attempt.is_some() || self.changed && !self.debugger().has_future() {
             self.text = self.write_text().map_err(text)?;
         }
-        Ok(Script { text: self.text.clone(), at: Moment(self.now()) })
+        let at = Moment(self.now());
+        if !self.changed && self.debugger().has_horizon() {
+            // At this moment, the whole scenario would show the next stop's orders.
+            let talk = Some(self.talk.source().to_owned());
+            return Ok(Script { text: self.debugger().script().map_err(text)?, at, talk });
+        }
+        Ok(Script { text: self.text.clone(), at, talk: None })
     }
 
     /// Answers with the present frame, and with the tape even if it has not changed.

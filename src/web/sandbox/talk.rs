@@ -26,6 +26,8 @@ struct Stop {
     lines: Range<usize>,
     /// The stop from which it goes on, if that is not the one before it.
     after: Option<usize>,
+    /// Says that a line of its caption may have been meant otherwise.
+    doubt: Option<String>,
 }
 
 impl Talk {
@@ -54,6 +56,10 @@ impl Talk {
 
     pub(super) fn source(&self) -> &str {
         &self.source
+    }
+
+    pub(super) fn doubts(&self) -> impl Iterator<Item = &String> {
+        self.stops.iter().filter_map(|stop| stop.doubt.as_ref())
     }
 
     pub(super) fn captions(&self) -> Vec<Caption> {
@@ -106,12 +112,17 @@ impl Stop {
         let (key, value) = lower.split_once(':').unwrap_or_default();
         let panel = PANELS.into_iter().find(|it| *it == value.trim());
         let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=place).contains(it));
+        if key == "show" && panel.is_none() {
+            self.doubt = Some(format!("`{line}` names no panel; there are {}", PANELS.join(", ")));
+        } else if key == "after" && earlier.is_none() && value.trim().parse::<usize>().is_ok() {
+            self.doubt = Some(format!("`{line}` names no stop before its own, {}", place + 1));
+        }
         let text = &mut self.caption.text;
         match (key, panel, earlier) {
             ("title", ..) => {}
             ("show", Some(panel), _) => self.caption.panel = Some(panel),
             ("after", _, Some(earlier)) => {
-                self.after = Some(earlier - 1).filter(|_| earlier < place)
+                self.after = Some(earlier - 1).filter(|_| earlier < place);
             }
             _ if text.is_empty() || text.ends_with('\n') => text.push_str(line),
             _ if line.is_empty() => text.push_str("\n\n"),

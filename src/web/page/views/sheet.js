@@ -4,7 +4,8 @@
 /** @import { Frame, Lesson } from "../protocol.js" */
 /** @import { Sheet } from "../state.js" */
 import { h } from "../dom.js";
-import { forget, isSolved } from "../lessons.js";
+import { forget, isSolved, wasSolved } from "../lessons.js";
+import { remember } from "../preferences.js";
 import { open, openFile, openFresh, openLink, openTalk, save } from "../runs.js";
 import { changed, notify, state } from "../state.js";
 import { beginTalk } from "../talk.js";
@@ -43,7 +44,17 @@ function lessons() {
     button(
       [
         h("b.number", {}, isSolved(lesson) ? icon("check") : all.indexOf(lesson) + 1),
-        h("span", {}, lesson.title, h("small", {}, about(lesson), isSolved(lesson) && " · solved")),
+        h(
+          "span",
+          {},
+          lesson.title,
+          h(
+            "small",
+            {},
+            about(lesson),
+            isSolved(lesson) ? " · solved" : wasSolved(lesson) && " · done before",
+          ),
+        ),
       ],
       () => open({ lesson: lesson.name }),
       { class: isSolved(lesson) && "solved", "data-lesson": lesson.name },
@@ -51,6 +62,7 @@ function lessons() {
   const reset = async () => {
     await openFresh({ seed: 1 });
     all.forEach(forget);
+    remember("solved", "");
     notify("This browser has forgotten your predictions and solutions.");
   };
   return [

@@ -62,3 +62,22 @@ fn stops_of_one_instant_are_told_apart_and_an_order_forks_between_them() {
     assert_eq!(up(&page.stop(1)), [false, false, true]);
     assert!(page.error(&json!({ "op": "stop", "stop": 2 })).contains("no such stop"));
 }
+
+#[test]
+fn why_and_the_script_of_a_stop_know_nothing_of_the_next() {
+    let mut page = Page::new();
+    page.ok(&json!({ "op": "open", "example": "figure_8" }));
+    let shown = page.stop(0);
+    let why = page.run("why 1 lost leadership")["why"].take();
+    assert!(!why["text"].as_str().unwrap().contains("crash"), "{why}");
+    let script = page.script();
+    assert_eq!(page.open(&script)["frame"]["servers"], shown["servers"]);
+}
+
+#[test]
+fn a_comment_that_is_almost_a_setting_stays_a_caption() {
+    let text = "servers 3\n# show: rings\nwait 1ms\n# after: 9\nwait 1ms\n# lesson commit\ncrash 1";
+    let opened = Page::new().ok(&json!({ "op": "open", "text": text }));
+    assert_eq!(each(&opened["output"], "kind"), json!(["error", "error"]));
+    assert_eq!(opened["tape"]["captions"][2]["text"], "lesson commit");
+}
