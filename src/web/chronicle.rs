@@ -41,6 +41,8 @@ pub(crate) struct Chronicle {
     pub(crate) latest: Option<Happening>,
     pub(crate) headline: Option<Happening>,
     pub(crate) violations: Vec<Violated>,
+    /// The last entry that a server has known to be committed. A restart makes it forget that.
+    pub(crate) committed: Index,
 }
 
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -130,6 +132,9 @@ impl Track {
 
 impl Chronicle {
     pub(crate) fn add_line(&mut self, line: &TraceEvent) {
+        if let TraceKind::Committed { index, .. } = line.kind {
+            self.committed = self.committed.max(index);
+        }
         (self.track.lines, self.track.end) = (self.track.lines + 1, line.at);
         let about = match &line.kind {
             TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {

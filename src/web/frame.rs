@@ -208,7 +208,8 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
     }
     let most =
         |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
-    let open = most(|it| it.commit_index).0 + 1..=most(|it| it.last_log.index).0;
+    let open =
+        most(|it| it.commit_index).max(chronicle.committed).0 + 1..=most(|it| it.last_log.index).0;
     let entry = |index| ask(AnyQuestion::NotCommitted(index), "entry", None, Some(index));
     questions.extend(open.rev().take(MAX_ASKED_ENTRIES).map(Index).map(entry));
     let lost = chronicle.servers.values().flat_map(|past| &past.overwritten);

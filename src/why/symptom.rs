@@ -451,7 +451,11 @@ fn is_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> String {
         now.servers.iter().partition(|it| it.commit_index >= index);
     let who: Vec<ServerId> = knowing.iter().map(|it| it.id).collect();
     let known = match who.len() {
-        0 => return format!("{index} is committed, and nobody who runs knows it yet again."),
+        0 => {
+            return format!(
+                "{index} is committed, but the servers that knew it have crashed or restarted since."
+            );
+        }
         1 => format!("{index} is committed: {} knows it.", list(&who)),
         _ => format!("{index} is committed: {} know it.", list(&who)),
     };

@@ -99,9 +99,11 @@ test(
     // All servers have stopped by now.
     await user.type("why 3 is not committed");
     await user.reads("#tabs", "3 is committed");
+    assert.equal(await user.button("why 3 is not committed").count(), 0);
     await user.type("goto 3.6s");
     await user.press("why 4 is not committed", "#tabs");
     await user.reads("#tabs .statement", "Entry 4 is in a log and not committed");
+    await user.reads("#tabs", "the server is down");
     assert.equal(await user.button("why 4@1 was overwritten").count(), 0);
 
     const partial = await visit(t, await serve(BOXES[1]));

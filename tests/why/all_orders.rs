@@ -137,6 +137,14 @@ impl Incident {
             let took = ended.map(|run| run.replayer.now().since(*at)).filter(|it| !it.is_zero());
             lines[line - 1] = took.map_or(String::new(), |it| format!("wait {}ms", it.as_millis()));
         }
+        // An order for two servers still goes to one, if the other cannot carry it out any more.
+        for line in &mut lines {
+            if let ["try", word @ ("crash" | "pause"), both] =
+                line.split(' ').collect::<Vec<_>>()[..]
+            {
+                *line = format!("try {word} {}", both.replace(',', &format!("\ntry {word} ")));
+            }
+        }
         let wait = format!("wait {}ms", later.as_millis());
         let expected = match symptom {
             Symptom::NoLeader { .. } => "expect no leader".to_owned(),
@@ -245,4 +253,15 @@ fn every_claim_about_incidents_from_all_orders_holds_when_it_is_run() {
     for claim in ["alone is enough", "each is enough", "each is necessary"] {
         assert!(claims.contains_key(claim), "no answer says `{claim}`: {claims:?}");
     }
+}
+
+#[test]
+fn a_crash_is_no_cause_for_being_undone_in_one_order_with_another() {
+    let text = "raft paper; latency 15ms; timer 1 expire; wait 200ms; crash 5; partition 1; \
+                & expect unknown at 1 write a x; wait 20ms; crash 1; wait 1s; heal; recover 1,5; wait 1s";
+    let (run, _) = Run::of(&text.split("; ").map(str::to_owned).collect::<Vec<_>>());
+    let inquiry = AnyInquiry { question: AnyQuestion::Overwritten(Index(2), None), at: None };
+    let answer =
+        explain_unless(&|| false, &run.timeline, &[], &inquiry, run.replayer.now()).unwrap();
+    assert_eq!(named_lines(&answer), [6], "{answer}");
 }

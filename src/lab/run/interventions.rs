@@ -1,6 +1,8 @@
 //! Carries out the orders that only a sandbox can, and shows the messages in flight.
 
-use jangada_actors::{InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox};
+use jangada_actors::{
+    InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox, Servers,
+};
 use jangada_script::pluralize;
 
 use super::{Cluster, Failure, Runner};
@@ -17,9 +19,33 @@ impl<C: Cluster> Runner<C> {
         self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
     }
 
+    /// Takes the server that has refused an order out of its `lists`, if this runner does that, and others
+    /// remain. Returns whether it has.
+    pub(super) fn narrow(&self, lists: Vec<&mut Servers>, refused: &OrderError) -> bool {
+        use OrderError::{Down, MustBeDown, NoElectionTimer, Paused, Running};
+        let (Down(id) | MustBeDown(id) | NoElectionTimer(id) | Paused(id) | Running(id)) = refused
+        else {
+            return false;
+        };
+        self.narrows_orders
+            && lists.into_iter().any(|list| match list {
+                Servers::Only(ids) if ids.contains(id) => {
+                    ids.retain(|other| other != id);
+                    !ids.is_empty()
+                }
+                _ => false,
+            })
+    }
+
     /// Carries out an intervention, and shows which servers and messages it meant.
     pub(super) async fn intervene(&self, order: &Intervention) -> Result<(), OrderError> {
-        let (meant, messages) = self.sandbox()?.intervene(order.clone()).await?;
+        let mut narrowed = order.clone();
+        let (meant, messages) = loop {
+            match self.sandbox()?.intervene(narrowed.clone()).await {
+                Err(refused) if self.narrow(narrowed.servers_mut(), &refused) => {}
+                done => break done?,
+            }
+        };
         let meant = meant.to_string();
         if !meant.is_empty() {
             self.screen.info(&meant);

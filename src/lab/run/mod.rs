@@ -113,6 +113,9 @@ pub struct Runner<C = Sandbox> {
     violation_reported: bool,
     /// Whether a line expects a violation, so that one fails no statement.
     pub(crate) expects_violation: bool,
+    /// Whether an order that one of several servers cannot carry out is given to the others. `why` needs
+    /// that: without `crash 5`, `recover 1,5` must still recover S1.
+    pub(crate) narrows_orders: bool,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
 }
@@ -158,6 +161,7 @@ impl<C: Cluster> Runner<C> {
             as_typed: None,
             violation_reported: false,
             expects_violation: false,
+            narrows_orders: false,
             host_writes: Rc::new(Cell::new(true)),
         }
     }
@@ -187,6 +191,7 @@ impl<C: Cluster> Runner<C> {
             founders: self.founders,
             violation_reported: self.violation_reported,
             expects_violation: self.expects_violation,
+            narrows_orders: false,
             host_writes: self.host_writes.clone(),
         }
     }
@@ -561,7 +566,13 @@ impl<C: Cluster> Runner<C> {
 
     /// Carries out an order, and shows which servers it meant by `leader` or `followers`.
     async fn order(&self, order: &Order) -> Result<(), OrderError> {
-        let meant = self.cluster.order(order.clone()).await?.to_string();
+        let mut order = order.clone();
+        let meant = loop {
+            match self.cluster.order(order.clone()).await {
+                Err(refused) if self.narrow(order.servers_mut(), &refused) => {}
+                done => break done?.to_string(),
+            }
+        };
         if !meant.is_empty() {
             self.screen.info(&meant);
         }

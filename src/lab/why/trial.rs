@@ -31,6 +31,9 @@ pub(super) fn run(
     let listening = run_log.clone();
     let mut replayer =
         timeline.replayer(Some(Box::new(move |item| listening.borrow_mut().record(item))))?;
+    if !without.is_empty() {
+        replayer.narrow_orders();
+    }
     let listening = run_log.clone();
     replayer
         .sandbox()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jangada_actors::ClusterStatus;
+use jangada_actors::{ClusterStatus, TraceEvent, TraceKind};
 use jangada_raft::{ServerId, Time};
 use jangada_script::{AnyInquiry, AnyQuestion};
 use jangada_why::{Answer, Observation, RunLog, Symptom, TraceItem, compose_answer};
@@ -61,6 +61,7 @@ impl Incident {
     fn observe(&self, question: AnyQuestion, until: Time) -> Result<Observation, String> {
         let last = self.times.partition_point(|at| *at <= until) * DISTANCE;
         let mut run_log = RunLog::new(true).watching(question.overwritten_index());
+        let mut down = BTreeSet::new();
         replay(&self.folders, |number, at, item| match item {
             _ if at > until => {}
             Item::Core(node, _) => run_log.record_core(at, node),
@@ -69,9 +70,29 @@ impl Incident {
                     && let Ok(line) = line.parse()
                 {
                     run_log.record(TraceItem::Line(&line));
+                    if let Some(loss) = loss_after(&line, &mut down) {
+                        run_log.record(TraceItem::Line(&loss));
+                    }
                 }
             }
         })?;
         Ok(Observation { servers: run_log.servers(), run_log, statuses: Vec::new() })
     }
+}
+
+/// Keeps track of the servers that are `down`. No black box records what was sent to one of those.
+fn loss_after(line: &TraceEvent, down: &mut BTreeSet<ServerId>) -> Option<TraceEvent> {
+    match line.kind {
+        TraceKind::Crashed { server, .. }
+        | TraceKind::Stopped { server, .. }
+        | TraceKind::Failed { server, .. } => _ = down.insert(server),
+        TraceKind::Started { server, .. } => _ = down.remove(&server),
+        TraceKind::Sent { from, to, number, .. } if down.contains(&to) => {
+            let sent = line.to_string();
+            let (time, _) = sent.split_once(&format!("{from} -> "))?;
+            return format!("{time}{from} -x {to} #{number} the server is down").parse().ok();
+        }
+        _ => {}
+    }
+    None
 }

@@ -92,6 +92,11 @@ impl ChainBuilder<'_> {
         let rise = last.and_then(|last| Some((last, self.last_election(last, since)?)));
         if let Some((last, rise)) = rise {
             self.explain_leader_loss(last, rise, since);
+            // It may have lost its majority by servers that are back by now.
+            let then = self.run_log().events().find(|it| it.at > since).map(|it| it.seq);
+            if let Some(then) = then.filter(|then| self.outage(last, *then).is_none()) {
+                self.members.voters().into_iter().for_each(|id| self.add_outage(id, then));
+            }
         }
         let status = self.observation.statuses.last();
         let is_up = |id: ServerId| match status {
