@@ -100,7 +100,7 @@ fn read(path: &Path) -> Result<String, super::Failure> {
     jangada_text::read(path, Lesson::MAX_BYTES as u64).map_err(|error| invalid_file(path, error))
 }
 
-fn columns(Verdict { passed, goals, orders, .. }: &Verdict) -> [String; 5] {
+fn columns(Verdict { passed, goals, orders, prediction, .. }: &Verdict) -> [String; 5] {
     let unmet =
         goals.iter().filter_map(|(line, found)| Some(format!("{line}: {}", found.as_ref()?)));
     let unmet: Vec<String> = unmet.collect();
@@ -109,7 +109,8 @@ fn columns(Verdict { passed, goals, orders, .. }: &Verdict) -> [String; 5] {
         (goals.len() - unmet.len()).to_string(),
         goals.len().to_string(),
         orders.to_string(),
-        unmet.join("; "),
+        prediction.filter(|_| !passed).map(|it| format!("predict {it}: ")).unwrap_or_default()
+            + &unmet.join("; "),
     ]
 }
 

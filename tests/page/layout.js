@@ -86,7 +86,7 @@ test("a presenter chooses any panel for one stop, and each reads from the last r
     Network: [".islands", "S6 S7"],
     Files: [".large", /S1 S2 S3 S4 S5.*new.*S6 S7.*old/s],
     Locks: [".lock", "ada holds it"],
-    Events: [".large", "S1 leads term 1"],
+    Events: [".large", /S7.*term 2/],
     Properties: [".property", "No term has two leaders"],
   };
   await user.key("p");

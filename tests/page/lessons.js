@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
+import { inflateSync } from "node:zlib";
 import { decode } from "../../src/web/page/fragment.js";
 import { ENGINES, PROGRAM, ROOT, address, folder, serve, visit } from "./support.js";
 
@@ -97,7 +98,7 @@ test("what is called solved passes, whatever is tried afterwards", async (t) => 
   await reopen(user, "two-leaders");
   assert.equal(await grade(user, "two-leaders"), "pass");
   await user.drop("ben.jangada", "heal\nplay 10ms\n");
-  await user.page.locator(".verdict").waitFor({ state: "detached" });
+  await user.reads(".verdict", "Not yet");
   assert.equal(await grade(user, "two-leaders"), "fail");
   await user.press("Lessons");
   await user.press("Forget my work");
@@ -143,7 +144,10 @@ async function sitExam(student) {
   await student.reads("#lessonPanel h2", "Down </script>");
   await student.type("solution", "hint", "crash 1", "check");
   assert.doesNotMatch(await student.text("main"), /secret|Solution/);
-  await student.page.waitForURL(/run=/);
+  await student.page.waitForURL(({ hash }) => {
+    const run = new URLSearchParams(hash).get("run");
+    return run !== null && inflateSync(Buffer.from(run, "base64url")).includes("was checked");
+  });
   await student.page.reload();
   await student.reads(".verdict", "Solved");
   assert.equal(await grade(student, ownFile()), "pass");

@@ -83,3 +83,12 @@ for (const engine of ENGINES) {
     assert.equal(await user.text("#caption"), "");
   });
 }
+
+test("an order during a talk lets the timers run that the talk has held", async (t) => {
+  const user = await visit(t, `${await address(ENGINES[0])}#talk=what_for&stop=3`);
+  await user.tell(1, "Crash");
+  await user.sees(1, "crashed");
+  await user.press("End the talk");
+  await user.type("play 2s");
+  assert.equal(await user.count("#ring .leader"), 1);
+});

@@ -30,6 +30,8 @@ pub struct Verdict {
     pub orders: usize,
     /// When the whole goal has held, or else when the moves have ended.
     pub at: Time,
+    /// The letter of the prediction that it is about.
+    pub prediction: Option<char>,
 }
 
 impl Lesson {
@@ -48,11 +50,18 @@ impl Lesson {
     pub(super) fn judge_prediction(&self, choice: Option<usize>) -> Result<Verdict, String> {
         let Some(choice) = choice else {
             let goals = vec![("a prediction".to_owned(), Some("no line like `predict a`".into()))];
-            return Ok(Verdict { passed: false, goals, orders: 0, at: Time::default() });
+            return Ok(Verdict {
+                passed: false,
+                goals,
+                orders: 0,
+                prediction: None,
+                at: Time::default(),
+            });
         };
         // The student sees these lines as typed ones.
         let then = [&[Statement::AsTyped.to_string()], &self.then[..]].concat();
-        self.verdict(&then, &self.outcomes[choice], 0)
+        let verdict = self.verdict(&then, &self.outcomes[choice], 0)?;
+        Ok(Verdict { prediction: Some(letter(choice)), ..verdict })
     }
 
     /// Returns the set-up, followed by the moves of a text.
@@ -119,6 +128,12 @@ impl Lesson {
         }
         let passed = goals.iter().all(|(_, unmet)| unmet.is_none());
         let unmet = replayer.played().get(first_goal).filter(|_| !passed);
-        Ok(Verdict { passed, goals, orders, at: unmet.map_or(replayer.now(), |it| it.began) })
+        Ok(Verdict {
+            passed,
+            goals,
+            orders,
+            prediction: None,
+            at: unmet.map_or(replayer.now(), |it| it.began),
+        })
     }
 }

@@ -4,7 +4,7 @@
 import { goTo, pause, play } from "./player.js";
 import { recall, remember } from "./preferences.js";
 import { ask, run } from "./session.js";
-import { changed, lesson, notify, onChange, state } from "./state.js";
+import { lesson, notify, onChange, state } from "./state.js";
 
 /** The replay of an attempt takes no longer than this, in milliseconds of ours. */
 const LONGEST_REPLAY = 15_000;
@@ -67,8 +67,6 @@ export async function tell(line) {
   pause();
   const { error } = await run(line);
   if (error) notify(error, true);
-  if (line === "again") changed({ mended: false, why: null });
-  if (line === "mend" && !error) changed({ mended: true });
   queueMicrotask(() => {
     const news = document.querySelectorAll(line === "hint" ? ".hint" : ".verdict");
     [...news].at(-1)?.scrollIntoView({ block: "nearest" });

@@ -72,17 +72,28 @@ export async function openFile(file) {
   if (file.size > limit()) return notify(tooLong(file.name, limit()), true);
   try {
     const text = decodeText(new Uint8Array(await file.arrayBuffer()));
-    const current = lesson();
     const name = file.name.replace(/(.)\.[^.]*$/, "$1");
-    if (!/\.lesson$/i.test(file.name) && !/^==/m.test(text)) {
-      // Bare moves that are dropped on a lesson are the work on it.
-      const isWork = current && !/^\s*((# )?lesson|servers) /m.test(text);
-      const heading = `# lesson ${current?.name}\n`;
-      if (!isWork || !(await open({ text: heading + text }))) await open({ text });
-    } else await openLesson({ name, text });
+    const isLesson = /\.lesson$/i.test(file.name) || /^==\s*\w/m.test(text);
+    await (isLesson ? openLesson({ name, text }) : openScenario(text));
   } catch {
     notify(`${file.name} cannot be read. A scenario or a lesson is a file of text.`, true);
   }
+}
+
+/**
+ * Of the work on a lesson, it shows what is graded, with its verdict, and not what was tried later.
+ * @param {string} text
+ */
+async function openScenario(text) {
+  const current = lesson();
+  // Bare moves that are dropped on a lesson are the work on it.
+  const isBare = current && !/^\s*((# )?lesson|servers) /m.test(text);
+  const isOpen = isBare && (await open({ text: `# lesson ${current.name}\n${text}` }));
+  if (!isOpen && !(await open({ text: text.replace(/^#> .*/gm, "") }))) return;
+  if (!state.frame?.lesson) return;
+  changed({ foreign: true });
+  await seek(state.frame.end);
+  await tell("check");
 }
 
 /** @param {LessonFile} file */

@@ -60,6 +60,8 @@ export async function run(line, options) {
   if (answer.error) say({ kind: "error", text: answer.error });
   if (answer.why) changed({ why: answer.why, tab: "why" });
   else if (answer.tape && !causesRemain()) changed({ why: null });
+  if (!answer.error && /^\s*mend\b/i.test(line)) changed({ mended: true });
+  if (!answer.error && /^\s*again\b/i.test(line)) changed({ mended: false, why: null });
   if (!answer.error && /^crash\b/i.test(line)) toured("crash");
   return answer;
 }
@@ -69,9 +71,18 @@ export async function run(line, options) {
  * @param {string} line
  */
 export async function order(line) {
+  if (isStaged() && !line.startsWith("timer")) await run("timer all run");
   const answer = await run(line, { wait: false });
   if (answer.error) notify(answer.error, true);
   return answer;
+}
+
+/** Whether a talk still holds the election timers, so that no order could lead to an election. */
+function isStaged() {
+  const { stop, tape, hello } = state;
+  const isTalk = stop !== null || hello?.talks.some(({ name }) => name === tape.title);
+  const holds = tape.orders.some(({ line }) => line === "timer all hold");
+  return isTalk && holds && !state.frame?.lesson && !tape.orders.some(({ typed }) => typed);
 }
 
 /** @param {Said[]} lines */

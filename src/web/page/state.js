@@ -44,7 +44,7 @@ export const state = {
   doubts: /** @type {{ at: Time, questions: Question[] } | null} */ (null),
   /** The real run, while the one without some causes is shown. */
   detour: /** @type {{ from: Script, without: string[] } | null} */ (null),
-  /** Whether the run came with its verdict, and so may be the work of somebody else. */
+  /** Whether the run came as a file or with its verdict, and so may be the work of somebody else. */
   foreign: false,
   /** Whether a lesson's moves are shown on the right code. */
   mended: false,

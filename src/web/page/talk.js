@@ -22,17 +22,21 @@ export function endTalk() {
 
 /** @param {1 | -1} direction */
 export function turn(direction) {
-  if (state.stop !== null) void goToStop(state.stop + direction);
+  if (state.stop !== null) void goToStop(state.stop + direction, direction < 0);
 }
 
-/** @param {number} stop */
-async function goToStop(stop) {
+/**
+ * @param {number} stop
+ * @param {boolean} [isKnown] whether it has been seen, so that only its end is shown
+ */
+async function goToStop(stop, isKnown = false) {
+  const end = isKnown || reducedMotion.matches;
   if (!state.tape.captions[stop]) return;
   pause();
   changed({ stop, selection: null, tour: null });
-  const { error } = await demand({ op: "stop", stop, end: reducedMotion.matches });
+  const { error } = await demand({ op: "stop", stop, end });
   const { from = 0, to = 0 } = state.tape.captions[stop] ?? {};
-  if (!error && state.stop === stop && !reducedMotion.matches) {
+  if (!error && state.stop === stop && !end) {
     play(to, Math.max(state.pace, (to - from) / LONGEST_STOP));
   }
 }

@@ -84,7 +84,7 @@ function prediction({ choices }, { prediction }) {
  */
 function goal({ goal, allowed }, { verdict, later }) {
   const lines = goal.map((line, i) => {
-    const result = (later ?? verdict)?.goals[i];
+    const result = state.mended ? undefined : (later ?? verdict)?.goals[i];
     return h(
       "li",
       { class: classes({ met: result && !result.unmet, unmet: result?.unmet }) },
