@@ -102,14 +102,16 @@ fn usage(most_threads: usize) -> [isize; 3] {
 fn nodes_leave_nothing_behind_and_log_who_and_why() {
     let folder = tempfile::tempdir().unwrap();
     let [threads, ..] = usage(usize::MAX);
-    let visits = |count| {
-        (0..count).for_each(|_| visit(folder.path()).unwrap());
+    let after_visits = [(); 6].map(|()| {
+        visit(folder.path()).unwrap();
         usage(threads.cast_unsigned())
-    };
+    });
     // The first visit fills what a process has once, such as the signal handling of tokio.
-    let (before, after) = (visits(1), visits(5));
-    assert_eq!([after[0], after[1]], [threads, before[1]], "threads and open files");
-    assert!(after[2] - before[2] < 1024, "five visits have left {} bytes", after[2] - before[2]);
+    let [first, .., last] = after_visits;
+    assert_eq!([last[0], last[1]], [threads, first[1]], "threads and open files");
+    // A leak shows after every visit. The table of threads in parking_lot grows after one or two.
+    let left: Vec<_> = after_visits.windows(2).map(|pair| pair[1][2] - pair[0][2]).collect();
+    assert!(left.iter().filter(|bytes| **bytes > 64).count() <= 2, "bytes left: {left:?}");
 
     log::set_logger(&WARNINGS).unwrap();
     log::set_max_level(log::LevelFilter::Warn);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::process::PATIENCE;
+use crate::process::{PATIENCE, uninterrupted};
 use crate::support::listen;
 
 /// A server that handles each request with `handle`.
@@ -80,7 +80,7 @@ pub(crate) fn message(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut all = Vec::new();
     let mut piece = [0; 65536];
     loop {
-        let count = stream.read(&mut piece).ok()?;
+        let count = uninterrupted(|| stream.read(&mut piece)).ok()?;
         if count == 0 {
             return None;
         }

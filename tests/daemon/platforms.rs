@@ -12,7 +12,9 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::process::{Cluster, PATIENCE, jangada, output_of, send_signal, shell, until};
+use crate::process::{
+    Cluster, PATIENCE, jangada, output_of, send_signal, shell, uninterrupted, until,
+};
 
 const INIT: &str = "jangada init --id 1 --data d --voters 1";
 const SERVE: [&str; 8] =
@@ -133,7 +135,7 @@ fn systemd_is_notified_at_a_path_or_an_abstract_name() {
             Running::start(command.env("NOTIFY_SOCKET", name).env("WATCHDOG_USEC", "9000000"));
         let mut states = std::iter::repeat_with(|| {
             let mut state = [0; 64];
-            let length = manager.recv(&mut state).unwrap();
+            let length = uninterrupted(|| manager.recv(&mut state)).unwrap();
             String::from_utf8_lossy(&state[..length]).into_owned()
         });
         assert_eq!(states.by_ref().take(2).collect::<String>(), "READY=1\nWATCHDOG=1\n");

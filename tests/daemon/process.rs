@@ -145,6 +145,17 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+/// Reads from a socket, again if a signal interrupts that. The system does not restart a call that has a
+/// timeout.
+pub(crate) fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
 impl Cluster {
     /// Starts a cluster of `count` servers with TLS.
     pub(crate) fn start(count: u64) -> Self {

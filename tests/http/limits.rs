@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::process::{Cluster, ClusterOptions, until};
+use crate::process::{Cluster, ClusterOptions, uninterrupted, until};
 use crate::raw_client::{RawClient, ask, get};
 
 #[test]
@@ -213,7 +213,7 @@ fn client_that_does_not_read_is_disconnected() {
     until("all are closed", || (cluster.metric(1, "jangada_http_connections")? <= 1).then_some(()));
     for wire in &mut wires {
         let (mut all, mut bytes) = (0, [0; 65536]);
-        while let Ok(count @ 1..) = wire.stream.read(&mut bytes) {
+        while let Ok(count @ 1..) = uninterrupted(|| wire.stream.read(&mut bytes)) {
             all += count;
         }
         assert!(all < size, "it was sent all of it");
@@ -234,7 +234,10 @@ fn open_connections_are_limited() {
     let mut waiting = RawClient::connect(&cluster, 1);
     waiting.send("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
     waiting.stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    assert!(waiting.stream.peek(&mut [0]).is_err(), "there were more connections");
+    assert!(
+        uninterrupted(|| waiting.stream.peek(&mut [0])).is_err(),
+        "there were more connections"
+    );
     drop(wires);
     // Less than the heartbeat interval of the watches: the server must notice closed connections by
     // itself.

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::process::{Cluster, PATIENCE};
+use crate::process::{Cluster, PATIENCE, uninterrupted};
 
 /// The description of the API for programs.
 static DOCUMENT: LazyLock<Value> =
@@ -174,7 +174,7 @@ impl RawClient {
 
     fn more(&mut self) -> bool {
         let mut bytes = [0; 65536];
-        match self.stream.read(&mut bytes) {
+        match uninterrupted(|| self.stream.read(&mut bytes)) {
             Ok(0) => false,
             Ok(count) => {
                 self.rest.extend(&bytes[..count]);
