@@ -1,5 +1,10 @@
 //! Makes up values. To see an element of a tuple, a probe has to supply the elements before it.
 //! Types may validate those, so there are several samples to try.
+//!
+//! A type may also panic at a sample. Where that would abort the process, a cautious sample is used: it
+//! gives values only to serde's own and to derived code, which return errors.
+
+use std::any::type_name;
 
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Error as _, Visitor};
@@ -27,11 +32,30 @@ const MAX_DEPTH: usize = 16;
 pub(super) struct Sample {
     number: usize,
     depth: usize,
+    is_cautious: bool,
+    /// The name of the type that is being deserialized.
+    receiver: &'static str,
 }
 
 impl Sample {
-    pub(super) fn new(number: usize) -> Self {
-        Self { number, depth: 0 }
+    pub(super) fn new(number: usize, is_cautious: bool) -> Self {
+        Self { number, depth: 0, is_cautious, receiver: "" }
+    }
+
+    pub(super) fn give_to<'de, T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
+        seed.deserialize(Self { receiver: type_name::<T::Value>(), ..self })
+    }
+
+    /// Returns the visitor, unless the sample is cautious and hand-written code would see its value. Such
+    /// code is the visitor itself, or converts the visitor's value to another type.
+    fn admit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V, Error> {
+        let name = type_name::<V>();
+        let is_serdes = name.trim_start_matches('<').starts_with("serde_core::de::impls::");
+        let is_direct = type_name::<V::Value>() == self.receiver;
+        let is_safe = is_direct && (is_serdes || name.contains("::__Visitor"));
+        (is_safe || !self.is_cautious)
+            .then_some(visitor)
+            .ok_or_else(|| Error::custom("it may panic"))
     }
 
     fn deeper(self) -> Result<Self, Error> {
@@ -40,14 +64,14 @@ impl Sample {
     }
 
     fn repeated<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Repeated { sample: self.deeper()?, left })
+        self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left })
     }
 }
 
 macro_rules! constant {
     ($($method:ident: $visit:ident($($value:expr)?)),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit($($value)?)
+            self.admit(visitor)?.$visit($($value)?)
         }
     )*};
 }
@@ -62,11 +86,11 @@ impl<'de> Deserializer<'de> for Sample {
     serde::forward_to_deserialize_any!(i8 i16 i32 i64 u8 u16 u32 u64 identifier ignored_any);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_u8(u8::from(self.number != 1))
+        self.admit(visitor)?.visit_u8(u8::from(self.number != 1))
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_borrowed_str(TEXTS[self.number])
+        self.admit(visitor)?.visit_borrowed_str(TEXTS[self.number])
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -74,7 +98,7 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_borrowed_bytes(&[1; 32][..BYTES[self.number % BYTES.len()]])
+        self.admit(visitor)?.visit_borrowed_bytes(&[1; 32][..BYTES[self.number % BYTES.len()]])
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -82,7 +106,7 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, it: V) -> Result<V::Value, Error> {
-        it.visit_unit()
+        self.admit(it)?.visit_unit()
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -90,7 +114,11 @@ impl<'de> Deserializer<'de> for Sample {
         _: &str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_newtype_struct(self.deeper()?)
+        match self.is_cautious {
+            // Derived code takes a newtype as a sequence, too, and then names the type inside.
+            true => self.repeated(1, visitor),
+            false => visitor.visit_newtype_struct(self.deeper()?),
+        }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -111,7 +139,8 @@ impl<'de> Deserializer<'de> for Sample {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(de::value::MapDeserializer::new(std::iter::empty::<((), ())>()))
+        self.admit(visitor)?
+            .visit_map(de::value::MapDeserializer::new(std::iter::empty::<((), ())>()))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -130,7 +159,7 @@ impl<'de> Deserializer<'de> for Sample {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let variant = self.number.checked_rem(variants.len()).unwrap_or(0) as u32;
-        visitor.visit_enum(Variant(variant, self.deeper()?))
+        self.admit(visitor)?.visit_enum(Variant(variant, self.deeper()?))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -152,7 +181,7 @@ impl<'de> de::SeqAccess<'de> for Repeated {
     ) -> Result<Option<T::Value>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        seed.deserialize(self.sample).map(Some)
+        self.sample.give_to(seed).map(Some)
     }
 }
 
@@ -175,7 +204,7 @@ impl<'de> de::VariantAccess<'de> for Sample {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(self)
+        self.give_to(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {

@@ -138,6 +138,29 @@ fn real_values_lead_past_elements_that_refuse_every_sample() {
 }
 
 #[test]
+fn where_a_panic_aborts_only_derived_code_gets_samples() {
+    thread_local!(static CALLS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+    #[derive(Deserialize)]
+    #[serde(from = "u8")]
+    struct Converted;
+    impl From<u8> for Converted {
+        fn from(_: u8) -> Self {
+            CALLS.set(CALLS.get() + 1);
+            Self
+        }
+    }
+    #[derive(Deserialize)]
+    struct Wrapper<T>(T);
+    type Hidden = Result<(Converted, u8), (Wrapper<Converted>, u8)>;
+    Shape::traced::<Hidden>(&[vec![1]], true);
+    assert_eq!(CALLS.get(), 0);
+    Shape::traced::<Hidden>(&[], false);
+    assert_ne!(CALLS.get(), 0);
+    type Plain = (u8, String, Wrapper<u64>, Vec<Converted>, Duration, first::Job, bool);
+    assert!(Shape::traced::<Plain>(&[], true) == Shape::of::<Plain>(&[]));
+}
+
+#[test]
 fn a_newtype_can_gain_a_declared_field() {
     versions! {
         old { pub(super) struct Store(first::Job); }

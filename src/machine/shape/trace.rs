@@ -51,6 +51,7 @@ struct Notes {
 struct Tracer<'a> {
     deserialize: fn(Probe<'_>),
     examples: &'a [Vec<u8>],
+    is_cautious: bool,
     visitors: Vec<&'static str>,
     types: Vec<Definition>,
 }
@@ -58,8 +59,16 @@ struct Tracer<'a> {
 impl Shape {
     /// Traces a type. The `examples` are encoded values, for elements that accept no sample.
     pub(crate) fn of<T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
+        Self::traced::<T>(examples, cfg!(panic = "abort"))
+    }
+
+    /// Traces a type. If that `is_cautious`, no hand-written code gets a value that it may panic at. Nor
+    /// does it get an example, which may be of another type.
+    pub(super) fn traced<T: DeserializeOwned>(examples: &[Vec<u8>], is_cautious: bool) -> Self {
+        let examples = if is_cautious { &[] } else { examples };
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
-        let mut tracer = Tracer { deserialize, examples, visitors: Vec::new(), types: Vec::new() };
+        let mut tracer =
+            Tracer { deserialize, examples, is_cautious, visitors: Vec::new(), types: Vec::new() };
         Self { root: tracer.trace(&[]).0, types: tracer.types }
     }
 }
@@ -67,10 +76,10 @@ impl Shape {
 impl Tracer<'_> {
     /// Follows a path. Each element that is refused on the way is tried with the next value.
     fn probe(&self, path: &[usize]) -> Notes {
-        let (examples, mut choices) = (self.examples, Vec::new());
+        let (examples, is_cautious, mut choices) = (self.examples, self.is_cautious, Vec::new());
         loop {
             let mut notes = Notes::default();
-            let probe = Probe { path, choices: &choices, examples, notes: &mut notes };
+            let probe = Probe { path, choices: &choices, examples, is_cautious, notes: &mut notes };
             // A type that unwraps what it reads may not like a sample.
             catch_panics(true, || (self.deserialize)(probe));
             choices.resize(notes.accepted + 1, 0);
@@ -141,6 +150,7 @@ struct Probe<'a> {
     /// What to supply for each element before the path: a sample, or beyond those an example.
     choices: &'a [usize],
     examples: &'a [Vec<u8>],
+    is_cautious: bool,
     notes: &'a mut Notes,
 }
 
@@ -164,7 +174,7 @@ impl<'de> Probe<'de> {
         let choice = self.choices.get(self.notes.accepted).copied().unwrap_or(0);
         self.notes.is_refused = true;
         let value = match choice.checked_sub(SAMPLES).map(|place| &self.examples[place]) {
-            None => seed.deserialize(Sample::new(choice))?,
+            None => Sample::new(choice, self.is_cautious).give_to(seed)?,
             Some(example) => {
                 let mut example = postcard::Deserializer::from_bytes(example);
                 seed.deserialize(&mut example).map_err(Error::custom)?
