@@ -145,6 +145,7 @@ impl Replayer {
             runner = attach(runner, blueprint.clone());
         }
         runner.expects_violation = timeline.expects_violation;
+        runner.narrows_orders = timeline.narrows_orders;
         runner.set_host_writes(false);
         Ok(Self {
             observer: runner.new_observer(),
@@ -368,6 +369,9 @@ impl Replayer {
         let interrupted = self.under_way.as_ref().is_some_and(|it| it.interrupt.is_none());
         let ending = if interrupted { Ending::Interrupted } else { Ending::of(&flow) };
         self.played[step].end = Some((self.clock.now(), ending));
+        if let Some(narrowed) = runner.narrowed.take() {
+            self.played[step].statement = Some(narrowed);
+        }
         let may_bind = matches!(
             self.played[step].statement,
             Some(Statement::Let { .. } | Statement::Submit(_) | Statement::TryFor { .. })

@@ -51,6 +51,9 @@ pub(super) fn write(
         script.wait_until(played.began);
         match repeated {
             Statement::AsTyped => script.go_on_as_typed(),
+            Statement::Try(_) | Statement::TryIntervene(_) if timeline.narrows_orders => {
+                script.line(&repeated);
+            }
             _ if repeated == *statement => script.line(&step.text),
             _ => script.line(&repeated),
         }

@@ -37,6 +37,8 @@ pub struct Timeline {
     pub(crate) expects_violation: bool,
     /// Whether a listener needs the facts that the monitor is told.
     pub(crate) needs_facts: bool,
+    /// Whether orders go to those of their servers that can carry them out, because steps are left out.
+    pub(super) narrows_orders: bool,
     bytes: usize,
 }
 
@@ -108,6 +110,7 @@ impl Timeline {
             end: Time::default(),
             expects_violation,
             needs_facts: false,
+            narrows_orders: false,
             bytes,
         }
     }
@@ -212,7 +215,7 @@ impl Timeline {
         let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
         let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
         let (settings, machine) = (self.settings.clone(), self.machine.clone());
-        Self { steps, checkpoints: Rc::default(), settings, machine, ..*self }
+        Self { steps, checkpoints: Rc::default(), settings, machine, narrows_orders: true, ..*self }
     }
 
     /// Returns the run as far as it was `played`, with every step pinned to the moments at which it

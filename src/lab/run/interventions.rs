@@ -3,7 +3,7 @@
 use jangada_actors::{
     InFlight, Intervention, MessageAction, MessageChoice, OrderError, Sandbox, Servers,
 };
-use jangada_script::pluralize;
+use jangada_script::{Statement, pluralize};
 
 use super::{Cluster, Failure, Runner};
 
@@ -42,7 +42,9 @@ impl<C: Cluster> Runner<C> {
         let mut narrowed = order.clone();
         let (meant, messages) = loop {
             match self.sandbox()?.intervene(narrowed.clone()).await {
-                Err(refused) if self.narrow(narrowed.servers_mut(), &refused) => {}
+                Err(refused) if self.narrow(narrowed.servers_mut(), &refused) => {
+                    self.narrowed.set(Some(Statement::TryIntervene(narrowed.clone())));
+                }
                 done => break done?,
             }
         };

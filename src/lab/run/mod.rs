@@ -116,6 +116,8 @@ pub struct Runner<C = Sandbox> {
     /// Whether an order that one of several servers cannot carry out is given to the others. `why` needs
     /// that: without `crash 5`, `recover 1,5` must still recover S1.
     pub(crate) narrows_orders: bool,
+    /// What remains of the last order that was narrowed.
+    pub(crate) narrowed: Cell<Option<Statement>>,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
 }
@@ -162,6 +164,7 @@ impl<C: Cluster> Runner<C> {
             violation_reported: false,
             expects_violation: false,
             narrows_orders: false,
+            narrowed: Cell::default(),
             host_writes: Rc::new(Cell::new(true)),
         }
     }
@@ -192,6 +195,7 @@ impl<C: Cluster> Runner<C> {
             violation_reported: self.violation_reported,
             expects_violation: self.expects_violation,
             narrows_orders: false,
+            narrowed: Cell::default(),
             host_writes: self.host_writes.clone(),
         }
     }
@@ -569,7 +573,9 @@ impl<C: Cluster> Runner<C> {
         let mut order = order.clone();
         let meant = loop {
             match self.cluster.order(order.clone()).await {
-                Err(refused) if self.narrow(order.servers_mut(), &refused) => {}
+                Err(refused) if self.narrow(order.servers_mut(), &refused) => {
+                    self.narrowed.set(Some(Statement::Try(order.clone())));
+                }
                 done => break done?.to_string(),
             }
         };

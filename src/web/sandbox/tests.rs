@@ -203,6 +203,18 @@ fn why_names_the_cause_and_gives_the_run_without_it() {
 }
 
 #[test]
+fn without_one_crash_the_other_server_still_recovers() {
+    let mut page = Page::on(CALM, 100);
+    page.run("crash 1");
+    page.play(300);
+    page.run("crash 3");
+    page.run("recover 1,3");
+    let why = page.ok(&json!({ "op": "why", "question": "why 1 lost leadership" }))["why"].take();
+    let text = why["without"]["text"].as_str().unwrap();
+    assert!(text.contains("crash 3\ntry recover 3\n"), "{text}");
+}
+
+#[test]
 fn a_stranger_reaches_no_file_of_the_host() {
     let folder = tempfile::tempdir().unwrap();
     let (secret, new) = (folder.path().join("secret.jangada"), folder.path().join("new"));
