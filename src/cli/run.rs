@@ -14,7 +14,9 @@ use jangada::fleet::{LocalCluster, LocalClusterOptions, unsupported_lines};
 use jangada::invariants::History;
 use jangada::replay::header;
 use jangada::script::{Cluster, Failure, Runner, Scenario, Screen, read_scenario};
+use jangada_script::MAX_BYTES;
 use jangada_text::{expand_home, is_standard};
+use jangada_web::Talk;
 
 use super::{Outcome, invalid, print_error, stopwatch, streams};
 
@@ -118,16 +120,17 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             Some(folder) => run_on_processes(arguments, path, scenario, folder),
             None => run_in_sandbox(arguments, path, scenario, trace.clone()),
         };
-        let code = match done {
-            Ok(inside) => {
-                report(arguments, path, inside, took());
-                0
-            }
-            Err(failure) => {
-                print_error(&failure);
-                if failure.is_parse_error() { 2 } else { 1 }
-            }
-        };
+        let code =
+            match done.and_then(|inside| check_talk(arguments, path, scenario).map(|()| inside)) {
+                Ok(inside) => {
+                    report(arguments, path, inside, took());
+                    0
+                }
+                Err(failure) => {
+                    print_error(&failure);
+                    if failure.is_parse_error() { 2 } else { 1 }
+                }
+            };
         worst = worst.max(code);
     }
     if let Some(Err(error)) = trace.map(|mut trace| trace.flush()) {
@@ -135,6 +138,22 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         worst = worst.max(1);
     }
     Ok(ExitCode::from(worst))
+}
+
+/// If the file is a talk, warns of mistakes in its captions, and runs its other endings.
+fn check_talk(arguments: &Arguments, path: &Path, first: &Scenario) -> Result<(), Failure> {
+    // A pipe cannot be read again, and a history is that of the first ending.
+    if is_standard(path) || arguments.history.is_some() {
+        return Ok(());
+    }
+    let talk = Talk::parse(&jangada_text::read(path, MAX_BYTES as u64).unwrap_or_default());
+    talk.doubts().for_each(|doubt| print_error(&format!("{}: {doubt}", path.display())));
+    for ending in talk.other_endings() {
+        let ending = Scenario::parse(ending.as_bytes());
+        let ending = ending.map_err(|error| Failure::Scenario { file: path.to_owned(), error })?;
+        run_in_sandbox(arguments, path, &Scenario { steps: ending.steps, ..*first }, None)?;
+    }
+    Ok(())
 }
 
 /// Runs a scenario in this process. Returns how long that took by the cluster's clock.

@@ -1,5 +1,6 @@
 //! `jangada web`: the laboratory in a browser.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
@@ -14,6 +15,9 @@ const DETAILS: &str = "\
 It prints the address of the page, and serves it until it is interrupted. The page is served on the
 loopback interface only, and its address has a secret. From another machine, use a tunnel:
 `ssh -L 8080:127.0.0.1:8080 HOST jangada web --port 8080 --no-open`.";
+
+/// A browser remembers solved lessons for each address, so the page comes back to the same port.
+const USUAL_PORT: u16 = 7238;
 
 #[derive(Args)]
 #[command(after_help = DETAILS)]
@@ -35,7 +39,7 @@ pub(crate) struct Arguments {
     /// Leave the solutions, hints, morals and comments out of these lessons
     #[arg(long, requires = "subject")]
     exam: bool,
-    /// The port to listen on [default: a free one]
+    /// The port to listen on [default: 7238, or a free one]
     #[arg(long, value_name = "N")]
     port: Option<u16>,
     /// Only print the address, and open no browser
@@ -44,8 +48,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn web(arguments: &Arguments) -> Outcome {
-    let port = arguments.port.unwrap_or(0);
-    let server = Server::bind(subject(arguments)?, port).map_err(|error| {
+    let (port, subject) = (arguments.port.unwrap_or(USUAL_PORT), subject(arguments)?);
+    let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    let listener =
+        listen(port).or_else(|error| arguments.port.map_or_else(|| listen(0), |_| Err(error)));
+    let server = listener.and_then(|it| Server::with_listener(subject, it)).map_err(|error| {
         failed(format!(
             "cannot listen on port {port}: {error}; without `--port`, a free one is taken"
         ))

@@ -25,5 +25,6 @@ mod server;
 #[cfg(target_family = "wasm")]
 mod worker;
 
+pub use sandbox::talk::Talk;
 #[cfg(unix)]
 pub use server::{Server, Subject};

@@ -34,6 +34,17 @@ fn passing_scenario_exits_with_0() {
     assert!(said.starts_with("ok   life.jangada (") && said.contains(" s virtual, "), "{said}");
 }
 
+#[test]
+fn every_ending_of_a_talk_is_checked() {
+    let talk = "# One\n# show: rolls\nwait leader\n# Two\ncrash 1\nquit\n# Other\n# after: 1\n";
+    for (ending, code, said) in [("crash 1", 0, "names no panel"), ("recover 1", 1, "talk:9")] {
+        let directory = directory(&[("talk", &format!("{talk}{ending}"))]);
+        let output = jangada_in(directory.path(), &["run", "talk"]);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(text(&output.stderr).contains(said), "{output:?}");
+    }
+}
+
 /// Most kinds of disk faults in one scenario, in which two of five servers fail.
 const DISK_FAULTS_SCENARIO: &str = "servers 5
 disks simulated

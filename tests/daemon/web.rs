@@ -17,7 +17,7 @@ pub(crate) struct Web {
 
 impl Web {
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut command = jangada(&[&["web", "--no-open"], arguments].concat());
+        let mut command = jangada(&[&["web", "--no-open", "--port", "0"], arguments].concat());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let url = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let (address, secret) = url.strip_prefix("http://").unwrap().split_once('/').unwrap();

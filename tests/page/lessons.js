@@ -85,6 +85,8 @@ test("the first prediction counts, and can be watched", async (t) => {
   await user.reads("#prompt", "goto");
   await user.button("Play").waitFor();
   assert.deepEqual(await user.moment(), end);
+  await user.drop("mine.jangada", "predict b\n");
+  await user.reads(".verdict", "first prediction, b");
   await reopen(user, "does-it-survive");
   await user.press(/It is committed/);
   assert.equal(await grade(user, "does-it-survive"), "fail");

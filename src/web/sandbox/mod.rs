@@ -8,7 +8,7 @@ pub(crate) mod lessons;
 mod locks;
 mod rescue;
 mod run;
-mod talk;
+pub(crate) mod talk;
 mod tape;
 #[cfg(test)]
 mod tests;

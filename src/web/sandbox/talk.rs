@@ -13,11 +13,14 @@ use crate::protocol::{Caption, Moment};
 const PANELS: [&str; 10] =
     ["logs", "ring", "roles", "terms", "rules", "network", "files", "locks", "events", "lamps"];
 
+#[doc(hidden)]
 #[derive(Clone, Default)]
-pub(super) struct Talk {
+pub struct Talk {
     source: String,
     stops: Vec<Stop>,
 }
+
+jangada_actors::impl_debug!(Talk);
 
 #[derive(Clone, Default)]
 struct Stop {
@@ -31,7 +34,7 @@ struct Stop {
 }
 
 impl Talk {
-    pub(super) fn parse(source: &str) -> Self {
+    pub fn parse(source: &str) -> Self {
         let source =
             source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let lines: Vec<(usize, &str)> = (1..).zip(source.lines().map(str::trim)).collect();
@@ -58,7 +61,17 @@ impl Talk {
         &self.source
     }
 
-    pub(super) fn doubts(&self) -> impl Iterator<Item = &String> {
+    /// Returns a scenario for each ending that a run does not reach, because it stands behind `quit`.
+    pub fn other_endings(&self) -> impl Iterator<Item = String> {
+        let quit = self.source.lines().position(|line| line.trim().eq_ignore_ascii_case("quit"));
+        let is_other = move |stop: &Stop| {
+            stop.after.is_some() && quit.is_some_and(|quit| quit < stop.lines.start)
+        };
+        let places = (0..self.stops.len()).filter(move |place| is_other(&self.stops[*place]));
+        places.map(|place| self.scenario_with(place))
+    }
+
+    pub fn doubts(&self) -> impl Iterator<Item = &String> {
         self.stops.iter().filter_map(|stop| stop.doubt.as_ref())
     }
 

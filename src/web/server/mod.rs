@@ -49,7 +49,12 @@ impl Server {
     /// # Errors
     /// If the port cannot be had.
     pub fn bind(subject: Subject, port: u16) -> io::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        Self::with_listener(subject, TcpListener::bind((Ipv4Addr::LOCALHOST, port))?)
+    }
+
+    /// Takes a listener on the loopback interface.
+    #[doc(hidden)]
+    pub fn with_listener(subject: Subject, listener: TcpListener) -> io::Result<Self> {
         let site = Site { secret: Uuid::new_v4().simple().to_string(), tabs: Tabs::new(subject) };
         Ok(Self { address: listener.local_addr()?, listener, site })
     }
