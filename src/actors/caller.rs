@@ -58,7 +58,7 @@ pub fn check_outside_runtime() -> io::Result<()> {
 /// Calls a function of tokio that panics where it cannot work, and returns `None` then, without a
 /// message. A program whose panics abort still ends, with tokio's message.
 pub(crate) fn try_quietly<T>(attempt: impl FnOnce() -> T) -> Option<T> {
-    catch_panics(cfg!(panic = "unwind"), attempt).0
+    catch_panics(true, attempt).0
 }
 
 /// Whether tokio limits the work of the caller, as it does for every future that it polls.

@@ -38,7 +38,8 @@ pub(crate) fn install_panic_hook() {
                 let Some(Catcher { is_quiet, first }) = catcher else { return false };
                 let location = info.location().map(ToString::to_string).unwrap_or_default();
                 first.get_or_insert(Panic { location, message: last_panic_message() });
-                *is_quiet
+                // A panic that ends the process is always printed.
+                *is_quiet && cfg!(panic = "unwind")
             });
             if !is_quiet {
                 previous(info);

@@ -155,7 +155,11 @@ struct Probe<'a> {
 }
 
 fn give_up<T>() -> Result<T, Error> {
-    Err(Error::custom("the probe is over"))
+    // Only the author of a `Deserialize` that unwraps this error ever reads it.
+    Err(Error::custom(
+        "jangada learns the shape of a type by letting its `Deserialize` fail; \
+         return this error with `?` instead of unwrapping it",
+    ))
 }
 
 impl<'de> Probe<'de> {
