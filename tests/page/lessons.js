@@ -86,7 +86,7 @@ test("the first prediction counts, and can be watched", async (t) => {
   await user.button("Play").waitFor();
   assert.deepEqual(await user.moment(), end);
   await user.drop("mine.jangada", "predict b\n");
-  await user.reads(".verdict", "first prediction, b");
+  await user.reads(".verdict", "you have opened predicts b. It does not replace your own");
   await reopen(user, "does-it-survive");
   await user.press(/It is committed/);
   assert.equal(await grade(user, "does-it-survive"), "fail");

@@ -126,7 +126,7 @@ function verdict({ kind, moral }, { prediction, verdict, later }, next) {
     return h(
       "div.verdict",
       {},
-      h("h3", {}, icon("close"), prediction ? "Your prediction is not what happens." : "Not yet."),
+      h("h3", {}, icon("close"), prediction ? "That prediction is not what happens." : "Not yet."),
       (prediction || kind !== "predict") && h("p.quiet", {}, judged(verdict, later, prediction)),
       prediction && [prose(moral), h("div.row", {}, watch, onward)],
     );
@@ -154,6 +154,9 @@ function verdict({ kind, moral }, { prediction, verdict, later }, next) {
  * @param {string | null} prediction
  */
 function judged({ passed, at }, later, prediction) {
+  if (prediction && state.foreign) {
+    return `The run that you have opened predicts ${prediction}. It does not replace your own first prediction.`;
+  }
   if (prediction) {
     const second = later ? `Your last choice is ${later.passed ? "right" : "wrong"}. ` : "";
     return `${second}You hand in your first prediction, ${prediction}.`;
