@@ -89,7 +89,7 @@ def s3fs_mounts_a_bucket_and_keeps_modes_and_times(cluster: Cluster) -> str | No
     mount = block("s3fs notes")
     if attempt("exec 3<>/dev/fuse; command -v fusermount3").returncode != 0:
         return "there is no FUSE"
-    shell(f"{{ {mount} }} &>s3fs.log")
+    shell(f"{{ {mount} }} &>s3fs.log || {{ cat s3fs.log; false; }}")
     shell("cp -Rp odd huge bucket; diff -r odd bucket/odd; mkdir -p bucket/moved/ação")
     stored = cluster.client(cluster.s3[1]).head_object(Bucket="notes", Key="odd/my+file")["Metadata"]
     assert (int(stored["mode"]), float(stored["mtime"])) == (0o100640, Path("odd/my+file").stat().st_mtime), stored
