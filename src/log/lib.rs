@@ -16,6 +16,8 @@ pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 const MOVED: &[(&str, &str)] = &[
     ("jangada_console::fleet", "jangada::fleet"),
     ("jangada_daemon::http", "jangada::http"),
+    ("jangada_host::http", "jangada::http"),
+    ("jangada_host", "jangada::daemon"),
     ("jangada_invariants::blackbox", "jangada::blackbox"),
     ("jangada_lab::run", "jangada::script::run"),
     ("jangada_lab", "jangada"),

@@ -1,5 +1,5 @@
 //! What tells two foundings of a cluster apart, although they have the same uuid, certificates and
-//! settings. `peers/founding.rs` says how servers agree on it.
+//! settings. `peers/founding/` says how servers agree on it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -9,7 +9,7 @@
 //! list if there are no founders, and a welcome is followed by that of the other server. After
 //! the level, a greeting may name a state machine (`peers/machine.rs`); a client that is for any
 //! has an empty name there. Then a welcome, or a refusal for that reason, is followed by a level and
-//! a name, too. After the name, a greeting may have a standing (`peers/founding.rs`), and then so
+//! a name, too. After the name, a greeting may have a standing (`peers/founding/`), and then so
 //! may the welcome; a refusal for that reason always has one. A name that is not UTF-8 stands for
 //! none there. Later versions may append more, which this one ignores.
 

@@ -14,7 +14,7 @@
 //! | 8 | an answer: the call's number, its index | the answer |
 //! | 9 | a failed call: its number, the error | |
 //! | 10 | the addresses of other servers | |
-//! | 11 | a standing, only to an end that has told its own (`peers/founding.rs`) | |
+//! | 11 | a standing, only to an end that has told its own (`peers/founding/`) | |
 //!
 //! Decoding does not copy the raw bytes: they share the memory of their frame.
 

@@ -72,7 +72,7 @@ use super::state_machine::StateMachineActor;
 /// | `Campaign`, `SetTiming`, `TakeSnapshot`, `Wake`, `Observe`, `End` | the [`Supervisor`](crate::Supervisor) | `orders.rs` |
 /// | `AdminCall`, to change the members or the leader | the supervisor | `admin.rs` |
 /// | `CallsQueued` | clients | `calls.rs` |
-/// | `Applied`, `SnapshotReply` | its [`StateMachineActor`] | `apply.rs`, `snapshots.rs` |
+/// | `Applied`, `SnapshotReply` | its [`StateMachineActor`] | `apply.rs`, `snapshots/` |
 /// | `Tick` | its timer | `timer.rs` |
 ///
 /// A [`Sandbox`](crate::Sandbox) starts several in one process, a [`Replica`](crate::Replica) one.

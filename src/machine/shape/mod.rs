@@ -10,7 +10,7 @@
 //! | `sample.rs` | makes up the values that tracing has to get past |
 //! | `examples.rs` | collects real values, where those are refused |
 //! | `compare.rs` | says why one shape cannot read what another wrote |
-//! | `variants.rs` | finds the variants in an encoded value |
+//! | `variants/` | finds the variants in an encoded value |
 
 mod compare;
 mod examples;

@@ -5,10 +5,10 @@
 //! place. The modules:
 //!
 //! - `record.rs`: the format of a record, byte by byte; `payload.rs`: the payloads.
-//! - `recovery.rs`: how a log is read, and how damage is distinguished from a torn write.
+//! - `recovery/`: how a log is read, and how damage is distinguished from a torn write.
 //! - `compaction.rs`: how the beginning of a log is removed.
 //! - `extents.rs`: where the entries are on the disk.
-//! - `packs.rs`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
+//! - `packs/`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
 //!   when there is no space; `room.rs`: how much there is.
 //!

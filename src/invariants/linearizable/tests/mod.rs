@@ -445,7 +445,7 @@ fn effort(history: &History, linearizable: bool) -> usize {
 /// calls with unknown outcome. The search used to enumerate the orders on all five files together.
 #[test]
 fn concurrent_burst_needs_few_configurations() {
-    let text = include_str!("outage.jsonl");
+    let text = include_str!("../outage.jsonl");
     let history = History::read_lines(text.as_bytes()).expect("is a history");
     assert!(history.calls().len() > 100);
     let entered = effort(&history, true);

@@ -1,7 +1,7 @@
 //! A cluster that is founded again under the same uuid is another cluster.
 
 mod clients;
-#[path = "../../http/raw_client.rs"]
+#[path = "../../../http/raw_client.rs"]
 #[allow(dead_code, reason = "the tests of the HTTP API use the rest of it")]
 mod raw_client;
 

@@ -21,7 +21,7 @@ mod gaps;
 
 const LARGE: u64 = 64 << 20;
 /// A file of format 2, which must always be readable.
-const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/blackbox/v2.box");
+const GOLDEN: &[u8] = include_bytes!("../../../../tests/golden/blackbox/v2.box");
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()).collect();
@@ -334,7 +334,7 @@ fn format_2_stays_readable() {
 
 #[test]
 fn format_3_stays_readable() {
-    assert_readable(include_bytes!("../../../tests/golden/blackbox/v3.box"), true);
+    assert_readable(include_bytes!("../../../../tests/golden/blackbox/v3.box"), true);
 }
 
 fn assert_readable(golden: &[u8], links_watched: bool) {

@@ -12,7 +12,7 @@ use super::content::BufferedBody;
 const PIECE_BYTES: usize = 16 * 1024;
 
 pub(super) fn response() -> HttpResponse {
-    let bytes = Bytes::from_static(include_bytes!("openapi.json"));
+    let bytes = Bytes::from_static(include_bytes!("../openapi.json"));
     let body = BufferedBody { bytes, piece: PIECE_BYTES, _memory: None };
     HttpResponse::Ok().insert_header((CONTENT_TYPE, "application/json")).body(body)
 }
