@@ -69,6 +69,18 @@ export class Room {
   }
 
   /**
+   * Takes the free place that is nearest to a point.
+   * @param {Size} size
+   * @param {Point} point
+   */
+  findNearest(size, point) {
+    const steps = (/** @type {number} */ length) => Array.from({ length: length / 10 }, (_, i) => 10 * i);
+    const { width, height } = this.#layout;
+    const centres = steps(width).flatMap((x) => steps(height).map((y) => ({ x, y, away: clearance(point, { x, y }, size) })));
+    return this.find(size, centres.sort((a, b) => a.away - b.away));
+  }
+
+  /**
    * @param {Size} size
    * @param {Point} centre
    */

@@ -2,6 +2,7 @@
 
 /** @import { Frame, Role, Server } from "../protocol.js" */
 /** @import { Layout, Point, Size } from "./geometry.js" */
+/** @import { Shape } from "../dom.js" */
 /** @import { Room } from "./labels.js" */
 import { classes, h } from "../dom.js";
 import { selects } from "../selection.js";
@@ -28,36 +29,48 @@ export const SHAPES = {
  * @param {Room} room
  */
 export function servers(frame, layout, room) {
-  // Where room is short, the followers go without their word.
+  // Where room is short, the followers get the last of it.
   const plain = (/** @type {Server} */ each) => Number(standing(each) === "follower");
+  const labelled = frame.servers
+    .toSorted((a, b) => plain(a) - plain(b))
+    .map((each) => {
+      const seat = layout.seats.get(each.id) ?? layout.centre;
+      const parts = [learns(each, frame) ? "learner" : standing(each), ...details(each, frame)];
+      return { each, seat, parts, ...label(parts, seat, layout, room) };
+    });
   const drawn = new Map(
-    frame.servers
-      .toSorted((a, b) => plain(a) - plain(b))
-      .map((each) => [each, server(each, frame, layout, room)]),
+    labelled.map(({ each, seat, parts, texts, shown }) => {
+      const rest = remote(each, parts.slice(shown), seat, room);
+      return [each, server(each, frame, layout, { seat, parts, texts: [...texts, ...rest] })];
+    }),
   );
   return frame.servers.map((each) => drawn.get(each));
+}
+
+/**
+ * A new server is a learner before it has heard so itself.
+ * @param {Server} server
+ * @param {Frame} frame
+ */
+function learns(server, frame) {
+  return standing(server) === "follower" && frame.members.learners.includes(server.id);
 }
 
 /**
  * @param {Server} server
  * @param {Frame} frame
  * @param {Layout} layout
- * @param {Room} room
+ * @param {{ seat: Point, parts: string[], texts: Shape[] }} label
  */
-function server(server, frame, layout, room) {
+function server(server, frame, { scale }, { seat, parts, texts }) {
   const { id, term } = server;
-  const { seats, scale, centre } = layout;
-  const seat = seats.get(id) ?? centre;
   const role = server.role ?? "down";
-  // A new server is a learner before it has heard so itself.
-  const learns = standing(server) === "follower" && frame.members.learners.includes(id);
-  const [word, more] = [learns ? "learner" : standing(server), details(server, frame)];
-  const [first, ...others] = label([word, ...more], seat, layout, room);
+  const [[word, ...more], [first, ...others]] = [parts, texts];
   const { selection } = state;
   const looks = classes({
     stale: server.stale,
     paused: server.condition === "paused",
-    outside: server.membership === "none" || server.membership === "learner" || learns,
+    outside: server.membership === "none" || server.membership === "learner" || learns(server, frame),
     selected: selection?.kind === "server" && selection.id === id,
   });
   return h(
@@ -91,17 +104,32 @@ function server(server, frame, layout, room) {
  * @param {Point} seat
  * @param {Layout} layout
  * @param {Room} room
- * @returns {import("../dom.js").Shape[]}
+ * @returns {{ texts: Shape[], shown: number }}
  */
 function label(parts, seat, layout, room) {
   const [word, detail] = [parts[0], parts.slice(1).join(" · ")];
-  if (!word) return [];
+  if (!word) return { texts: [], shown: 0 };
   const width = Math.max(measure(word, 600).width, measure(detail).width);
   const size = { width, height: detail ? 2 * LINE : LINE };
   const place = room.find(size, around(seat, size, layout));
   if (!place) return label(parts.slice(0, -1), seat, layout, room);
   const [x, y] = [place.x - seat.x, place.y - seat.y - size.height / 2 + 15];
-  return [h("text.word", { x, y }, word), h("text.detail", { x, y: y + LINE }, detail)];
+  const texts = [h("text.word", { x, y }, word), h("text.detail", { x, y: y + LINE }, detail)];
+  return { texts, shown: parts.length };
+}
+
+/**
+ * What has no room beside its server takes the nearest free place, and names the server.
+ * @param {Server} server
+ * @param {string[]} parts
+ * @param {Point} seat
+ * @param {Room} room
+ */
+function remote({ id }, parts, seat, room) {
+  const text = `S${id}: ${parts.join(" · ")}`;
+  const place = parts.length > 0 && room.findNearest(measure(text), seat);
+  if (!place) return [];
+  return [h("text.detail", { x: place.x - seat.x, y: place.y - seat.y - LINE / 2 + 15 }, text)];
 }
 
 /**
