@@ -86,7 +86,8 @@ def mc_mirrors_with_attributes_and_moves(cluster: Cluster) -> None:
 
 
 def s3fs_mounts_a_bucket_and_keeps_modes_and_times(cluster: Cluster) -> str | None:
-    mount = block("s3fs notes")
+    # By default, s3fs refuses to start unless a tenth of the disk of /tmp is free.
+    mount = block("s3fs notes").rstrip() + " -o free_space_ratio=0\n"
     if attempt("exec 3<>/dev/fuse; command -v fusermount3").returncode != 0:
         return "there is no FUSE"
     shell(f"{{ {mount} }} &>s3fs.log || {{ cat s3fs.log; false; }}")
