@@ -11,8 +11,8 @@ fail() {
 
 # shown WORD: the block of the manual that begins with this word.
 shown() {
-    sed -n "/^$1 /,/^\`\`\`/{/^\`\`\`/!p;}" "$root/docs/operations.md" | grep . ||
-        fail "docs/operations.md has lost its block that begins with $1"
+    sed -n "/^$1 /,/^\`\`\`/{/^\`\`\`/!p;}" "$root/docs/setup.md" | grep . ||
+        fail "docs/setup.md has lost its block that begins with $1"
 }
 
 # await WHAT COMMAND...

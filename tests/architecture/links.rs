@@ -1,7 +1,18 @@
-//! Each link within the manual leads to a file, and to a heading in it.
+//! The manual stays usable: each link leads to a file and to a heading in it, the index names each
+//! page, and the whole is short enough to be read.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// The manual has fewer words than this, as `wc -w README.md docs/*.md` counts them.
+const WORD_LIMIT: usize = 36_000;
+
+/// Returns the Markdown files in a folder of the repository.
+fn pages(folder: &str) -> impl Iterator<Item = PathBuf> {
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|it| it == "md"))
+}
 
 /// Returns the anchors of a page's headings, as GitHub spells them.
 fn anchors(page: &str) -> impl Iterator<Item = String> {
@@ -22,14 +33,29 @@ fn resolves(link: &str, page: &Path) -> bool {
 
 #[test]
 fn no_link_of_the_manual_is_dead() {
-    let (root, mut dead) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
-    let files = fs::read_dir(root).unwrap().chain(fs::read_dir(root.join("docs")).unwrap());
-    let files = files.map(|file| file.unwrap().path());
-    for page in files.filter(|path| path.extension().is_some_and(|it| it == "md")) {
+    let mut dead = Vec::new();
+    for page in pages(".").chain(pages("docs")) {
         let text = fs::read_to_string(&page).unwrap();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let broken = links.filter(|link| !link.contains("://") && !resolves(link, &page));
         dead.extend(broken.map(|link| format!("{}: {link}", page.display())));
     }
     assert!(dead.is_empty(), "{dead:#?}");
+}
+
+#[test]
+fn the_index_of_the_manual_names_each_page() {
+    let index = include_str!("../../docs/README.md");
+    for page in pages("docs").filter(|page| !page.ends_with("README.md")) {
+        let name = page.file_name().unwrap().display();
+        assert!(index.contains(&format!("]({name})")), "docs/README.md has no link to {name}");
+    }
+}
+
+#[test]
+fn the_manual_stays_within_its_words() {
+    let count = |text: &str| text.split_whitespace().count();
+    let in_docs: usize = pages("docs").map(|page| count(&fs::read_to_string(page).unwrap())).sum();
+    let words = count(include_str!("../../README.md")) + in_docs;
+    assert!(words < WORD_LIMIT, "{words} words: move what users never meet to the code");
 }

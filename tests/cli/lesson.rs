@@ -1,15 +1,17 @@
-//! `jangada lesson` and `jangada grade`, with the commands of docs/teaching.md.
+//! `jangada lesson` and `jangada grade`, with the commands of docs/learning.md and docs/teaching.md.
 
 use std::fs;
 
 use crate::{console, jangada, jangada_in, text};
 
+const LEARNING: &str = include_str!("../../docs/learning.md");
 const TEACHING: &str = include_str!("../../docs/teaching.md");
 const HEADER: &str = "file,lesson,result,goals_met,goals,orders,reason";
 
 /// The arguments of the documented command that begins so.
 fn documented(start: &str) -> Vec<&'static str> {
-    let line = TEACHING.lines().find(|line| line.starts_with(start)).unwrap();
+    let line =
+        LEARNING.lines().chain(TEACHING.lines()).find(|line| line.starts_with(start)).unwrap();
     line.split(' ').skip(1).collect()
 }
 

@@ -66,7 +66,7 @@ fn take_a_number(client: &Client) -> Result<u8, Error> {
 
 #[test]
 fn threads_take_turns_as_the_manual_shows() {
-    let page = include_str!("../../docs/client.md");
+    let page = include_str!("../../docs/programs.md");
     let shown = page.split("```rust\n").last().unwrap().split("```").next().unwrap();
     assert!(include_str!("blocking.rs").contains(shown), "another program is shown");
     let cluster = Cluster::insecure(1);

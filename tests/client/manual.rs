@@ -1,4 +1,4 @@
-//! Runs the examples of docs/client.md and docs/locks.md.
+//! Runs the examples of docs/client.md, docs/backups.md, docs/programs.md and docs/locks.md.
 
 use std::time::Duration;
 
@@ -9,7 +9,9 @@ use crate::process::{Cluster, output_of, shell};
 use crate::program;
 use crate::support::{all_endpoints, http};
 
-const PAGE: &str = include_str!("../../docs/client.md");
+const CLIENT: &str = include_str!("../../docs/client.md");
+const BACKUPS: &str = include_str!("../../docs/backups.md");
+const PROGRAMS: &str = include_str!("../../docs/programs.md");
 
 /// Returns the language and the text of each block of a page.
 fn blocks(page: &'static str) -> Vec<(&'static str, &'static str)> {
@@ -19,13 +21,15 @@ fn blocks(page: &'static str) -> Vec<(&'static str, &'static str)> {
 
 /// One shell for each block of commands, all in one folder and on one cluster.
 #[test]
-fn the_commands_of_the_page_succeed() {
+fn the_commands_of_the_pages_succeed() {
     let cluster = Cluster::start(3);
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("notes.txt"), "first line\n").unwrap();
-    let (commands, rest): (Vec<_>, Vec<_>) =
-        blocks(PAGE).into_iter().partition(|(kind, _)| *kind == "sh");
-    assert!(commands.len() >= 6, "the page has lost its commands");
+    let (commands, rest): (Vec<_>, Vec<_>) = [CLIENT, BACKUPS, PROGRAMS]
+        .into_iter()
+        .flat_map(blocks)
+        .partition(|(kind, _)| *kind == "sh");
+    assert!(commands.len() >= 6, "the pages have lost their commands");
     // Other tests run these.
     assert!(
         matches!(rest[..], [("nginx", _), ("rust", _), ("rust", _)]),
@@ -40,7 +44,8 @@ fn the_commands_of_the_page_succeed() {
 
 #[test]
 fn the_program_of_the_page_writes_its_notes() {
-    let shown = blocks(PAGE).into_iter().find(|(kind, _)| *kind == "rust").expect("a program").1;
+    let shown =
+        blocks(PROGRAMS).into_iter().find(|(kind, _)| *kind == "rust").expect("a program").1;
     let shown = shown.replace("pub async fn", "pub(crate) async fn");
     assert!(include_str!("program.rs").ends_with(&shown), "another program is shown");
     let cluster = Cluster::start(3);

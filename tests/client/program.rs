@@ -1,4 +1,4 @@
-//! The program of docs/client.md.
+//! The program of docs/programs.md.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::local_cluster::Terminal;
-use crate::manual::{CLIENTS, CREATE, OPERATIONS, SERVE, block};
+use crate::manual::{CLIENTS, CREATE, SERVE, SETUP, block};
 use crate::process::{output_of, shell, until};
 
 /// A network and a file `/etc/hosts` of its own, for as long as its process lives.
@@ -72,11 +72,11 @@ fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
     let Some((client, machines)) = network(path) else {
         return println!("skipped: only root can create network namespaces");
     };
-    let create = block(OPERATIONS, CREATE).replace("10.0.0.2,10.0.0.3", "fd00::2,third:7000");
+    let create = block(SETUP, CREATE).replace("10.0.0.2,10.0.0.3", "fd00::2,third:7000");
     let printed = output_of(shell(&create, path));
     let printed: Vec<_> = printed.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     let (serve, for_clients) = printed.split_at(3);
-    assert!(serve[0].starts_with(block(OPERATIONS, SERVE).trim()), "{serve:?}");
+    assert!(serve[0].starts_with(block(SETUP, SERVE).trim()), "{serve:?}");
     let start_on_new_disk = |id: usize| {
         let disk = path.join(format!("disk {id}"));
         let _ = fs::remove_dir_all(&disk);
@@ -101,7 +101,7 @@ fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
     all_vote();
     run("echo precious | jangada put - notes.txt");
     run(for_clients[1]);
-    output_of(client.shell(block(OPERATIONS, CLIENTS), path));
+    output_of(client.shell(block(SETUP, CLIENTS), path));
     assert!(run("unset JANGADA_TOKEN_FILE; ! jangada ls 2>&1").contains("token"));
     assert!(path.join("disk 2/lib/2/identity").is_file() && path.join("disk 3/3/data").is_dir());
     assert!(!third.text().contains("do not reach this server"));

@@ -1,5 +1,5 @@
-//! Runs the examples of docs/operations.md and docs/storage.md, and those of README.md and
-//! docs/console.md that use processes, with other paths and addresses.
+//! Runs the examples of the operator's pages, and those of README.md and docs/console.md that use
+//! processes, with other paths and addresses.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,7 +12,11 @@ use crate::process::{output_of, send_signal, shell, until};
 use crate::script::{ScriptCluster, commands, free_ports};
 
 const README: &str = include_str!("../../README.md");
-pub(crate) const OPERATIONS: &str = include_str!("../../docs/operations.md");
+pub(crate) const SETUP: &str = include_str!("../../docs/setup.md");
+const SECURITY: &str = include_str!("../../docs/security.md");
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const UPGRADING: &str = include_str!("../../docs/upgrading.md");
+const FAILURES: &str = include_str!("../../docs/failures.md");
 const STORAGE: &str = include_str!("../../docs/storage.md");
 const CONSOLE_PAGE: &str = include_str!("../../docs/console.md");
 
@@ -45,11 +49,10 @@ const RUN: [&str; 12] = [
     CLIENTS,
 ];
 /// How the other blocks begin, and why they are not run.
-const NOT_RUN: [(&str, &str); 4] = [
+const NOT_RUN: [(&str, &str); 3] = [
     ("dpkg -i ", "tests/packages.sh runs it"),
     ("tar -xzf ", "tests/packages.sh runs it"),
     ("install -D ", "it needs systemd; `machines` runs a server as the unit does"),
-    ("jangada serve: the storage in ", "what a server says; `damage` has one say it, and obeys"),
 ];
 
 /// Returns the blocks of a page.
@@ -65,14 +68,15 @@ pub(crate) fn block(page: &'static str, beginning: &str) -> &'static str {
 
 /// The commands of an upgrade, which `torture` runs.
 pub(crate) fn upgrade_steps() -> [&'static str; 3] {
-    let lines: Vec<_> = block(OPERATIONS, UPGRADE).lines().collect();
+    let lines: Vec<_> = block(UPGRADING, UPGRADE).lines().collect();
     lines.try_into().expect("three commands")
 }
 
 #[test]
 fn every_block_is_run_or_there_is_a_reason_why_not() {
     let known: Vec<_> = RUN.into_iter().chain(NOT_RUN.map(|(beginning, _)| beginning)).collect();
-    let all: Vec<_> = blocks(OPERATIONS).chain(blocks(STORAGE)).collect();
+    let pages = [SETUP, SECURITY, OPERATIONS, UPGRADING, FAILURES, STORAGE];
+    let all: Vec<_> = pages.into_iter().flat_map(blocks).collect();
     assert_eq!(all.len(), known.len());
     for block in all {
         assert!(known.iter().any(|known| block.starts_with(known)), "no test runs this:\n{block}");
@@ -86,12 +90,11 @@ fn a_cluster_on_one_machine_comes_up_and_serves_as_shown() {
     let section = README.split("## A cluster of processes").nth(1).expect("the section is there");
     let section = section.split("\n## ").next().expect("invariant: a split has a first part");
     let readme: String = blocks(section).collect();
-    let [readme, operations] =
-        [&*readme, block(OPERATIONS, UP)].map(|block| commands(block.lines()));
-    let ([up, rest @ ..], [same, more @ ..]) = (&readme[..], &operations[..]) else {
-        panic!("a page has lost its commands: {readme:?} {operations:?}")
+    let [readme, setup] = [&*readme, block(SETUP, UP)].map(|block| commands(block.lines()));
+    let ([up, rest @ ..], [same, more @ ..]) = (&readme[..], &setup[..]) else {
+        panic!("a page has lost its commands: {readme:?} {setup:?}")
     };
-    assert!(up == same && rest.len() > 5 && more.len() > 3, "{readme:?} {operations:?}");
+    assert!(up == same && rest.len() > 5 && more.len() > 3, "{readme:?} {setup:?}");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut up = ScriptCluster::begin(up, root, folder.path().join("it"));
     let output: String = rest.iter().chain(more).map(|line| up.run(line)).collect();
@@ -118,7 +121,7 @@ impl Founded {
     /// Creates the authority once, and runs the rest of the block for each server, with its number.
     fn found() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (once, each) = block(OPERATIONS, FOUNDING).split_once("jangada init").unwrap();
+        let (once, each) = block(SETUP, FOUNDING).split_once("jangada init").unwrap();
         let uuid = output_of(shell(&format!("{once}\necho $uuid"), folder.path()));
         let uuid = uuid.lines().last().expect("it was printed").to_owned();
         let base = free_ports();
@@ -192,7 +195,7 @@ fn cluster_is_operated_as_shown() {
     let mut founded = Founded::found();
     founded.run("echo first line > notes.txt; jangada put notes.txt; jangada cat notes.txt");
 
-    founded.run(block(OPERATIONS, RENEWAL));
+    founded.run(block(SECURITY, RENEWAL));
     until("the certificates are read again", || {
         let log = fs::read_to_string(founded.log(1)).unwrap();
         log.contains("certificates reloaded").then_some(())
@@ -205,12 +208,12 @@ fn cluster_is_operated_as_shown() {
         let link = founded.folder.path().join(format!("d{id}"));
         symlink(Path::new("lib").join(id.to_string()), link).unwrap();
     }
-    let output = founded.run(block(OPERATIONS, REPLAY));
+    let output = founded.run(block(FAILURES, REPLAY));
     assert!(output.lines().any(|line| line.starts_with("equal: ")), "{output}");
     let picture = fs::read_to_string(founded.folder.path().join("t.svg")).unwrap();
     assert!(picture.contains("</svg>"));
 
-    let rescue = block(OPERATIONS, RESCUE);
+    let rescue = block(FAILURES, RESCUE);
     assert!(rescue.matches(" /var/lib/jangada/").count() == 2, "{rescue}");
     let output = founded.run(&rescue.replace("/var/lib/jangada/", "lib/"));
     assert!(output.contains("is now the only member of the new cluster "), "{output}");
@@ -224,7 +227,7 @@ fn cluster_is_operated_as_shown() {
 #[test]
 fn the_certificates_of_a_cluster_are_made_as_shown() {
     let folder = tempfile::tempdir().unwrap();
-    let output = output_of(shell(block(OPERATIONS, CERTIFICATES), folder.path()));
+    let output = output_of(shell(block(SECURITY, CERTIFICATES), folder.path()));
     assert!(output.contains("server1."), "{output}");
     for file in ["ca.pem", "ca.key", "server3.pem", "server3.key", "client-ada.pem"] {
         assert!(folder.path().join("certs").join(file).is_file(), "{file}");

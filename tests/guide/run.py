@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/embedding.md and docs/upgrading.md in crates outside the checkout: run.py PROGRAM
+"""Follows docs/embedding.md and docs/versions.md in crates outside the checkout: run.py PROGRAM
 
 The crates depend on the last commit, by its URL. Needs Linux: the services have fixed ports, so they run in
 namespaces of their own. `run.py --build` only builds what they depend on, for a later run.

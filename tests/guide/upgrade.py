@@ -1,4 +1,4 @@
-"""examples/queue.rs gets the version 2 of docs/upgrading.md under load and kill -9, and no careless one."""
+"""examples/queue.rs gets the version 2 of docs/versions.md under load and kill -9, and no careless one."""
 
 import itertools
 import threading
@@ -8,7 +8,7 @@ from pathlib import Path
 from outside import IDS, ROOT, Crate, Nodes, blocks_of, request
 from system import refused, shell, until
 
-DIFF, COMMANDS, _ = blocks_of("upgrading.md", ["diff", "sh", "text"])
+DIFF, COMMANDS, _ = blocks_of("versions.md", ["diff", "sh", "text"])
 FIRST = (ROOT / "examples/queue.rs").read_text()
 # For each careless program: how it differs from version 2, and what its node says.
 CARELESS = {

@@ -1,4 +1,4 @@
-//! A cluster of a released program is upgraded under load, as docs/operations.md says, but with
+//! A cluster of a released program is upgraded under load, as docs/upgrading.md says, but with
 //! kill -9 for every stop, and with a step back. Here it is the first release, and in `at_level_3.rs`
 //! the second.
 //!
