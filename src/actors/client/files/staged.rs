@@ -73,7 +73,19 @@ impl Client {
         size: Option<u64>,
         source: &mut impl Source,
     ) -> Result<Staged, ClientError> {
-        let chunk = |upload, offset| Command::Stage { upload, offset, onto: None };
+        self.upload_after(None, size, source).await
+    }
+
+    /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
+    /// [`append_target`](Self::append_target). With `None`, this is [`upload`](Self::upload).
+    #[doc(hidden)]
+    pub async fn upload_after(
+        &self,
+        onto: Option<Uuid>,
+        size: Option<u64>,
+        source: &mut impl Source,
+    ) -> Result<Staged, ClientError> {
+        let chunk = move |upload, offset| Command::Stage { upload, offset, onto };
         self.upload_chunks(size, source, async || Ok(chunk)).await
     }
 
