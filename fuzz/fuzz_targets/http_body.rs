@@ -1,4 +1,4 @@
-//! See `src/daemon/http/fuzzing.rs`.
+//! See `src/daemon/api/fuzzing.rs`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| jangada::http::http_body(data));

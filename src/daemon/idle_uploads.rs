@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use jangada_actors::ReplicaHandle;
 use jangada_files::{Answer, ByteSize, PendingUploads, Query};
+use jangada_host::internal::expired;
 use tokio::time::Instant;
-
-use super::grace_period::expired;
 
 /// How long a session may be idle before its uploads are dropped. Up to twice that after a change
 /// of leader.
@@ -21,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const EVERY: Duration = Duration::from_secs(60);
 
 /// Drops abandoned uploads whenever this server is the leader. Runs until it is dropped.
-pub(super) async fn drop_abandoned(handle: ReplicaHandle) {
+pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
     let client = handle.client();
     // A session that is used again has another `last_used`, and so counts as another one.
     let mut idle = BTreeMap::new();

@@ -1,61 +1,49 @@
-//! A server process: `jangada serve`.
+//! The file server: the process that `jangada serve` runs, and that [`Server`] embeds in another
+//! program.
+//!
+//! The crate `jangada-host` provides the process, with its settings, its data directory and its HTTP
+//! server. This crate gives it the file store as its state machine, and the two ways in which clients
+//! reach that over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
 //!
 //! The server's two actors, its connections and signal handling share the main thread. The disk has
 //! its own thread, and so has each worker of the HTTP server. If the process ends for any other
 //! reason than a signal, that is a [`ServerError`], which has an exit code.
-//!
-//! [`Server`] embeds the same server in another program, and `jangada-node` runs it with a state
-//! machine other than the file store.
 
 #![forbid(unsafe_code)]
 
-mod address_book;
-mod admin;
-mod bootstrap;
-mod check;
+mod api;
+mod clients;
 pub mod config;
-mod control;
-mod error;
-mod foreign_keys;
-mod founding;
-mod goal;
-mod grace_period;
-mod health;
-mod hosted;
-pub mod http;
+mod hosting;
 mod idle_uploads;
-mod jobs;
-mod level;
-mod logging;
-mod machine;
-mod metrics;
-mod peers;
-mod relay;
-mod replicas;
+mod s3;
 mod salvage;
-mod serve;
 mod server;
-mod signals;
-mod stale_peers;
-mod why;
 
-pub use bootstrap::{BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin};
-pub use check::check;
-pub use error::{ServerError, rejoin_instructions};
-pub use logging::start as start_logging;
-pub use peers::{PeerAddresses, server_ids};
+#[doc(inline)]
+pub use jangada_host::internal::{
+    BootstrapError, PeerAddresses, ServerError, bootstrap, join, rejoin, rejoin_instructions,
+    server_ids, start_logging,
+};
 pub use salvage::salvage;
-pub use serve::serve;
-pub use server::Server;
+pub use server::{Server, check, serve};
 
-// For `jangada-node`: hidden, and not promised to programs.
-pub use control::Control;
-pub use goal::{Goal, Missed};
-pub use hosted::{Hosted, MachineAdmin};
-pub use peers::address as parse_address;
-pub use server::spawn;
-
-// For the command: hidden, too.
+// The command needs these. They are not promised to programs.
+#[doc(hidden)]
+pub use jangada_host::internal::bootstrap_if_missing;
 pub use salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
 
-jangada_actors::impl_debug!(Control, Hosted, Server);
+/// The limits and the tokens of the HTTP API.
+///
+/// [`Server`] is a file server with this API, and [`client::Client`](jangada_client::Client) uses it.
+/// docs/http.md describes the API for its users.
+pub mod http {
+    #[doc(inline)]
+    pub use jangada_host::internal::{Limits, Tokens, hash_token};
+
+    #[cfg(any(test, feature = "fuzzing"))]
+    #[doc(hidden)]
+    pub use crate::api::fuzzing::{http_body, http_path};
+}
+
+jangada_actors::impl_debug!(Server);

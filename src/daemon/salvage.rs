@@ -5,11 +5,10 @@ use std::path::Path;
 use jangada_actors::{find_damage, recover_files};
 use jangada_client::api::{UPLOAD, encode_path};
 use jangada_files::{Damage, FileName};
+use jangada_host::internal::BootstrapError;
 use jangada_raft::MachineName;
 use jangada_storage::{DataDir, Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;
-
-use crate::BootstrapError;
 
 /// Creates a data directory for a new cluster with everything that is in the one at `old`; see
 /// [`DataDir::salvage`]. Returns also how many files are lost with their names, and the names of

@@ -1,20 +1,18 @@
 //! A server that is embedded in another program.
 
 use std::convert::identity;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::channel;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
-use jangada_actors::{EventKind, ReplicaHandle};
-use jangada_invariants::panic_message;
+use jangada_actors::ReplicaHandle;
+use jangada_host::internal::{
+    ConfigError, Control, ServerError, Settings, run_in_foreground, spawn, unexpected_end,
+};
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
 
-use super::config::{Config, Settings};
-use super::control::Control;
-use super::error::ServerError;
-use super::hosted::Hosted;
-use super::serve::{Process, run_in_system, unexpected_end};
+use crate::config::Config;
+use crate::hosting::file_store;
 
 /// A file server embedded in another program. It is the same that [`serve`](super::serve()) runs,
 /// with the HTTP API, on its own threads. It handles no signals, and never exits the process.
@@ -59,7 +57,7 @@ impl Server {
     ) -> Result<Self, ServerError> {
         let (on_start, started) = channel();
         let on_start = move |control| drop(on_start.send(control));
-        let (stop, thread) = spawn(config, Hosted::files(), on_role, on_start, identity)?;
+        let (stop, thread) = spawn(config.into_host(), file_store(), on_role, on_start, identity)?;
         match started.recv() {
             Ok(control) => Ok(Self { control, stop, thread }),
             Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),
@@ -93,65 +91,58 @@ impl Server {
     }
 }
 
-/// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
-/// `on_role` as [`Server::start_observed`] says, `on_start` once the server serves, and `on_end`
-/// when its addresses and its data directory are free again.
-///
-/// # Errors
-/// If the system refuses the thread.
-#[doc(hidden)]
-pub fn spawn<T: Send + 'static>(
-    config: Config,
-    machine: Hosted,
-    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
-    on_start: impl FnOnce(Control) + Send + 'static,
-    on_end: impl FnOnce(Result<(), ServerError>) -> T + Send + 'static,
-) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
-    let (stop, stopped) = oneshot::channel();
-    let server = move || run_in_system(run_server(config, machine, on_role, on_start, stopped));
-    let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
-        on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
-            Err(ServerError::Assertion(panic_message(&*panic).unwrap_or_default().to_owned()))
-        }))
-    });
-    Ok((stop, thread.map_err(|error| ServerError::System { what: "a thread", error })?))
-}
-
-async fn run_server(
-    config: Config,
-    machine: Hosted,
-    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
-    on_start: impl FnOnce(Control),
-    mut stopped: oneshot::Receiver<()>,
-) -> Result<(), ServerError> {
-    let (process, receivers) = tokio::select! {
-        biased;
-        started = Process::start(config, machine) => started?,
-        // It may wait minutes for a name.
-        _ = &mut stopped => return Ok(()),
-    };
-    if let Some(seen) = process.server.handle().observe().await {
-        on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
-    }
-    process.server.events().watch(move |event| {
-        if let EventKind::Became { role, term, leader, .. } = event.kind {
-            on_role(role, term, leader);
-        }
-    });
-    on_start(Control::new(process.admin.clone()));
-    tokio::select! {
-        biased;
-        failure = process.run_until_failure(receivers, || {}) => {
-            process.abandon().await;
-            Err(failure)
-        }
-        _ = stopped => process.stop().await,
-    }
-}
-
 fn outcome(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerError> {
     // If it panicked, the panic hook has printed why.
     thread.join().unwrap_or_else(|_| Err(unexpected_end()))
+}
+
+/// Serves until a signal stops the process, or the server fails.
+///
+/// The server takes over the process: it exits at once on a second signal, on a signal before it
+/// serves, and if its disk hangs. To run a server in another program, use
+/// [`Server`].
+///
+/// It reads certificates and tokens again when their files change. On SIGHUP it also calls `read`
+/// to read the settings again. Only the log filter takes effect; the others need a restart.
+///
+/// # Errors
+/// Why it could not start, or failed. [`ServerError::exit_code`] is the exit code for it.
+pub fn serve(
+    settings: Settings,
+    read: impl Fn() -> Result<Settings, ConfigError> + 'static,
+) -> Result<(), ServerError> {
+    Config::from(settings).serve(move || read().map(Config::from))
+}
+
+impl Config {
+    /// Checks these settings as [`check`] does, including those that [`Settings`] lacks.
+    ///
+    /// # Errors
+    /// Why the server would not start.
+    pub fn check(&self) -> Result<(), ServerError> {
+        self.clone().into_host().check(&file_store())
+    }
+
+    /// Does what [`serve`] does, with all settings.
+    ///
+    /// # Errors
+    /// Why the server could not start, or failed.
+    pub fn serve(
+        self,
+        read: impl Fn() -> Result<Self, ConfigError> + 'static,
+    ) -> Result<(), ServerError> {
+        run_in_foreground(self.into_host(), file_store(), move || read().map(Self::into_host))
+    }
+}
+
+/// Checks the certificates, the tokens and the access to HTTP as [`serve`] does,
+/// but starts nothing. Logs a warning if there is no data directory yet, and for whatever would
+/// make a peer or a client refuse the server or fail to reach it.
+///
+/// # Errors
+/// Why the server would not start with these settings.
+pub fn check(settings: &Settings) -> Result<(), ServerError> {
+    Config::from(settings.clone()).check()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{iter, thread};
 
 use jangada_actors::Consistency;
 use jangada_client::{Error, MachineSource};
-use jangada_daemon::MachineAdmin;
+use jangada_host::internal::MachineAdmin;
 use jangada_machine::AnyMachine;
 use tokio::sync::{mpsc, oneshot};
 

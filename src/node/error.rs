@@ -1,7 +1,6 @@
 //! The errors of a node.
 
-use jangada_daemon::config::ConfigError;
-use jangada_daemon::{Missed, ServerError};
+use jangada_host::internal::{ConfigError, Missed, ServerError};
 use jangada_storage::StorageError;
 
 use crate::proof::NEW_RULE;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use jangada_actors::ReplicaHandle;
 use jangada_client::api::{Member, Status};
-use jangada_daemon::{Control, Goal, Hosted, MachineAdmin, ServerError};
+use jangada_host::internal::{Control, Goal, Hosted, MachineAdmin, ServerError};
 use jangada_machine::{AnyMachine, Arguments, Client, block_on};
 use jangada_net::lock;
 use jangada_raft::ServerId;
@@ -94,7 +94,7 @@ impl<M: AnyMachine> Node<M> {
                 if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
             ends.send_replace(Some(result.map_err(word)));
         };
-        let spawned = jangada_daemon::spawn(config, machine, on_role, on_start, on_end);
+        let spawned = jangada_host::internal::spawn(config, machine, on_role, on_start, on_end);
         let (stop, end) = (spawned.map_err(NodeError::of_start)?.0, End(end));
         let control = started.await;
         let loaded = tokio::select! {

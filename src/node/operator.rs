@@ -8,7 +8,7 @@ use bytes::Bytes;
 use jangada_actors::{Consistency, ReplicaHandle};
 use jangada_client::api::{MachineVersions, Restored};
 use jangada_client::{FrameReader, FrameWriter};
-use jangada_daemon::{MachineAdmin, Missed};
+use jangada_host::internal::{MachineAdmin, Missed};
 use jangada_machine::{Export, ImportError, abandon_stalled_imports, wire};
 use jangada_raft::Index;
 use tokio::sync::{Mutex, mpsc, oneshot};

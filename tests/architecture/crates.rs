@@ -72,7 +72,9 @@ fn crates_do_without_each_other() {
         ("jangada-s3", "rustls"),
         ("jangada-daemon", "s3s"),
         ("jangada-machine", "rustls"),
+        ("jangada-host", "jangada-machine"),
         ("jangada-node", "jangada-console"),
+        ("jangada-node", "jangada-daemon"),
         ("jangada-node", "jangada-lab"),
         ("jangada-node", "s3s"),
         ("jangada-files", "jangada-raft"),
@@ -82,5 +84,5 @@ fn crates_do_without_each_other() {
     ] {
         assert!(!uses(user, used), "{user} uses {used}");
     }
-    assert!(uses("jangada-daemon", "jangada-raft"));
+    assert!(uses("jangada-daemon", "jangada-host") && uses("jangada-node", "jangada-host"));
 }

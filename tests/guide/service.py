@@ -18,7 +18,8 @@ def build_and_simulate(outside: Path) -> None:
     assert careless != SOURCE
     crate = Crate(outside / "kv", {"src/main.rs": SOURCE, "src/bin/kv_careless.rs": careless})
     crates = set(crate.cargo("tree", "--prefix", "none").split())
-    assert "jangada-daemon" in crates and not crates & {"jangada-console", "jangada-s3", "s3s"}
+    assert "jangada-host" in crates
+    assert not crates & {"jangada-console", "jangada-daemon", "jangada-s3", "s3s"}
     assert "survives_faults ... ok" in crate.cargo("test", "--bin", "kv")
     crate.cargo("build")
     Crate(outside / "kv_released", {"src/main.rs": SOURCE}, "cfe76432").cargo("build")

@@ -5,8 +5,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use jangada_daemon::config::{Config, Layers, cluster_uuid};
-use jangada_daemon::{PeerAddresses, parse_address};
+use jangada_host::internal::{Config, Layers, PeerAddresses, cluster_uuid, parse_address};
 use jangada_net::tls::TlsFiles;
 use jangada_raft::{MachineName, ServerId};
 use uuid::Uuid;

@@ -1,0 +1,83 @@
+//! What a change is answered if this server refuses it before its command is sent.
+//!
+//! The store looks up the idempotency key of a command before anything else. A check that comes
+//! earlier and depends on the state of the cluster, or on the settings of this server, must pass its
+//! refusal through here: an earlier attempt may have succeeded, and a later one must not.
+//!
+//! The key of a content covers its hash, which is unknown if it is refused before it is sent. Such a
+//! refusal is logged with the announced length in place of the hash. Either fingerprint makes the
+//! store answer the other with "key reused", and that is the sign to ask with the other.
+
+use blake3::Hash;
+use jangada_actors::{Client, ClientError, ClientResponse};
+use jangada_files::{IdempotencyKey, Refusal};
+use jangada_host::internal::{Code, Problem};
+
+use super::upload::Upload;
+
+/// Returns the first answer to the change with this key. If there is none, `problem` is the answer,
+/// and stays it if it is [final](Problem::is_final).
+pub(crate) async fn settle(
+    client: &Client,
+    key: Option<IdempotencyKey>,
+    problem: Problem,
+) -> Result<ClientResponse, Problem> {
+    let Some(client) = key.map(|key| client.with_key(key)) else { return Err(problem) };
+    // Boxed, because they are rare, and would enlarge the future of every request.
+    if problem.is_final() {
+        return Ok(Box::pin(client.decline(to_refusal(&problem))).await?);
+    }
+    if problem.code == Code::StoreFull
+        && let Some(first) = Box::pin(client.recall()).await
+    {
+        return Ok(first?);
+    }
+    Err(problem)
+}
+
+/// Does what [`settle`] does for a content that was not read to its end. The rest is read only if
+/// the key has an answer, to see whether that is the answer to this content.
+pub(crate) async fn settle_content(
+    client: &Client,
+    key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
+    content: &mut Upload,
+    problem: Problem,
+) -> Result<ClientResponse, Problem> {
+    match settle(client, key_for(unread(content.body.length())), problem.clone()).await {
+        Err(reused) if reused.code == Code::KeyReused => {
+            settle(client, content.hash().await?.and_then(key_for), problem).await
+        }
+        settled => settled,
+    }
+}
+
+/// Returns the outcome of a change whose content was read, and announced with this length. Its key
+/// only seems reused if an earlier attempt was refused before its content was read.
+pub(crate) async fn or_earlier_refusal(
+    client: &Client,
+    key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
+    length: Option<u64>,
+    done: Result<ClientResponse, ClientError>,
+) -> Result<ClientResponse, Problem> {
+    match done {
+        Err(reused @ ClientError::Refused(Refusal::KeyReused { .. })) => {
+            settle(client, key_for(unread(length)), reused.into()).await
+        }
+        done => Ok(done?),
+    }
+}
+
+/// A problem in the form in which the store remembers it.
+pub(crate) fn to_refusal(problem: &Problem) -> Refusal {
+    Refusal::Declined { code: problem.code.to_string(), detail: problem.detail.clone() }
+}
+
+/// What stands for the hash of a content that was not read. No content has this hash. Keys are
+/// stored, so it must not change.
+fn unread(length: Option<u64>) -> Hash {
+    let length = length.unwrap_or(u64::MAX).to_le_bytes();
+    blake3::derive_key("jangada: a content that was not read", &length).into()
+}
+
+#[cfg(test)]
+mod tests;

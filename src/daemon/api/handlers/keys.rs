@@ -1,0 +1,113 @@
+//! The API for the access keys of S3: create, list and revoke.
+
+use actix_web::dev::Payload;
+use actix_web::http::header::CACHE_CONTROL;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::{ClientError, Consistency};
+use jangada_client::api::{AccessKey, AccessKeys, KeyRequest};
+use jangada_files::Command;
+use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
+use uuid::Uuid;
+
+use super::writes::Sender;
+use crate::api::FileApi;
+use crate::api::answers::settle;
+use crate::s3::S3Port;
+
+impl FileApi {
+    pub(crate) async fn create_key(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let sender = Sender::of(request, auth, None)?;
+        let body = self.worker.small_body(request, payload).await?;
+        let wanted: KeyRequest = parse_json(&body)?;
+        wanted.check().map_err(|why| Problem::new(Code::BadBody, why))?;
+        let reader = self.store.reader(Consistency::Linearizable);
+        let mut keys = reader.access_keys().await?;
+        let port = self.port_for(&keys);
+        // A retry knows the key of an earlier attempt by the front of its id. The rest is drawn
+        // anew, so that no request can bring back a key that was revoked.
+        let of_request =
+            sender.request_id.map_or_else(Uuid::new_v4, |id| id.uuid_for_lock("", &body));
+        let front = format!("JG{}", letters(of_request));
+        let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
+        if !keys.iter().any(is_own) {
+            let is_taken = keys.iter().any(|other| other.label == wanted.name);
+            let name_exists = || {
+                let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
+                Problem::new(Code::NameExists, detail)
+            };
+            match port.clone().and_then(|port| if is_taken { Err(name_exists()) } else { Ok(port) })
+            {
+                Ok(port) => {
+                    let id = format!("{front}{}", letters(Uuid::new_v4()));
+                    let mut key = port.secret.new_key(&id);
+                    (key.grants, key.label) = (wanted.grants(), wanted.name);
+                    let put = Command::PutAccessKey { key, replace: false };
+                    self.change(request, sender, put).await?
+                }
+                Err(problem) => {
+                    let key = sender.request_id.map(|id| id.key_for_access_key(&wanted.name));
+                    settle(&self.store.writer()?, key, problem).await?
+                }
+            };
+            let unknown =
+                |error: ClientError| Problem::new(Code::OutcomeUnknown, error.to_string());
+            keys = reader.access_keys().await.map_err(unknown)?;
+        }
+        let key = keys.into_iter().find(is_own).ok_or_else(|| {
+            let detail = "the key that was made under this `Idempotency-Key` has been revoked \
+                          since, or was made with other rights";
+            Problem::new(Code::Refused, detail)
+        })?;
+        let port = port.map_err(|problem| {
+            let detail = format!("the key was made, but ask another server: {}", problem.detail);
+            Problem::new(Code::OutcomeUnknown, detail)
+        })?;
+        let mut response = HttpResponse::Created();
+        response.insert_header((CACHE_CONTROL, "no-store"));
+        Ok(json(response, &AccessKey::new(&key, Some(port.secret.of_key(&key.id)))))
+    }
+
+    /// The S3 port of this server, if it can make a key in addition to these.
+    fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
+        let Some(port) = &self.s3 else {
+            let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
+            return Err(Problem::new(Code::Refused, detail));
+        };
+        // Otherwise no server would take all keys.
+        if let Some(mismatch) = port.secret.mismatch(&port.secret.foreign(keys)) {
+            let detail = format!("{}: {mismatch}", self.shared.config.server);
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        Ok(port)
+    }
+
+    pub(crate) async fn keys(&self) -> Result<HttpResponse, Problem> {
+        let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
+        let mut keys: Vec<_> = keys.iter().map(|key| AccessKey::new(key, None)).collect();
+        keys.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(json(HttpResponse::Ok(), &AccessKeys { keys }))
+    }
+
+    pub(crate) async fn revoke_key(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        id: &str,
+    ) -> Result<HttpResponse, Problem> {
+        let revoke = Command::RevokeAccessKey { id: id.to_owned() };
+        self.change(request, Sender::of(request, auth, None)?, revoke).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+}
+
+/// Nine capital letters and digits. An id has twenty, like those of Amazon.
+fn letters(seed: Uuid) -> String {
+    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+    let letter = |byte: &u8| char::from(ALPHABET[usize::from(byte % 32)]);
+    blake3::hash(seed.as_bytes()).as_bytes()[..9].iter().map(letter).collect()
+}

@@ -1,0 +1,131 @@
+//! The limits of the store, which all servers share, and its feature level.
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::{Client, ClientError, Consistency};
+use jangada_client::api::{NewLimits, StoreLimits};
+use jangada_files::{Answer, ByteSize, CHUNK_BYTES, Command, FeatureLevel, Query, Refusal, Usage};
+use jangada_host::internal::{AuthContext, Code, Problem, json, parse_json};
+use jangada_raft::Refusal::DiskFull;
+
+use super::writes::{Sender, unexpected};
+use crate::api::FileApi;
+use crate::api::headers::prefer::with_wait;
+
+/// What a content does to the file that it is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Growth {
+    Replace,
+    Append,
+}
+
+impl FileApi {
+    pub(crate) async fn limits(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let usage =
+            with_wait(self.store.reader(Consistency::Linearizable), request).capacity().await?;
+        Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
+    }
+
+    pub(crate) async fn set_limits(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let body = self.worker.small_body(request, payload).await?;
+        let NewLimits { file_bytes, store_bytes, files, .. } = parse_json(&body)?;
+        let command = Command::SetCapacity { file_bytes, store_bytes, files };
+        let sender = Sender::of(request, auth, None)?;
+        let done = self.change_as_requested(request, sender, command, &body).await?;
+        let Answer::Usage(usage) = done.answer else { return Err(unexpected()) };
+        Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
+    }
+
+    /// Refuses a content of this length before it is sent, if it is beyond a limit or does not fit
+    /// on the disks. Without an answer from the cluster it passes: the change itself is checked, too.
+    pub(crate) async fn check_limits(
+        &self,
+        file: &str,
+        growth: Growth,
+        length: u64,
+    ) -> Result<(), Problem> {
+        if length <= CHUNK_BYTES as u64 {
+            return Ok(());
+        }
+        let excess =
+            async |consistency| excess(&self.store.reader(consistency), file, growth, length).await;
+        // This server answers at once, but may be behind.
+        if excess(Consistency::Stale).await.is_some()
+            && let Some(problem) = excess(Consistency::Linearizable).await
+        {
+            return Err(problem);
+        }
+        match self.store.check_room(length).await {
+            Some(reason) => Err(Problem::new(Code::StoreFull, reason)),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds them to a problem that they may have caused. Chunks that wait for space are not confirmed,
+    /// and their upload counts as lost: to send it again would not help.
+    pub(crate) async fn with_full_disks(&self, problem: Problem) -> Problem {
+        let is_refused = || problem.detail.contains(&DiskFull.to_string());
+        if problem.code != Code::UploadLost && !(problem.code == Code::StoreFull && is_refused()) {
+            return problem;
+        }
+        match self.store.full_disks().await {
+            Some(disks) => Problem::new(Code::StoreFull, format!("{}; {disks}", problem.detail)),
+            None => problem,
+        }
+    }
+
+    /// Whether the cluster is at the feature level of attributes.
+    pub(crate) async fn keeps_attributes(&self) -> Result<bool, Problem> {
+        if self.level.get() < FeatureLevel::ATTRIBUTES {
+            self.await_founding().await?;
+            self.level.set(FeatureLevel::new(self.shared.admin.level().await?.level));
+        }
+        Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)
+    }
+
+    /// Fails unless it is, before a body is read or anything is logged.
+    pub(crate) async fn require_attributes(&self) -> Result<(), Problem> {
+        if self.keeps_attributes().await? {
+            return Ok(());
+        }
+        let (needed, level) = (FeatureLevel::ATTRIBUTES, self.level.get());
+        Err(ClientError::Refused(Refusal::NeedsLevel { needed, level }).into())
+    }
+}
+
+/// The limit that a content would exceed, if any.
+async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Option<Problem> {
+    let Usage { capacity, files, bytes, .. } = client.capacity().await.ok()?;
+    let old = match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
+        Ok(Answer::Stat(info)) => Some(info.size),
+        Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => None,
+        _ => return None,
+    };
+    let (size, others) = match growth {
+        Growth::Replace => (length, bytes.saturating_sub(old.unwrap_or(0))),
+        Growth::Append => (length.saturating_add(old?), bytes),
+    };
+    let (code, what) = if size > capacity.file_bytes {
+        let limit = ByteSize(capacity.file_bytes);
+        (
+            Code::TooLarge,
+            format!("the file would have {size} bytes; the limit of a file is {limit}"),
+        )
+    } else if others.saturating_add(length) > capacity.store_bytes {
+        let (used, limit) = (ByteSize(bytes), ByteSize(capacity.store_bytes));
+        (
+            Code::StoreFull,
+            format!("{length} bytes do not fit: the store has {used} of its limit of {limit}"),
+        )
+    } else if old.is_none() && files >= capacity.files {
+        (Code::StoreFull, format!("the store has {files} files; its limit is {}", capacity.files))
+    } else {
+        return None;
+    };
+    Some(Problem::by_store(code, format!("{what} (see `jangada limits`)")))
+}

@@ -1,0 +1,403 @@
+//! The API for locks: acquire, renew, release, and see who holds one.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use jangada_actors::{Client, ClientError, ClientResponse, Consistency, NotDone};
+use jangada_client::api::{Holder, MAX_VALUE_BYTES};
+use jangada_files::{
+    Answer, Command, FileName, IdempotencyKey, LockInfo, LockToken, MIN_TTL, Query, Refusal,
+};
+use jangada_host::internal::{
+    AuthContext, Body, Code, Problem, RequestTracker, Wait, Waiting, json, query,
+};
+use jangada_raft::Refusal::DiskFull;
+use serde::{Deserialize, Deserializer, de};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use uuid::Uuid;
+
+use super::writes::{By, Sender, file_reference, unexpected};
+use crate::api::FileApi;
+use crate::api::answers::to_refusal;
+use crate::api::headers::fence;
+use crate::api::headers::prefer::with_wait;
+use crate::api::watch::subscription::Subscription;
+
+/// A request for a lock.
+///
+/// With an idempotency key, its commands are numbered, and the last may be a refusal. Every attempt
+/// at the request goes through the same numbers, so it learns what the others were told.
+struct Claim<'a> {
+    api: &'a FileApi,
+    request: &'a HttpRequest,
+    name: &'a FileName,
+    /// The uuid that the file is to have.
+    uuid: Uuid,
+    command: Command,
+    value: Bytes,
+    /// The key for its next command.
+    key: Cell<Option<IdempotencyKey>>,
+}
+
+/// What has become of one command of a [`Claim`].
+enum Step {
+    /// It has the lock, with all of its time.
+    Held(LockInfo),
+    /// The name was taken.
+    Taken,
+    /// It got the lock in an earlier attempt, and that is gone; or its answer is forgotten.
+    Outdated,
+}
+
+/// What has a name.
+enum Occupant {
+    Nothing,
+    /// A file without a time to live.
+    File,
+    /// A lock, and its value.
+    Lock(LockInfo, Bytes),
+}
+
+/// After this time, a waiter looks at what it waits for. Most have the lock by then.
+const LOOK_AFTER: Duration = Duration::from_millis(100);
+/// How often a waiter checks whether the server is stopping.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Parameters of a request for a lock.
+#[derive(Debug, Deserialize)]
+#[serde(default)]
+pub(crate) struct LockParameters {
+    #[serde(deserialize_with = "duration")]
+    ttl: Duration,
+    #[serde(deserialize_with = "duration")]
+    wait: Duration,
+    replace: bool,
+}
+
+impl Default for LockParameters {
+    fn default() -> Self {
+        Self { ttl: Duration::from_secs(10), wait: Duration::ZERO, replace: false }
+    }
+}
+
+/// Parameters of a request for the holder of a lock.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct HolderParameters {
+    #[serde(deserialize_with = "duration")]
+    wait: Duration,
+}
+
+impl FileApi {
+    pub(crate) async fn lock(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let LockParameters { ttl, wait, replace } = query::from_request(request)?;
+        if ttl < MIN_TTL {
+            // Not only when its turn has come.
+            return Err(ClientError::from(Refusal::BadTtl { ttl }).into());
+        }
+        let sender = Sender::of(request, auth, fence::token(request)?)?;
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
+        let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
+        let uuid = match sender.request_id {
+            Some(id) => self.in_own_founding(id.uuid_for_lock(name.as_str(), &value)).await?,
+            None => self.store.reader(Consistency::Linearizable).new_uuid(),
+        };
+        let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
+        let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
+        let claim = Claim { api: self, request, name, uuid, command, value, key };
+        let lock = claim.decide(if replace { Duration::ZERO } else { wait }).await?;
+        Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
+    }
+
+    /// Responds with the holder. With `wait`, not before there is one; with `If-Lock`, too, not
+    /// while that lock has the name.
+    pub(crate) async fn holder(
+        self: &Rc<Self>,
+        request: &HttpRequest,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let HolderParameters { wait } = query::from_request(request)?;
+        let (token, until) = (fence::token(request)?, Instant::now() + wait);
+        let mut waiting = match wait.is_zero() {
+            true => None,
+            false => {
+                Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
+            }
+        };
+        loop {
+            let (answer, is_news) = match (self.occupant(request, name).await?, token) {
+                (Occupant::Lock(lock, value), _) if token.is_none_or(|it| it == lock.token) => {
+                    (Ok(json(HttpResponse::Ok(), &holder(name, &lock, &value))), token.is_none())
+                }
+                (_, Some(token)) => {
+                    return Err(ClientError::from(Refusal::LockLost { token }).into());
+                }
+                (_, None) => {
+                    let detail =
+                        format!("nobody holds the lock `{}`", name.as_str().escape_debug());
+                    (Err(Problem::new(Code::NoSuchFile, detail)), false)
+                }
+            };
+            let Some((_, changes)) = waiting.as_mut().filter(|_| !is_news) else { return answer };
+            match timeout_at(until, changes.changed()).await {
+                Ok(changed) => changed?,
+                // The answer is old by now.
+                Err(_) => waiting = None,
+            }
+        }
+    }
+
+    pub(crate) async fn renew(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        self.sessionless(request).renew(fence::required(request)?).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(crate) async fn release(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let release = Command::Release { token: fence::required(request)? };
+        self.change(request, Sender::of(request, auth, None)?, release).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    /// Makes of a uuid that follows from a request one that no other founding of the cluster has,
+    /// because it becomes part of an ETag.
+    async fn in_own_founding(&self, uuid: Uuid) -> Result<Uuid, Problem> {
+        if self.shared.admin.founding().is_none() {
+            self.await_founding().await?;
+        }
+        let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();
+        Ok(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
+    }
+
+    /// A client for what needs no session, so that it works however many changes are in flight.
+    fn sessionless(&self, request: &HttpRequest) -> Client {
+        with_wait(self.store.reader(Consistency::Linearizable), request)
+    }
+
+    async fn occupant(&self, request: &HttpRequest, name: &FileName) -> Result<Occupant, Problem> {
+        let file = file_reference(name, By::Name);
+        let query = Query::Fetch { file, offset: 0, limit: MAX_VALUE_BYTES as u64 };
+        match query_with_locks(&self.sessionless(request), query).await {
+            Ok((ClientResponse { answer: Answer::Fetched { bytes, .. }, .. }, mut locks)) => {
+                Ok(locks.pop().map_or(Occupant::File, |lock| Occupant::Lock(lock, bytes)))
+            }
+            Ok(_) => Err(unexpected()),
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => Ok(Occupant::Nothing),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Until the result is dropped, the request counts as waiting, and ends if its client leaves.
+    fn wait(
+        &self,
+        request: &HttpRequest,
+        wait: Wait,
+    ) -> Result<(OwnedSemaphorePermit, Option<Waiting>), Problem> {
+        let detail = "the client has closed its side of the connection, and so waits for nothing";
+        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+        let waiting =
+            requests.map(|it| it.wait().ok_or_else(|| Problem::new(Code::Incomplete, detail)));
+        Ok((self.shared.acquire_wait(wait)?, waiting.transpose()?))
+    }
+}
+
+impl Claim<'_> {
+    /// [Pursues](Self::pursue) the lock. If it gives up, it logs that under its key, so that a
+    /// delayed attempt does not take a lock that nobody waits for.
+    async fn decide(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
+        loop {
+            let problem = match self.pursue(std::mem::take(&mut wait)).await {
+                Err(problem) if matches!(problem.code, Code::LockHeld | Code::NameExists) => {
+                    problem
+                }
+                decided => return decided,
+            };
+            let Some(key) = self.key.get() else { return Err(problem) };
+            let client = with_wait(self.api.store.writer()?, self.request).with_key(key);
+            // Unless this fails with the refusal, another attempt has got further.
+            if let Step::Held(lock) = self.step(client.decline(to_refusal(&problem)).await).await? {
+                return Ok(lock);
+            }
+        }
+    }
+
+    /// Takes the lock, and waits for it at most this long. A waiter holds nothing: the time to live
+    /// begins with the attempt that succeeds.
+    async fn pursue(&self, wait: Duration) -> Result<LockInfo, Problem> {
+        let waiting = (!wait.is_zero()).then(|| self.api.wait(self.request, Wait::Lock));
+        let waiting = waiting.transpose()?;
+        let (until, mut place) = (Instant::now() + wait, None);
+        let client = self.api.sessionless(self.request);
+        loop {
+            if waiting.is_some() {
+                tokio::select! {
+                    biased;
+                    turn = client.wait_for_turn(self.name.as_str(), &mut place) => turn?,
+                    () = sleep_until(until) => {}
+                    ended = self.until_pointless() => return ended,
+                }
+            }
+            if let Some(lock) = self.attempt().await? {
+                return Ok(lock);
+            }
+            let occupant = self.api.occupant(self.request, self.name).await?;
+            if let Some(lock) = self.reclaim(&occupant).await? {
+                return Ok(lock);
+            }
+            if Instant::now() >= until {
+                return Err(held(self.name, &occupant));
+            }
+        }
+    }
+
+    /// Returns `None` if the name is taken.
+    async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
+        let client = with_wait(self.api.store.writer()?, self.request);
+        loop {
+            let key = self.key.get();
+            let done = match (client.request(self.command.clone(), &self.value, key).await, key) {
+                // This very entry has made the lock, so it needs no renewal.
+                (Ok(ClientResponse { index, answer: Answer::Acquired { lock, .. } }), _)
+                    if key.is_none() || lock.token.index() == index.0 =>
+                {
+                    return Ok(Some(lock));
+                }
+                (
+                    Err(full @ ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. })),
+                    Some(key),
+                ) => client.with_key(key).recall().await.unwrap_or(Err(full)),
+                (done, _) => done,
+            };
+            match self.step(done).await? {
+                Step::Held(lock) => return Ok(Some(lock)),
+                Step::Taken => return Ok(None),
+                Step::Outdated => {}
+            }
+        }
+    }
+
+    /// Takes the answer to a command, which may be that to an earlier attempt, and goes on to the
+    /// next key.
+    async fn step(&self, done: Result<ClientResponse, ClientError>) -> Result<Step, Problem> {
+        let mut next = self.key.get().map_or(0, |key| key.serial + 1);
+        let step = match done.map(|done| done.answer) {
+            Ok(Answer::Acquired { lock, .. }) => {
+                self.renewed(lock.token).await?.map_or(Step::Outdated, Step::Held)
+            }
+            Ok(_) => return Err(unexpected()),
+            Err(ClientError::Refused(Refusal::NameExists { .. } | Refusal::UuidExists { .. })) => {
+                Step::Taken
+            }
+            Err(ClientError::Refused(Refusal::KeyForgotten { first, .. })) => {
+                next = first;
+                Step::Outdated
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.key.set(self.key.get().map(|key| IdempotencyKey { serial: next, ..key }));
+        Ok(step)
+    }
+
+    /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken it.
+    ///
+    /// # Errors
+    /// If the occupant never expires.
+    async fn reclaim(&self, occupant: &Occupant) -> Result<Option<LockInfo>, Problem> {
+        match occupant {
+            Occupant::Lock(lock, _) if lock.uuid == self.uuid => self.renewed(lock.token).await,
+            Occupant::File => Err(no_lock(self.name)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns a lock with all of its time; `None` if it is gone.
+    async fn renewed(&self, token: LockToken) -> Result<Option<LockInfo>, Problem> {
+        match self.api.sessionless(self.request).renew(token).await.map(|done| done.answer) {
+            Ok(Answer::Renewed(lock)) => Ok(Some(lock)),
+            Ok(_) => Err(unexpected()),
+            Err(ClientError::Refused(Refusal::LockLost { .. })) => Ok(None),
+            Err(error) => {
+                let detail = format!(
+                    "an earlier attempt has taken the lock, which cannot be renewed: {error}"
+                );
+                Err(Problem::new(Code::OutcomeUnknown, detail))
+            }
+        }
+    }
+
+    /// Completes if there is no point in waiting on: the lock is its own, the name is that of an
+    /// ordinary file, or the server stops.
+    async fn until_pointless(&self) -> Result<LockInfo, Problem> {
+        sleep(LOOK_AFTER).await;
+        let occupant = self.api.occupant(self.request, self.name).await?;
+        if let Some(lock) = self.reclaim(&occupant).await? {
+            return Ok(lock);
+        }
+        while !self.api.shared.admin.is_stopping() {
+            sleep(TICK).await;
+        }
+        Err(Problem::new(Code::Unavailable, "this server is shutting down: wait at another one"))
+    }
+}
+
+/// Asks about files, and which of them are locks.
+pub(crate) async fn query_with_locks(
+    client: &Client,
+    query: Query,
+) -> Result<(ClientResponse, Vec<LockInfo>), ClientError> {
+    match client.query(query.clone().with_locks()).await {
+        Ok(ClientResponse { index, answer: Answer::WithLocks { answer, locks } }) => {
+            Ok((ClientResponse { index, answer: *answer }, locks))
+        }
+        // The leader is from before locks, so the cluster has none.
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+            Ok((client.query(query).await?, Vec::new()))
+        }
+        other => Ok((other?, Vec::new())),
+    }
+}
+
+fn holder(name: &FileName, lock: &LockInfo, value: &[u8]) -> Holder {
+    Holder::new(name.to_string(), value, lock.token, lock.ttl)
+}
+
+fn held(name: &FileName, occupant: &Occupant) -> Problem {
+    let whom = match occupant {
+        Occupant::Lock(_, value) if !value.is_empty() => {
+            format!("`{}`", String::from_utf8_lossy(value).escape_debug())
+        }
+        _ => "somebody else".to_owned(),
+    };
+    let name = name.as_str().escape_debug();
+    Problem::new(Code::LockHeld, format!("the lock `{name}` is held by {whom}"))
+}
+
+fn no_lock(name: &FileName) -> Problem {
+    let detail = format!(
+        "`{}` is a file without a time to live, not a lock: delete it, or choose another name",
+        name.as_str().escape_debug()
+    );
+    Problem::new(Code::NameExists, detail)
+}
+
+fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+    match jangada_text::duration(&String::deserialize(from)?).map_err(de::Error::custom)? {
+        time if time <= jangada_files::MAX_TTL => Ok(time),
+        _ => Err(de::Error::custom("a duration is at most 24h")),
+    }
+}

@@ -1,0 +1,10 @@
+//! The handlers of the file API, grouped by subject. Each one is named by a row of the table in
+//! `routes.rs`, turns its request into commands or queries of the file store, and turns the answer
+//! into a response.
+
+pub(crate) mod keys;
+pub(crate) mod limits;
+pub(crate) mod locks;
+pub(crate) mod reads;
+pub(crate) mod uploads;
+pub(crate) mod writes;

@@ -1,0 +1,395 @@
+//! The API that reads files: get, stat, list.
+//!
+//! A leader from before attributes does not know the queries for them, and is asked the old ones.
+
+use std::rc::Rc;
+
+use actix_web::body::BodySize;
+use actix_web::http::header::{
+    ACCEPT, ACCEPT_RANGES, ByteRangeSpec, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, RANGE, Range,
+};
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use jangada_actors::{Client, ClientError, ClientResponse, Consistency};
+use jangada_client::api::attributes::PARTS;
+use jangada_client::api::blocks::{self, Blocks};
+use jangada_client::api::{File, FilePart, Page, Stat};
+use jangada_files::{
+    Answer, Attributes, FileName, LockInfo, MAX_PAGE, Query, Refusal, Selection, Span, VersionInfo,
+};
+use jangada_host::internal::{
+    Code, HeadBody, Problem, RequestTracker, Token, json, query, to_json,
+};
+use serde::{Deserialize, Serialize};
+
+use super::locks::query_with_locks;
+use super::writes::{By, file_reference, insert_version_headers, unexpected};
+use crate::api::FileApi;
+use crate::api::download::{ContentSource, DOWNLOAD_MEMORY, PagedBody, in_blocks};
+use crate::api::headers::attributes;
+use crate::api::headers::dates::LastModified;
+use crate::api::headers::preconditions::{Preconditions, if_range_matches};
+use crate::api::headers::prefer::{wants_hash, with_wait};
+
+/// A version of a file, and some of its bytes.
+struct Found {
+    stat: Stat,
+    /// Where `loaded` begins.
+    offset: u64,
+    loaded: Bytes,
+    /// The log index that this reflects.
+    index: u64,
+}
+
+/// The answer to `stat` with `layout=true`.
+#[derive(Serialize)]
+struct Described {
+    #[serde(flatten)]
+    stat: Stat,
+    layout: Vec<FilePart>,
+}
+
+/// The number of entries in a page, if the request has no `limit`.
+const DEFAULT_PAGE_SIZE: u64 = 100;
+/// The blake3 hash of a content.
+const HASH: &str = "x-jangada-hash";
+/// The same of the bytes in a response.
+const BODY_HASH: &str = "x-jangada-body-hash";
+
+/// Parameters of `GET`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Get {
+    at: Option<u64>,
+    consistency: Consistency,
+    by: By,
+    redirect: bool,
+}
+
+/// Parameters of `stat`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Describe {
+    at: Option<u64>,
+    consistency: Consistency,
+    by: By,
+    layout: bool,
+    redirect: bool,
+}
+
+/// Parameters of the list of files.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct List {
+    prefix: String,
+    delimiter: Option<String>,
+    after: Option<String>,
+    limit: Option<u64>,
+    consistency: Consistency,
+    redirect: bool,
+}
+
+impl FileApi {
+    pub(crate) async fn get(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Get { at, consistency, by, redirect } = query::from_request(request)?;
+        self.worker.check_redirect(request, redirect)?;
+        let conditions = Preconditions::from_headers(request.headers())?;
+        let with_body = request.method() != Method::HEAD;
+        // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
+        let wanted = requested_range(request.headers()).filter(|_| with_body);
+        let (offset, most) = match wanted {
+            None => (0, u64::MAX),
+            Some(ByteRangeSpec::From(first)) => (first, u64::MAX),
+            Some(ByteRangeSpec::FromTo(first, last)) => {
+                (first, last.saturating_sub(first).saturating_add(1))
+            }
+            // Where it begins depends on the size.
+            Some(ByteRangeSpec::Last(_)) => (0, 0),
+        };
+        // Fetch the first page together with the metadata, unless it may turn out not to be needed.
+        let fetches = with_body && conditions.is_empty();
+        let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
+        let (client, file) = (self.store.reader(consistency), file_reference(name, by));
+        // The rest of the content is read when the client no longer waits for the response.
+        let first = with_wait(client.clone(), request);
+        let Found { stat, offset, loaded, index } = match at {
+            Some(index) => find_earlier(&first, file.clone(), index).await?,
+            None => find(&first, file.clone(), offset, limit).await?,
+        };
+        let File { uuid, revision, size, hash, .. } = stat.file;
+        let (version, date) = ((uuid, revision), LastModified::of(stat.attributes.modified));
+        let mut response = HttpResponse::Ok();
+        insert_version_headers(&mut response, version, index);
+        if conditions.evaluate(version, date)? {
+            return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+        }
+        let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
+        // The last bytes of an empty file are all of it (RFC 9110, section 14.1.2), which no
+        // `Content-Range` can say.
+        let wanted = wanted.filter(|it| size > 0 || !matches!(it, ByteRangeSpec::Last(1..)));
+        let range = match &wanted {
+            None => 0..size,
+            Some(wanted) => {
+                let range = wanted.to_satisfiable_range(size);
+                let (first, last) = range.ok_or_else(|| Problem::range_not_satisfiable(size))?;
+                first..last + 1
+            }
+        };
+        let is_hashed = wanted.is_none() && hash.is_some();
+        let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
+            .then(|| Blocks { range: range.clone(), size });
+        if wanted.is_some() && blocks.is_none() {
+            let (first, last) = (range.start, range.end - 1);
+            response.status(StatusCode::PARTIAL_CONTENT);
+            response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
+        }
+        attributes::insert_headers(&mut response, request.headers(), &stat.attributes);
+        response.insert_header((ACCEPT_RANGES, "bytes"));
+        if let Some(hash) = &hash {
+            response.insert_header((HASH, hash.as_str()));
+        }
+        if stat.parts > 0 || (hash.is_none() && at.is_none()) {
+            response.insert_header((PARTS, stat.parts));
+        }
+        let length = range.end - range.start;
+        if !with_body {
+            return Ok(response.body(HeadBody(BodySize::Sized(length))));
+        }
+        self.shared.metrics.sent.inc_by(length);
+        let loaded = match at {
+            // The history may have the version without its content. Only the status can say so.
+            Some(index) if length > 0 => {
+                let (offset, limit) = (range.start, length.min(self.shared.first_page_bytes()));
+                match first.query(Query::ReadAt { file, index, offset, limit }).await?.answer {
+                    Answer::Content { bytes, .. } => bytes,
+                    _ => return Err(unexpected()),
+                }
+            }
+            // The page was fetched for the requested range, which may not apply (`If-Range`).
+            _ if offset == range.start => loaded,
+            _ => Bytes::new(),
+        };
+        let loaded =
+            loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
+        let memory = length.min(DOWNLOAD_MEMORY as u64) as usize;
+        let is_paged = (loaded.len() as u64) < length;
+        let memory =
+            is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
+        let local = client.with(Consistency::Stale).at(self.shared.config.server);
+        let source = ContentSource { local, client, uuid: version.0 };
+        if wants_hash(request) && blocks.is_none() {
+            let hash = match hash.filter(|_| length == size) {
+                Some(known) => known,
+                None => {
+                    let hash = source.hash(&loaded, range.clone()).await;
+                    hash.map_err(|reason| Problem::new(Code::Unavailable, reason))?.to_string()
+                }
+            };
+            response.insert_header((BODY_HASH, hash));
+        }
+        let response = match memory {
+            None => self.shared.buffered_response(token, response, loaded)?,
+            Some(memory) => {
+                let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
+                let in_flight = tracker.map(RequestTracker::begin);
+                response.body(PagedBody::new(source, range, loaded, memory, in_flight))
+            }
+        };
+        Ok(match blocks {
+            Some(blocks) => in_blocks(response, &blocks),
+            None => response,
+        })
+    }
+
+    pub(crate) async fn stat(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Describe { at, consistency, by, layout: wants_layout, redirect } =
+            query::from_request(request)?;
+        self.worker.check_redirect(request, redirect)?;
+        let conditions = Preconditions::from_headers(request.headers())?;
+        let (client, file) =
+            (with_wait(self.store.reader(consistency), request), file_reference(name, by));
+        let Found { mut stat, index, .. } = match at {
+            Some(index) => find_earlier(&client, file.clone(), index).await?,
+            None => find(&client, file.clone(), 0, 0).await?,
+        };
+        let layout = match at {
+            Some(index) => earlier_layout(&client, file, index).await?,
+            None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
+            None => Vec::new(),
+        };
+        stat.parts = stat.parts.max(layout.len() as u32);
+        let version = (stat.file.uuid, stat.file.revision);
+        let mut response = HttpResponse::Ok();
+        insert_version_headers(&mut response, version, index);
+        if conditions.evaluate(version, LastModified::of(stat.attributes.modified))? {
+            return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+        }
+        // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by
+        // this that it has not got a content.
+        if let Some(hash) = &stat.file.hash {
+            response.insert_header((HASH, hash.as_str()));
+        }
+        if !wants_layout {
+            return Ok(json(response, &stat));
+        }
+        response.insert_header((CONTENT_TYPE, "application/json"));
+        let described = to_json(&Described { stat, layout });
+        self.shared.buffered_response(token, response, described.into())
+    }
+
+    pub(crate) async fn list(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+    ) -> Result<HttpResponse, Problem> {
+        let List { prefix, delimiter, after, limit, consistency, redirect } =
+            query::from_request(request)?;
+        self.worker.check_redirect(request, redirect)?;
+        let mut selection = Selection::new(&prefix);
+        (selection.after, selection.limit) = (after.clone(), page_size(limit)?);
+        selection.delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
+        let is_plain = prefix.is_empty() && selection.delimiter.is_none();
+        let (client, limit) = (with_wait(self.store.reader(consistency), request), selection.limit);
+        let page = match client.query(Query::Browse(selection)).await {
+            Ok(ClientResponse { answer: Answer::Listing(listing), index }) => Page {
+                files: listing.files.into_iter().map(Stat::from).collect(),
+                folders: listing.folders.into_iter().map(|folder| folder.prefix).collect(),
+                next: listing.next,
+                index: index.0,
+            },
+            Err(ClientError::Refused(Refusal::Malformed { .. })) if is_plain => {
+                let (done, locks) = query_with_locks(&client, Query::List { after, limit }).await?;
+                let Answer::List { files, more } = done.answer else { return Err(unexpected()) };
+                let next = files.last().filter(|_| more).map(|file| file.name.to_string());
+                let files = files.into_iter().map(|file| with_ttl(file.into(), &locks)).collect();
+                Page { files, folders: Vec::new(), next, index: done.index.0 }
+            }
+            other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
+        };
+        self.large_json(token, &page)
+    }
+
+    /// Answers with JSON that counts towards the memory for bodies.
+    pub(crate) fn large_json(
+        &self,
+        token: Option<&Token>,
+        answer: &impl Serialize,
+    ) -> Result<HttpResponse, Problem> {
+        let mut response = HttpResponse::Ok();
+        response.insert_header((CONTENT_TYPE, "application/json"));
+        self.shared.buffered_response(token, response, to_json(answer).into())
+    }
+}
+
+/// Finds a file as it is now, with up to `limit` of its bytes from `offset` on.
+async fn find(client: &Client, file: String, offset: u64, limit: u64) -> Result<Found, Problem> {
+    match client.query(Query::Get { file: file.clone(), span: Span::From(offset), limit }).await {
+        Ok(ClientResponse { answer: Answer::Excerpt(excerpt), index }) => Ok(Found {
+            stat: excerpt.file.into(),
+            offset: excerpt.span.start,
+            loaded: excerpt.bytes,
+            index: index.0,
+        }),
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => {
+            let (done, locks) = query_with_locks(client, Query::Stat { file }).await?;
+            let Answer::Stat(info) = done.answer else { return Err(unexpected()) };
+            Ok(Found::without_bytes(with_ttl(info.into(), &locks), done.index.0))
+        }
+        other => Err(other.map_or_else(Problem::from, |_| unexpected())),
+    }
+}
+
+/// Finds a file as it was after the log entry `index`.
+async fn find_earlier(client: &Client, file: String, index: u64) -> Result<Found, Problem> {
+    let (done, locks) =
+        query_with_locks(client, Query::StatAt { file: file.clone(), index }).await?;
+    let Answer::Version(VersionInfo { uuid, name, size, revision, index: changed, .. }) =
+        done.answer
+    else {
+        return Err(unexpected());
+    };
+    let name = name.to_string();
+    let then = File { uuid, name, size, hash: None, revision, index: changed, replaced: None };
+    let mut stat = with_ttl(then, &locks);
+    match client.query(Query::AttributesAt { file, index }).await.map(|done| done.answer) {
+        Ok(Answer::VersionAttributes { attributes, .. }) => stat.attributes = *attributes,
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => {}
+        other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
+    }
+    Ok(Found::without_bytes(stat, done.index.0))
+}
+
+/// The parts of a file that was just found.
+async fn current_layout(client: &Client, found: &Stat) -> Result<Vec<FilePart>, Problem> {
+    match client.layout(found.file.uuid).await {
+        Ok(layout) if layout.len() == found.parts as usize => {
+            Ok(layout.into_iter().map(FilePart::from).collect())
+        }
+        // An append keeps the uuid, and forgets the parts.
+        Ok(_) | Err(ClientError::Refused(Refusal::Gone { .. })) => {
+            Err(Problem::new(Code::Unavailable, "the file has changed while it was read"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The parts that a file had after the log entry `index`; none if the leader is too old to say.
+async fn earlier_layout(
+    client: &Client,
+    file: String,
+    index: u64,
+) -> Result<Vec<FilePart>, Problem> {
+    match client.query(Query::LayoutAt { file, index }).await.map(|done| done.answer) {
+        Ok(Answer::Layout(layout)) => Ok(layout.into_iter().map(FilePart::from).collect()),
+        Err(ClientError::Refused(Refusal::Malformed { .. })) => Ok(Vec::new()),
+        other => Err(other.map_or_else(Problem::from, |_| unexpected())),
+    }
+}
+
+impl Found {
+    fn without_bytes(stat: Stat, index: u64) -> Self {
+        Self { stat, offset: 0, loaded: Bytes::new(), index }
+    }
+}
+
+/// Adds its time to live to a file, if it is among the locks.
+fn with_ttl(file: File, locks: &[LockInfo]) -> Stat {
+    let lock = locks.iter().find(|lock| lock.uuid == file.uuid);
+    Stat::new(file, lock.map(|lock| lock.ttl), Attributes::default())
+}
+
+/// Checks the parameter `limit` of a list.
+pub(crate) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
+    let limit = limit.unwrap_or(DEFAULT_PAGE_SIZE);
+    if !(1..=MAX_PAGE as u64).contains(&limit) {
+        let detail = format!("`limit` is {limit}, and must be from 1 to {MAX_PAGE}");
+        return Err(Problem::new(Code::BadParameter, detail));
+    }
+    Ok(limit)
+}
+
+/// Whether the client names the type of blocks with hashes, without a weight.
+fn accepts_blocks(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(ACCEPT).filter_map(|it| it.to_str().ok());
+    lists.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(blocks::MEDIA_TYPE))
+}
+
+/// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110
+/// allows, and the response has the whole content.
+fn requested_range(headers: &HeaderMap) -> Option<ByteRangeSpec> {
+    match headers.get(RANGE)?.to_str().ok()?.parse::<Range>().ok()? {
+        Range::Bytes(mut ranges) if ranges.len() == 1 => ranges.pop(),
+        _ => None,
+    }
+}

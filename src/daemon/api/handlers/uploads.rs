@@ -1,0 +1,227 @@
+//! The API for uploads in parts: begin, part, list, complete, abort.
+
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::http::header::LOCATION;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::Consistency;
+use jangada_client::api::{self, Mark, Part, Parts, UPLOAD, UploadPage, encode_path};
+use jangada_files::{
+    Answer, Command, Completion, FileName, MAX_PARTS, Multipart, PartLabel, Selection,
+};
+use jangada_host::internal::{AuthContext, Body, Code, Problem, Token, json, parse_json, query};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::limits::Growth;
+use super::reads::page_size;
+use super::writes::{By, ChangeHeaders, Fenced, Sender, file_reference, unexpected, written};
+use crate::api::FileApi;
+use crate::api::answers::{or_earlier_refusal, settle_content};
+use crate::api::headers::prefer::with_wait;
+use crate::api::headers::{attributes, fence};
+use crate::api::upload::Upload;
+
+/// Parameters of the beginning of an upload, besides attributes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Begin {
+    size: Option<u64>,
+    mark: Option<Mark>,
+    fenced: bool,
+}
+
+/// Parameters of a part.
+#[derive(Debug, Deserialize)]
+pub(crate) struct PartPlace {
+    part: u32,
+    at: Option<u64>,
+    s3_checksum: Option<String>,
+    #[serde(default)]
+    fenced: bool,
+}
+
+/// Parameters of the completion of an upload.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Complete {
+    replace: Option<bool>,
+    fenced: bool,
+}
+
+/// Parameters of the list of uploads.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Uploads {
+    prefix: String,
+    after: Option<String>,
+    after_id: Option<Uuid>,
+    limit: Option<u64>,
+}
+
+impl FileApi {
+    pub(crate) async fn begin_upload(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (attributes, Begin { size, mark, fenced }) = attributes::from_request(request)?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let file = file_reference(name, By::Name);
+        let checked = async {
+            self.require_attributes().await?;
+            self.check_limits(&file, Growth::Replace, size.unwrap_or(0)).await
+        };
+        let done = match checked.await {
+            Ok(()) => {
+                let id = self.store.writer()?.new_uuid();
+                let upload = Multipart::new(name.as_str(), mark.map_or(id, |it| it.put_on(id)));
+                let begin =
+                    Command::BeginMultipart { upload, attributes: Box::new(attributes.clone()) };
+                self.change_as_requested(request, sender, begin, &[]).await?
+            }
+            Err(problem) => self.refuse_as_requested(request, sender, problem, &[]).await?,
+        };
+        let Answer::Begun(Multipart { name, id, .. }) = done.answer else {
+            return Err(unexpected());
+        };
+        let mut response = HttpResponse::Created();
+        response.insert_header((LOCATION, format!("{UPLOAD}{id}/{}", encode_path(&name))));
+        Ok(json(response, &api::Upload::begun(name, id, attributes)))
+    }
+
+    pub(crate) async fn put_part(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        upload: &Multipart,
+    ) -> Result<HttpResponse, Problem> {
+        let PartPlace { part: number, at, s3_checksum, fenced } = query::from_request(request)?;
+        if !(1..=MAX_PARTS).contains(&(number as usize)) {
+            let detail = format!("`part` is {number}, and must be from 1 to {MAX_PARTS}");
+            return Err(Problem::new(Code::BadParameter, detail));
+        }
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let body = Body::content(request, payload, &self.shared.config.limits)?;
+        let (length, client) = (body.length(), with_wait(self.store.writer()?, request));
+        // Before the body is sent for nothing.
+        let admitted = async {
+            body.check_length()?;
+            self.require_attributes().await?;
+            client.parts(upload, 0, 0).await?;
+            let file = format!("/{}", upload.name);
+            self.check_limits(&file, Growth::Replace, length.unwrap_or(0)).await?;
+            self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await
+        };
+        let admitted = admitted.await;
+        // If all parts before it are as long as this one.
+        let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
+        let (shared, request, upload) = (Arc::clone(&self.shared), request.clone(), upload.clone());
+        // In its own task, so that the staged data is discarded if the client disconnects.
+        let task = actix_web::rt::spawn(async move {
+            let key_for = |hash: blake3::Hash| {
+                sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
+            };
+            let mut content = &mut Upload::new(body, true);
+            let staged = async {
+                let memory = admitted?;
+                Ok((client.upload_part(at, length, &mut content).await?, memory))
+            };
+            let (staged, _memory) = match staged.await {
+                Ok(staged) => staged,
+                Err(problem) => return settle_content(&client, key_for, content, problem).await,
+            };
+            shared.metrics.received.inc_by(staged.size());
+            let hash = content.hash().await?.ok_or_else(unexpected)?;
+            let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
+            let mut label = PartLabel::new(number, hash.to_string());
+            label.checksum = s3_checksum;
+            let put =
+                |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
+            or_earlier_refusal(&client, key_for, length, client.commit(staged, put).await).await
+        });
+        let done = task.await.unwrap_or_else(|_| Err(unexpected()));
+        let Answer::Part(part) = done?.answer else { return Err(unexpected()) };
+        Ok(json(HttpResponse::Ok(), &Part::from(part)))
+    }
+
+    pub(crate) async fn parts(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+        upload: &Multipart,
+    ) -> Result<HttpResponse, Problem> {
+        let client = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let listing = client.parts(upload, 0, MAX_PARTS as u64).await?;
+        self.large_json(
+            token,
+            &Parts { parts: listing.parts.into_iter().map(Part::from).collect() },
+        )
+    }
+
+    pub(crate) async fn complete_upload(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        upload: &Multipart,
+    ) -> Result<HttpResponse, Problem> {
+        let Complete { replace, fenced } = query::from_request(request)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let (body, _memory) = self.list_body(request, payload, auth).await?;
+        let Parts { parts } = parse_json(&body)?;
+        let mut completion =
+            Completion::new(parts.into_iter().map(|it| (it.number, it.hash)).collect());
+        // The store takes a completion with the same ETag for a repetition, which succeeds.
+        let reader = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let open = reader.parts(upload, 0, 0).await;
+        if !open.is_ok_and(|open| open.upload.attributes.etag.is_some()) {
+            completion.etag = Some(etag_of(&completion.parts, sender));
+        }
+        completion.replace = replace.unwrap_or(true);
+        let (file, has_date) =
+            (format!("/{}", upload.name), conditions.if_unmodified_since.is_some());
+        let command = conditions
+            .guard(&file, Command::CompleteMultipart { upload: upload.clone(), completion });
+        let done = self.change_as_requested(request, sender, command, &body).await;
+        written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
+    }
+
+    pub(crate) async fn abort_upload(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        upload: &Multipart,
+    ) -> Result<HttpResponse, Problem> {
+        let Fenced { fenced } = query::from_request(request)?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let abort = Command::AbortMultipart { upload: upload.clone() };
+        self.change_as_requested(request, sender, abort, &[]).await?;
+        Ok(HttpResponse::NoContent().finish())
+    }
+
+    pub(crate) async fn uploads(
+        &self,
+        request: &HttpRequest,
+        token: Option<&Token>,
+    ) -> Result<HttpResponse, Problem> {
+        let Uploads { prefix, after, after_id, limit } = query::from_request(request)?;
+        let mut selection = Selection::new(prefix);
+        (selection.after, selection.limit) = (after, page_size(limit)?);
+        let client = with_wait(self.store.reader(Consistency::Linearizable), request);
+        let listing = client.multiparts(selection, after_id).await?;
+        let uploads = listing.uploads.into_iter().map(api::Upload::from).collect();
+        self.large_json(token, &UploadPage { uploads, more: listing.more })
+    }
+}
+
+/// The ETag at the S3 port of a file from these parts. It differs for other parts, and for another
+/// idempotency key: of two clients that share an upload, only one may be told that it has won.
+fn etag_of(parts: &[(u32, String)], sender: Sender) -> String {
+    let described = format!("{parts:?} {:?}", sender.request_id);
+    format!("{}-{}", &blake3::hash(described.as_bytes()).to_hex()[..32], parts.len())
+}

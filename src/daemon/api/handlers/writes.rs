@@ -1,0 +1,632 @@
+//! The API that changes files: put, append, copy, rename, delete, and new attributes.
+
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::http::StatusCode;
+use actix_web::http::header::{ETAG, HeaderName, HeaderValue, LOCATION};
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
+use bytes::Bytes;
+use jangada_actors::{Client, ClientResponse};
+use jangada_client::api::attributes::to_parameters;
+use jangada_client::api::{Appended, Deleted, File, Names, Renamed, Version, etag, file_location};
+use jangada_files::{
+    Answer, Attributes, CHUNK_BYTES, Command, Deletion, FileName, IdempotencyKey, LockToken,
+    MAX_BATCH, MAX_DELETIONS, Removal, Test,
+};
+use jangada_host::internal::{
+    AuthContext, Body, Code, MemoryPermits, Problem, Shared, Token, json, parse_json,
+    parse_version, query,
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::limits::Growth;
+use crate::api::FileApi;
+use crate::api::answers::{or_earlier_refusal, settle, settle_content};
+use crate::api::headers::idempotency::RequestId;
+use crate::api::headers::preconditions::Preconditions;
+use crate::api::headers::prefer::with_wait;
+use crate::api::headers::{attributes, fence};
+use crate::api::router::checked_name;
+use crate::api::upload::Upload;
+
+/// The new name of a file.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewName {
+    /// The new name. No file may have it, except the one to be replaced.
+    #[cfg_attr(test, schema(min_length = 1, max_length = 1088))]
+    pub(crate) to: String,
+    /// The version of the file to be replaced, as its ETag names it. Not with `folder`.
+    #[cfg_attr(test, schema(pattern = r"^[0-9a-fA-F-]{32,36}\.[0-9]+$"))]
+    pub(crate) replace: Option<String>,
+    /// Rename all files whose names begin with the name in the path and a `/`.
+    #[serde(default)]
+    pub(crate) folder: bool,
+}
+
+/// A change with a content: a new file, or an append.
+struct ContentChange {
+    file: String,
+    headers: ChangeHeaders,
+    /// The name of the new file, and whether it may replace another; `None` for an append.
+    create: Option<(String, bool)>,
+    /// The attributes in the query.
+    given: Attributes,
+    /// All attributes of the new file, if its command has some.
+    attributes: Option<Box<Attributes>>,
+}
+
+pub(crate) struct ChangeHeaders {
+    pub(crate) conditions: Preconditions,
+    pub(crate) sender: Sender,
+}
+
+/// Who makes a change.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    /// From the idempotency key, if there is one.
+    pub(crate) request_id: Option<RequestId>,
+    /// The lock that it must hold.
+    fence: Option<LockToken>,
+}
+
+/// The revision of a file, as in its ETag.
+const REVISION: &str = "x-jangada-revision";
+/// The log index up to which a response is current.
+const INDEX: &str = "x-jangada-index";
+/// The largest JSON body with a list of names or of parts.
+const MAX_LIST_BODY: usize = 4 << 20;
+
+/// How the NAME in the path identifies a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum By {
+    /// As a name.
+    #[default]
+    Name,
+    /// As a name, else as a uuid, else as the first digits of one.
+    Any,
+}
+
+/// Parameters of `PUT`.
+#[derive(Debug, Deserialize)]
+#[serde(default)]
+pub(crate) struct Put {
+    replace: bool,
+    fenced: bool,
+    redirect: bool,
+}
+
+impl Default for Put {
+    fn default() -> Self {
+        Self { replace: true, fenced: false, redirect: false }
+    }
+}
+
+/// Parameters of `append`, `rename` and `DELETE`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Change {
+    by: By,
+    fenced: bool,
+    redirect: bool,
+}
+
+/// Parameters of a change that has no others.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Fenced {
+    pub(super) fenced: bool,
+}
+
+/// Parameters of a copy, besides attributes.
+#[derive(Debug, Deserialize)]
+pub(crate) struct CopyFrom {
+    from: String,
+    #[serde(default)]
+    attributes: AttributeSource,
+    replace: Option<bool>,
+    #[serde(default)]
+    fenced: bool,
+}
+
+/// Where the attributes of a copy come from, if the request has none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AttributeSource {
+    #[default]
+    Copied,
+    Given,
+}
+
+impl FileApi {
+    /// Reads the conditions of a change, and who makes it.
+    pub(crate) async fn change_headers(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        fenced: bool,
+    ) -> Result<ChangeHeaders, Problem> {
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let mut conditions = Preconditions::from_headers(request.headers())?;
+        // Until then, no file has a time.
+        if conditions.if_unmodified_since.is_some() && !self.keeps_attributes().await? {
+            conditions.if_unmodified_since = None;
+        }
+        Ok(ChangeHeaders { conditions, sender })
+    }
+}
+
+impl Sender {
+    pub(crate) fn of(
+        request: &HttpRequest,
+        auth: &AuthContext,
+        fence: Option<LockToken>,
+    ) -> Result<Self, Problem> {
+        let request_id = RequestId::from_headers(request.headers(), auth.owner())?;
+        Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
+    }
+
+    /// Wraps a command so that it is applied only if the lock is held at that time.
+    pub(crate) fn guard(self, command: Command) -> Command {
+        match self.fence {
+            Some(token) => command.if_lock(token),
+            None => command,
+        }
+    }
+}
+
+impl NewName {
+    /// Returns the name, and the version of the file to be replaced.
+    fn parse(&self) -> Result<(FileName, Option<Version>), Problem> {
+        if self.folder && self.replace.is_some() {
+            return Err(Problem::new(Code::BadBody, "a folder cannot replace a file"));
+        }
+        let name = checked_name(&self.to)?;
+        let replaced = self.replace.as_ref().map(|text| {
+            let detail = "`replace` must be a version as an ETag names it: UUID.REVISION";
+            parse_version(text).ok_or_else(|| Problem::new(Code::BadBody, detail))
+        });
+        Ok((name, replaced.transpose()?))
+    }
+}
+
+impl ContentChange {
+    /// The command. It refers to the upload, or its content is sent with it if there is none.
+    fn command(&mut self, uuid: Uuid, size: u64, upload: Option<Uuid>) -> Command {
+        let file = self.file.clone();
+        let command = match (self.create.clone(), upload) {
+            (Some((name, replace)), upload) => match self.attributes.take() {
+                Some(attributes) => Command::Put { uuid, name, size, upload, replace, attributes },
+                None => Command::Create { uuid, name, size, upload, replace },
+            },
+            (None, Some(upload)) => Command::AppendStaged { file, upload, size },
+            (None, None) => Command::Append { file },
+        };
+        self.headers.sender.guard(self.headers.conditions.clone().guard(&self.file, command))
+    }
+
+    fn is_keyed(&self) -> bool {
+        self.headers.sender.request_id.is_some()
+    }
+
+    /// Its idempotency key, if the request has one, and the content has this hash.
+    fn key(&self, content: blake3::Hash) -> Option<IdempotencyKey> {
+        let request_id = self.headers.sender.request_id?;
+        let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
+        let given = to_parameters(&self.given);
+        Some(request_id.key_for_content(&self.file, create, conditions, content, &given))
+    }
+
+    /// The client to make this change with. `content` is the hash, which only a key needs.
+    fn client(&self, client: Client, content: Option<blake3::Hash>) -> Client {
+        match content.and_then(|content| self.key(content)) {
+            Some(key) => client.with_key(key),
+            None => client,
+        }
+    }
+
+    /// Uploads a content of several chunks, and makes the change.
+    async fn upload(
+        mut self,
+        client: Client,
+        mut content: Upload,
+        shared: &Shared,
+    ) -> Result<ClientResponse, Problem> {
+        let length = content.body.length();
+        let onto = match &self.create {
+            Some(_) => None,
+            None => client.append_target(&self.file, self.is_keyed()).await?,
+        };
+        let (upload, size) = match client.stage(length, onto, &mut content, |_| {}).await {
+            Ok(staged) => staged,
+            Err(error) => {
+                return settle_content(&client, |it| self.key(it), &mut content, error.into())
+                    .await;
+            }
+        };
+        shared.metrics.received.inc_by(size - CHUNK_BYTES as u64);
+        let client = self.client(client, content.hash().await?);
+        let command = self.command(client.new_uuid(), size, Some(upload));
+        let done = client.use_upload(upload, command).await;
+        or_earlier_refusal(&client, |it| self.key(it), length, done).await
+    }
+}
+
+impl FileApi {
+    pub(crate) async fn put(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (given, Put { replace, fenced, redirect }) = attributes::from_request(request)?;
+        let headers = self.change_headers(request, auth, fenced).await?;
+        self.worker.check_redirect(request, redirect)?;
+        let (attributes, checked) = match self.attributes_to_store(request, name, &given).await {
+            Ok(attributes) => (attributes, Ok(())),
+            Err(problem) => (None, Err(problem)),
+        };
+        let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
+        let has_date = headers.conditions.if_unmodified_since.is_some();
+        let change = ContentChange { file, headers, create, given, attributes };
+        let done = self.store_body(request, payload, auth.token.as_deref(), change, checked).await;
+        written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
+    }
+
+    /// The attributes for a put; `None` if the command from before attributes does it.
+    async fn attributes_to_store(
+        &self,
+        request: &HttpRequest,
+        name: &FileName,
+        given: &Attributes,
+    ) -> Result<Option<Box<Attributes>>, Problem> {
+        let declared = attributes::declared_type(request.headers());
+        if *given != Attributes::default() || FileName::new(name.as_str()).is_err() {
+            self.require_attributes().await?;
+        } else if declared.is_none() || !self.keeps_attributes().await? {
+            // `Content-Type` has always been accepted, and was not kept.
+            return Ok(None);
+        }
+        let mut attributes = Box::new(given.clone());
+        attributes.content_type = given.content_type.clone().or(declared);
+        attributes.check().map_err(|refusal| Problem::new(Code::BadHeader, refusal.to_string()))?;
+        Ok(Some(attributes))
+    }
+
+    pub(crate) async fn copy(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (given, CopyFrom { from, attributes, replace, fenced }) =
+            attributes::from_request(request)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let is_given = attributes == AttributeSource::Given || given != Attributes::default();
+        let copy = Command::Copy {
+            file: file_reference(&checked_name(&from)?, By::Name),
+            uuid: self.store.writer()?.new_uuid(),
+            name: name.to_string(),
+            replace: replace.unwrap_or(true),
+            attributes: is_given.then(|| Box::new(given)),
+        };
+        let command = conditions.guard(&file_reference(name, By::Name), copy);
+        written(self.change_as_requested(request, sender, command, &[]).await?, None)
+    }
+
+    pub(crate) async fn set_attributes(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let (attributes, Fenced { fenced }) = attributes::from_request(request)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let file = file_reference(name, By::Name);
+        let set = Command::SetAttributes { file: file.clone(), attributes: Box::new(attributes) };
+        let done =
+            self.change_as_requested(request, sender, conditions.guard(&file, set), &[]).await;
+        written(done?, Some(StatusCode::OK))
+    }
+
+    pub(crate) async fn append(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Change { by, fenced, redirect } = query::from_request(request)?;
+        let headers = self.change_headers(request, auth, fenced).await?;
+        let (file, given) = (file_reference(name, by), Attributes::default());
+        let change = ContentChange { file, headers, create: None, given, attributes: None };
+        self.worker.check_redirect(request, redirect)?;
+        let done = self.store_body(request, payload, auth.token.as_deref(), change, Ok(())).await?;
+        let index = done.index.0;
+        let Answer::Appended { uuid, name, size, revision, added } = done.answer else {
+            return Err(unexpected());
+        };
+        let mut response = HttpResponse::Ok();
+        insert_version_headers(&mut response, (uuid, revision), index);
+        let name = name.to_string();
+        Ok(json(response, &Appended { uuid, name, size, revision, added, index }))
+    }
+
+    /// Uploads a body and applies the change, unless it has failed what was `checked` before. A body
+    /// of at most one chunk travels with the command.
+    async fn store_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        token: Option<&Token>,
+        mut change: ContentChange,
+        checked: Result<(), Problem>,
+    ) -> Result<ClientResponse, Problem> {
+        let mut body = Body::content(request, payload, &self.shared.config.limits)?;
+        let length = body.length();
+        let admitted = async {
+            checked?;
+            body.check_length()?;
+            if let Some(length) = length {
+                let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
+                self.check_limits(&change.file, growth, length).await?;
+            }
+            let memory = self.shared.reserve_for_request(token, body.memory()).await?;
+            Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))
+        };
+        let (memory, first) = match admitted.await {
+            Ok(admitted) => admitted,
+            Err(problem) if change.is_keyed() => {
+                let (client, mut content) =
+                    (with_wait(self.store.writer()?, request), Upload::new(body, true));
+                return settle_content(&client, |it| change.key(it), &mut content, problem).await;
+            }
+            Err(problem) => return Err(problem),
+        };
+        // Not before, because a client may take long to send it, and others need writers, too.
+        let client = with_wait(self.store.writer()?, request);
+        self.shared.metrics.received.inc_by(first.len() as u64);
+        if first.len() < CHUNK_BYTES || body.is_complete() {
+            let client = change.client(client, change.is_keyed().then(|| blake3::hash(&first)));
+            let command = change.command(client.new_uuid(), first.len() as u64, None);
+            let done = client.change(command, &first).await;
+            return or_earlier_refusal(&client, |it| change.key(it), length, done).await;
+        }
+        let (shared, mut content) =
+            (Arc::clone(&self.shared), Upload::new(body, change.is_keyed()));
+        content.first = Some(first);
+        // In its own task, so that it continues if the client disconnects: it must discard the
+        // staged data then.
+        let task = actix_web::rt::spawn(async move {
+            let _memory = memory;
+            change.upload(client, content, &shared).await
+        });
+        task.await.unwrap_or_else(|_| Err(unexpected()))
+    }
+
+    pub(crate) async fn delete(
+        &self,
+        request: &HttpRequest,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Change { by, fenced, redirect } = query::from_request(request)?;
+        self.worker.check_redirect(request, redirect)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let file = file_reference(name, by);
+        let command = conditions.guard(&file, Command::Delete { file: file.clone() });
+        let done = self.change(request, sender, command).await?;
+        Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish())
+    }
+
+    pub(crate) async fn delete_each(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<HttpResponse, Problem> {
+        let Fenced { fenced } = query::from_request(request)?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        let (body, _memory) = self.list_body(request, payload, auth).await?;
+        let command = deletion_of(parse_json(&body)?)?;
+        let done = self.change_as_requested(request, sender, command, &body).await?;
+        let deleted = match done.answer {
+            Answer::Removals(all) => all.iter().map(|it| *it == Removal::Deleted).collect(),
+            Answer::Batch(all) => vec![true; all.len()],
+            _ => return Err(unexpected()),
+        };
+        Ok(json(HttpResponse::Ok(), &Deleted::new(deleted, done.index.0)))
+    }
+
+    /// Reads a body with a list of names or of parts.
+    pub(crate) async fn list_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+    ) -> Result<(Bytes, MemoryPermits), Problem> {
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_LIST_BODY as u64)?;
+        let memory = self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await?;
+        // All of it: more bytes than allowed are an error.
+        Ok((body.chunk(MAX_LIST_BODY + 1).await?, memory))
+    }
+
+    pub(crate) async fn rename(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        auth: &AuthContext,
+        name: &FileName,
+    ) -> Result<HttpResponse, Problem> {
+        let Change { by, fenced, redirect } = query::from_request(request)?;
+        self.worker.check_redirect(request, redirect)?;
+        let ChangeHeaders { conditions, sender } =
+            self.change_headers(request, auth, fenced).await?;
+        let new_name: NewName = parse_json(&self.worker.small_body(request, payload).await?)?;
+        let (to, replaced) = new_name.parse()?;
+        let file = file_reference(name, by);
+        if new_name.folder {
+            let rename = Command::RenameFolder { folder: name.to_string(), name: to.to_string() };
+            let done = self.change(request, sender, conditions.guard(&file, rename)).await?;
+            return Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish());
+        }
+        let rename = match FileName::new(to.as_str()) {
+            Ok(_) => Command::Rename { file: file.clone(), name: to.to_string() },
+            Err(_) => Command::Move { file: file.clone(), name: to.to_string(), replace: false },
+        };
+        let rename = conditions.guard(&file, rename);
+        let command = match replaced {
+            // No file can replace itself.
+            Some(version) if to != *name => {
+                let other = file_reference(&to, By::Name);
+                let delete = Command::Delete { file: other.clone() };
+                let delete = delete.if_version(other, vec![version], true);
+                Command::batch([(delete, &b""[..]), (rename, b"")]).0
+            }
+            _ => rename,
+        };
+        let done = self.change(request, sender, command).await?;
+        let index = done.index.0;
+        let renamed = match done.answer {
+            Answer::Batch(mut answers) => answers.pop(),
+            answer => Some(answer),
+        };
+        let Some(Answer::Renamed { uuid, from, name, revision }) = renamed else {
+            return Err(unexpected());
+        };
+        let mut response = HttpResponse::Ok();
+        response.insert_header((LOCATION, file_location(name.as_str())));
+        insert_version_headers(&mut response, (uuid, revision), index);
+        let (from, name) = (from.to_string(), name.to_string());
+        Ok(json(response, &Renamed { uuid, from, name, revision, index }))
+    }
+
+    /// Applies a change without content, under the request's idempotency key, if it has one.
+    pub(crate) async fn change(
+        &self,
+        request: &HttpRequest,
+        sender: Sender,
+        command: Command,
+    ) -> Result<ClientResponse, Problem> {
+        let mut client = with_wait(self.store.writer()?, request);
+        if let Some(request_id) = sender.request_id {
+            client = client.with_key(request_id.key_for_command(&command).ok_or_else(unexpected)?);
+        }
+        Ok(client.change(sender.guard(command), &[]).await?)
+    }
+
+    /// The same for a command of feature level 3, whose key is bound to the request and its `body`.
+    pub(crate) async fn change_as_requested(
+        &self,
+        request: &HttpRequest,
+        sender: Sender,
+        command: Command,
+        body: &[u8],
+    ) -> Result<ClientResponse, Problem> {
+        if let Err(problem) = self.require_attributes().await {
+            return self.refuse_as_requested(request, sender, problem, body).await;
+        }
+        let mut client = with_wait(self.store.writer()?, request);
+        if let Some(request_id) = sender.request_id {
+            client = client.with_key(request_id.key_for_request(request, body));
+        }
+        Ok(client.change(sender.guard(command), &[]).await?)
+    }
+
+    /// Refuses such a request, unless its key has an answer already.
+    pub(crate) async fn refuse_as_requested(
+        &self,
+        request: &HttpRequest,
+        sender: Sender,
+        problem: Problem,
+        body: &[u8],
+    ) -> Result<ClientResponse, Problem> {
+        let key = sender.request_id.map(|request_id| request_id.key_for_request(request, body));
+        settle(&with_wait(self.store.writer()?, request), key, problem).await
+    }
+}
+
+/// The command that deletes many files. Only a batch can compare their versions, and it has fewer
+/// of them, and deletes all or none.
+fn deletion_of(Names { names, s3_etags, versions }: Names) -> Result<Command, Problem> {
+    let (count, limit) = (names.len(), if versions.is_some() { MAX_BATCH } else { MAX_DELETIONS });
+    if count > limit {
+        let detail = format!("there are {count} names, the limit is {limit}");
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    names.iter().try_for_each(|name| checked_name(name).map(drop))?;
+    if let Some(versions) = versions {
+        let versions: Option<Vec<_>> = versions.iter().map(|text| parse_version(text)).collect();
+        let versions = versions.filter(|all| all.len() == count && s3_etags.is_none());
+        let detail = "`versions` must have one UUID.REVISION for each name, and no `s3_etags`";
+        let versions = versions.ok_or_else(|| Problem::new(Code::BadBody, detail))?;
+        let delete = |(name, version)| {
+            let file = format!("/{name}");
+            let delete = Command::Delete { file: file.clone() };
+            (delete.if_version(file, vec![version], true), &[][..])
+        };
+        return Ok(Command::batch(names.iter().zip(versions).map(delete)).0);
+    }
+    if s3_etags.as_ref().is_some_and(|etags| etags.len() != count) {
+        return Err(Problem::new(Code::BadBody, "`s3_etags` must have one ETag for each name"));
+    }
+    let mut files: Vec<_> = names.into_iter().map(Deletion::new).collect();
+    for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
+        file.tests.push(Test::EtagIn(vec![etag]));
+    }
+    Ok(Command::DeleteEach { files })
+}
+
+/// The response to a change that has written a file. Without a `status`, it says whether the file
+/// is new.
+pub(crate) fn written(
+    done: ClientResponse,
+    status: Option<StatusCode>,
+) -> Result<HttpResponse, Problem> {
+    let (file, replaced) = match done.answer {
+        Answer::Created { file, replaced } => (file, replaced),
+        Answer::Written(written) => (written.file, written.replaced),
+        _ => return Err(unexpected()),
+    };
+    let usual = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    let status = status.unwrap_or(usual);
+    let mut response = HttpResponse::build(status);
+    if status == StatusCode::CREATED {
+        response.insert_header((LOCATION, file_location(file.name.as_str())));
+    }
+    insert_version_headers(&mut response, (file.uuid, file.revision), done.index.0);
+    Ok(json(response, &File { replaced, ..file.into() }))
+}
+
+/// The reference to a file in a command or query. A leading `/` makes it match by name only.
+pub(crate) fn file_reference(name: &FileName, by: By) -> String {
+    match by {
+        By::Name => format!("/{name}"),
+        By::Any => name.to_string(),
+    }
+}
+
+/// Adds the headers that every response about one file has.
+pub(crate) fn insert_version_headers(
+    response: &mut HttpResponseBuilder,
+    version: Version,
+    index: u64,
+) {
+    response.insert_header((ETAG, etag(version)));
+    response.insert_header((HeaderName::from_static(REVISION), HeaderValue::from(version.1)));
+    response.insert_header((HeaderName::from_static(INDEX), HeaderValue::from(index)));
+}
+
+/// The answer of the cluster does not match the query or command.
+pub(crate) fn unexpected() -> Problem {
+    Problem::new(Code::Internal, "the cluster returned an unexpected answer")
+}

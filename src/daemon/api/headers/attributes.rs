@@ -1,0 +1,127 @@
+//! The attributes of files in requests and responses.
+
+use actix_web::http::header::{
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED,
+    USER_AGENT, VARY,
+};
+use actix_web::web::Query;
+use actix_web::{HttpRequest, HttpResponseBuilder};
+use jangada_client::api::attributes::{
+    META, MODE, MODIFIED, add_parameter, format_mode, format_time, parse_type,
+};
+use jangada_client::api::blocks;
+use jangada_files::{Attributes, is_playable};
+use jangada_host::internal::{Code, Problem, query};
+use serde::de::DeserializeOwned;
+
+use super::dates::LastModified;
+
+const BYTES: &str = "application/octet-stream";
+/// What curl says of any data.
+const FORM: &str = "application/x-www-form-urlencoded";
+/// A stored page or SVG is of no origin, runs no script, sends no form, and loads nothing.
+const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
+/// A browser's player fetches a sound or a video again, which it may only from the same origin.
+const PLAYER: &str =
+    "sandbox allow-same-origin; default-src 'none'; media-src 'self'; style-src 'unsafe-inline'";
+/// The most entries of user metadata that are sent as headers.
+const MAX_META_HEADERS: usize = 32;
+
+/// Parses the query of a request: the attributes, and the other parameters.
+///
+/// # Errors
+/// If a parameter is invalid, or attributes are given as headers, which would have no effect.
+pub(crate) fn from_request<T: DeserializeOwned>(
+    request: &HttpRequest,
+) -> Result<(Attributes, T), Problem> {
+    let is_attribute = |name: &&HeaderName| {
+        [MODE, MODIFIED].contains(&name.as_str()) || name.as_str().starts_with(META)
+    };
+    if let Some(name) = request.headers().keys().find(is_attribute) {
+        let detail = format!(
+            "`{name}` is a header of responses: give attributes as the parameters `modified`, \
+             `mode`, `type` and `meta.NAME`"
+        );
+        return Err(Problem::new(Code::BadHeader, detail));
+    }
+    parse(request.query_string())
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(query: &str) -> Result<(Attributes, T), Problem> {
+    query::check_encoding(query)?;
+    let (mut attributes, mut others) = (Attributes::default(), Vec::new());
+    for part in query.split('&').filter(|part| !part.is_empty()) {
+        let bad = |why| Problem::new(Code::BadParameter, format!("the parameter `{part}`: {why}"));
+        let pairs = Query::<Vec<(String, String)>>::from_query(part);
+        for (name, value) in pairs.map_err(|error| bad(error.to_string()))?.into_inner() {
+            if !add_parameter(&mut attributes, &name, &value).map_err(bad)? {
+                others.push(part);
+            }
+        }
+    }
+    attributes.check().map_err(|refusal| Problem::new(Code::BadParameter, refusal.to_string()))?;
+    Ok((attributes, query::parse(&others.join("&"))?))
+}
+
+/// The type that a request declares for its body, if that says anything.
+pub(crate) fn declared_type(headers: &HeaderMap) -> Option<String> {
+    let kind = parse_type(headers.get(CONTENT_TYPE)?.to_str().ok()?).ok()?;
+    let essence = kind.split(';').next()?.trim_end();
+    let is_vague = [BYTES, FORM].iter().any(|vague| essence.eq_ignore_ascii_case(vague));
+    (!is_vague).then_some(kind)
+}
+
+/// Adds the headers for the type, the time, the mode and the metadata of a content.
+pub(crate) fn insert_headers(
+    response: &mut HttpResponseBuilder,
+    request: &HeaderMap,
+    attributes: &Attributes,
+) {
+    insert_type(response, request, attributes.content_type.as_deref());
+    if let Some(date) = LastModified::of(attributes.modified) {
+        response.insert_header((LAST_MODIFIED, date.to_string()));
+    }
+    if let Some(modified) = attributes.modified {
+        response.insert_header((MODIFIED, format_time(modified)));
+    }
+    if let Some(mode) = attributes.mode {
+        response.insert_header((MODE, format_mode(mode)));
+    }
+    // Clients and proxies refuse an answer with too many. `stat` has all.
+    for (name, value) in attributes.metadata.iter().take(MAX_META_HEADERS) {
+        if let Ok(name) = HeaderName::try_from(format!("{META}{name}")) {
+            response.insert_header((name, escape(value)));
+        }
+    }
+}
+
+fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: Option<&str>) {
+    // Browsers have shown the parts of a multipart response without its policy.
+    let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains("multipart/"));
+    // A client would look for hashes in the content.
+    let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains(blocks::MEDIA_TYPE));
+    let Some(stored) = stored.and_then(|kind| HeaderValue::from_str(kind).ok()) else {
+        response.insert_header((CONTENT_TYPE, BYTES));
+        return;
+    };
+    let policy = if stored.to_str().is_ok_and(is_playable) { PLAYER } else { SANDBOX };
+    // The client of every release takes any other type for the page of a proxy.
+    let is_own = request.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"jangada/"));
+    let kind = if is_own { HeaderValue::from_static(BYTES) } else { stored };
+    response.insert_header((CONTENT_TYPE, kind)).append_header((VARY, "user-agent"));
+    response.insert_header((CONTENT_SECURITY_POLICY, policy));
+    // Otherwise any site could include it as a script or an image.
+    response.insert_header(("cross-origin-resource-policy", "same-origin"));
+}
+
+/// Percent-encodes `%`, and all that is not printable ASCII.
+fn escape(value: &str) -> String {
+    let mut escaped = String::with_capacity(value.len());
+    for byte in value.bytes() {
+        match byte {
+            b' '..=b'~' if byte != b'%' => escaped.push(char::from(byte)),
+            _ => escaped += &format!("%{byte:02X}"),
+        }
+    }
+    escaped
+}

@@ -1,0 +1,49 @@
+//! The times of files as HTTP has them: in whole seconds (RFC 9110, section 5.6.7).
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "dates of HTTP are `SystemTime`, and no answer may name one in the future"
+)]
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use actix_web::http::header::{HeaderMap, HeaderName, HttpDate};
+use jangada_files::Timestamp;
+
+/// The time of a file's last change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LastModified {
+    /// Since the Unix epoch.
+    pub(crate) seconds: i64,
+    /// Its second is over, so it can tell versions apart (section 8.8.2.2).
+    pub(crate) is_strong: bool,
+}
+
+impl LastModified {
+    /// `None` if the file has no time, or one before 1970. A time in the future counts as the
+    /// present (section 8.8.2.1).
+    pub(crate) fn of(modified: Option<Timestamp>) -> Option<Self> {
+        let seconds = Some(modified?.seconds()).filter(|seconds| *seconds >= 0)?;
+        let now = since_epoch(SystemTime::now())?;
+        Some(Self { seconds: seconds.min(now), is_strong: seconds < now })
+    }
+}
+
+impl fmt::Display for LastModified {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        HttpDate::from(UNIX_EPOCH + Duration::from_secs(self.seconds.unsigned_abs())).fmt(f)
+    }
+}
+
+/// The date in a header, in seconds since the Unix epoch. `None` unless there is exactly one, and
+/// it is valid: anything else must be ignored (sections 13.1.3 and 13.1.4).
+pub(crate) fn date_in(headers: &HeaderMap, name: &HeaderName) -> Option<i64> {
+    let mut values = headers.get_all(name);
+    let value = values.next().filter(|_| values.next().is_none())?;
+    since_epoch(value.to_str().ok()?.parse::<HttpDate>().ok()?.into())
+}
+
+fn since_epoch(time: SystemTime) -> Option<i64> {
+    time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok()
+}

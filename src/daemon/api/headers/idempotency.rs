@@ -1,0 +1,267 @@
+//! The `Idempotency-Key` header, which identifies a request across retries.
+//!
+//! Keys are stored in logs and snapshots, so the text that is hashed for a fingerprint is a format:
+//! it must not change, or a retry across an upgrade is refused as a reused key. It reads like Rust,
+//! but is spelled out here, so that types and fields can be renamed. Only the quoting of names is
+//! the standard library's. It escapes characters that its version of Unicode has not assigned, so
+//! the fingerprint of a name with such a character can change with the compiler.
+
+use actix_web::HttpRequest;
+use actix_web::http::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use jangada_client::api::Version;
+use jangada_files::{BatchPart, Command, IdempotencyKey, LockToken};
+use jangada_host::internal::{Code, Problem, Versions, percent_decode};
+use uuid::Uuid;
+
+use super::preconditions::Preconditions;
+
+const HEADER: &str = "idempotency-key";
+
+/// The longest key, in bytes.
+const MAX_BYTES: usize = 256;
+
+/// The client of a request, and the client's number for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct RequestId {
+    client: u64,
+    serial: u64,
+    /// The lock that the request depends on.
+    fence: Option<LockToken>,
+}
+
+impl RequestId {
+    /// Parses the header. It is `CLIENT:NUMBER` from a program that has a uuid and numbers its
+    /// requests, or any other text that is unique to the request. Both may be quoted. Equal keys of
+    /// different owners are distinct.
+    pub(crate) fn parse(text: &str, owner: &str) -> Option<Self> {
+        let text = text.trim();
+        let inner = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+        let text = inner.unwrap_or(text);
+        let fits = (1..=MAX_BYTES).contains(&text.len());
+        if !fits || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"') {
+            return None;
+        }
+        let numbered = text.rsplit_once(':').and_then(|(client, serial)| {
+            let digits = serial.bytes().all(|byte| byte.is_ascii_digit());
+            Some((Uuid::try_parse(client).ok()?, serial.parse().ok().filter(|_| digits)?))
+        });
+        let owner = owner.as_bytes();
+        Some(match numbered {
+            Some((client, serial)) => {
+                let client = hash(&[b"client", owner, client.as_bytes()]);
+                Self { client: client & !IdempotencyKey::ONE_SHOT, serial, fence: None }
+            }
+            None => {
+                let client = hash(&[b"request", owner, text.as_bytes()]);
+                Self { client: client | IdempotencyKey::ONE_SHOT, serial: 0, fence: None }
+            }
+        })
+    }
+
+    /// Reads the key from the headers, if there is one.
+    ///
+    /// # Errors
+    /// If the key is malformed, or there are several.
+    pub(crate) fn from_headers(headers: &HeaderMap, owner: &str) -> Result<Option<Self>, Problem> {
+        let mut values = headers.get_all(HEADER);
+        let (value, more) = (values.next(), values.next());
+        let Some(value) = value else { return Ok(None) };
+        let request_id = value.to_str().ok().and_then(|text| Self::parse(text, owner));
+        match (request_id, more) {
+            (Some(request_id), None) => Ok(Some(request_id)),
+            _ => {
+                let detail = format!(
+                    "`Idempotency-Key` must be CLIENT-UUID:NUMBER or up to {MAX_BYTES} visible \
+                     ASCII characters, once"
+                );
+                Err(Problem::new(Code::BadHeader, detail))
+            }
+        }
+    }
+
+    /// The same for a request that depends on this lock, which makes it another request.
+    pub(crate) fn fenced_by(self, fence: Option<LockToken>) -> Self {
+        Self { fence, ..self }
+    }
+
+    /// The key for the first command of a request for the lock with this uuid. A request that waits
+    /// sends several, so it is a client of its own, and numbers them.
+    pub(crate) fn key_for_lock(self, uuid: Uuid) -> IdempotencyKey {
+        let client = hash(&[b"lock", uuid.as_bytes()]) | IdempotencyKey::ONE_SHOT;
+        Self { client, serial: 0, ..self }.key(&[])
+    }
+
+    /// The key for a request that creates an access key with this name.
+    pub(crate) fn key_for_access_key(self, label: &str) -> IdempotencyKey {
+        self.key(&[encode_access_key(label).as_bytes()])
+    }
+
+    /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt, even
+    /// when the cluster has forgotten its key.
+    pub(crate) fn uuid_for_lock(self, name: &str, value: &[u8]) -> Uuid {
+        let (client, serial) = (self.client.to_le_bytes(), self.serial.to_le_bytes());
+        let half = |which: &[u8]| hash(&[which, &client, &serial, name.as_bytes(), value]);
+        let bits = Uuid::from_u64_pair(half(b"high"), half(b"low"));
+        uuid::Builder::from_random_bytes(bits.into_bytes()).into_uuid()
+    }
+
+    /// The key for a request that stores content with this hash. `create` is the name of a new file
+    /// and whether it may replace another; `None` for an append. `attributes` are the parameters for
+    /// them. `Content-Type` and dates were once ignored, so they are no part of any key.
+    pub(crate) fn key_for_content(
+        self,
+        file: &str,
+        create: Option<&(String, bool)>,
+        conditions: &Preconditions,
+        content: blake3::Hash,
+        attributes: &[(String, String)],
+    ) -> IdempotencyKey {
+        let create = encode_option(create, |(name, replace)| format!("({name:?}, {replace})"));
+        let Preconditions { if_match, if_none_match, .. } = conditions;
+        let [if_match, if_none_match] = [if_match, if_none_match].map(|versions| {
+            encode_option(versions.as_ref(), |versions| match versions {
+                Versions::Any => "Any".to_owned(),
+                Versions::These(versions) => format!("These({})", encode_versions(versions)),
+            })
+        });
+        let change = format!(
+            "({file:?}, {create}, \
+             Preconditions {{ if_match: {if_match}, if_none_match: {if_none_match} }})"
+        );
+        let mut parts = vec![change.as_bytes(), content.as_bytes()];
+        parts.extend(
+            attributes.iter().flat_map(|(name, value)| [name, value].map(String::as_bytes)),
+        );
+        self.key(&parts)
+    }
+
+    /// The key for a request of feature level 3, with this body or its hash.
+    pub(crate) fn key_for_request(self, request: &HttpRequest, body: &[u8]) -> IdempotencyKey {
+        let lines = |name| request.headers().get_all(name).map(HeaderValue::as_bytes);
+        let [is, is_not] =
+            [IF_MATCH, IF_NONE_MATCH].map(|name| lines(name).collect::<Vec<_>>().concat());
+        // Proxies differ in what they encode.
+        let path = percent_decode(request.uri().path()).unwrap_or_default();
+        let target = [request.method().as_str(), &path, request.query_string()].map(str::as_bytes);
+        self.key(&[&target[..], &[&is[..], &is_not[..], body]].concat())
+    }
+
+    /// The key for a request that deletes, renames or releases; `None` if the command does something else.
+    pub(crate) fn key_for_command(self, command: &Command) -> Option<IdempotencyKey> {
+        Some(self.key(&[encode_command(command)?.as_bytes()]))
+    }
+
+    /// The key for a request with these contents. If it is reused for other contents, that is
+    /// noticed.
+    fn key(self, contents: &[&[u8]]) -> IdempotencyKey {
+        let Self { client, serial, fence } = self;
+        let fingerprint = match fence {
+            None => hash(contents),
+            Some(token) => hash(&[contents, &[token.to_string().as_bytes()]].concat()),
+        };
+        IdempotencyKey { client, serial, fingerprint }
+    }
+}
+
+fn encode_command(command: &Command) -> Option<String> {
+    Some(match command {
+        Command::Delete { file } => format!("Delete {{ file: {file:?} }}"),
+        Command::Rename { file, name } => format!("Rename {{ file: {file:?}, name: {name:?} }}"),
+        Command::Move { file, name, .. } => format!("Move {{ file: {file:?}, name: {name:?} }}"),
+        Command::When { command, .. } => encode_command(command)?,
+        Command::RenameFolder { folder, name } => {
+            format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")
+        }
+        Command::Release { token } => format!("Release {{ token: {token} }}"),
+        Command::PutAccessKey { key, .. } => encode_access_key(&key.label),
+        Command::RevokeAccessKey { id } => format!("RevokeAccessKey {{ id: {id:?} }}"),
+        Command::IfVersion { file, versions, is, command } => format!(
+            "IfVersion {{ file: {file:?}, versions: {}, is: {is}, command: {} }}",
+            encode_versions(versions),
+            encode_command(command)?
+        ),
+        Command::Batch { parts } => {
+            let parts = parts.iter().map(|BatchPart { command, bytes }| {
+                let command = encode_command(command)?;
+                Some(format!("BatchPart {{ command: {command}, bytes: {bytes} }}"))
+            });
+            format!("Batch {{ parts: [{}] }}", parts.collect::<Option<Vec<_>>>()?.join(", "))
+        }
+        _ => return None,
+    })
+}
+
+fn encode_access_key(label: &str) -> String {
+    format!("PutAccessKey {{ label: {label:?} }}")
+}
+
+fn encode_versions(versions: &[Version]) -> String {
+    let encode = |(uuid, revision): &Version| format!("({}, {revision})", uuid.hyphenated());
+    format!("[{}]", versions.iter().map(encode).collect::<Vec<_>>().join(", "))
+}
+
+fn encode_option<T>(option: Option<T>, encode: impl FnOnce(T) -> String) -> String {
+    option.map_or_else(|| "None".to_owned(), |value| format!("Some({})", encode(value)))
+}
+
+/// Hashes parts, each with its length, so that the boundaries between them matter.
+fn hash(parts: &[&[u8]]) -> u64 {
+    let mut hasher = blake3::Hasher::new();
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+    }
+    let mut word = [0; 8];
+    hasher.finalize_xof().fill(&mut word);
+    u64::from_le_bytes(word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLIENT: &str = "4f4c0f3a-0000-4000-8000-000000000001";
+
+    fn parse(text: &str) -> Option<RequestId> {
+        RequestId::parse(text, "")
+    }
+
+    #[test]
+    fn numbered_key_has_client_and_serial() {
+        let one = parse(&format!("{CLIENT}:1")).unwrap();
+        let two = parse(&format!("\"{}:2\"", CLIENT.to_uppercase())).unwrap();
+        assert_eq!((one.client, one.serial, two.serial), (two.client, 1, 2));
+        assert!(one.client < IdempotencyKey::ONE_SHOT);
+        assert_ne!(one.client, RequestId::parse(&format!("{CLIENT}:1"), "backup").unwrap().client);
+    }
+
+    #[test]
+    fn unnumbered_keys_are_distinct_clients() {
+        let texts = [
+            "order-17".to_owned(),
+            "order:17".to_owned(),
+            format!("{CLIENT}:+1"),
+            format!("{CLIENT}:"),
+            CLIENT.to_owned(),
+            format!("{CLIENT}:99999999999999999999"),
+        ];
+        let mut clients: Vec<_> = texts.iter().map(|text| parse(text).unwrap().client).collect();
+        assert!(texts.iter().all(|text| parse(text).unwrap().serial == 0));
+        assert!(clients.iter().all(|client| *client >= IdempotencyKey::ONE_SHOT));
+        clients.sort_unstable();
+        clients.dedup();
+        assert_eq!(clients.len(), texts.len());
+    }
+
+    #[test]
+    fn malformed_keys_are_rejected() {
+        for text in ["", "\"\"", "a b", "é", "\"a", &"x".repeat(MAX_BYTES + 1)] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn hash_depends_on_part_boundaries() {
+        assert_ne!(hash(&[b"a", b"b"]), hash(&[b"ab"]));
+        assert_ne!(hash(&[b"a", b"b"]), hash(&[b"ab", b""]));
+    }
+}

@@ -1,0 +1,174 @@
+//! Versions of files as ETags, and conditional requests (RFC 9110, section 13).
+
+use actix_web::http::header::{
+    HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
+};
+use jangada_client::api::{Version, etag};
+use jangada_files::{Command, Condition, Test, Timestamp};
+use jangada_host::internal::{Code, Problem, Versions};
+use uuid::Uuid;
+
+use super::dates::{LastModified, date_in};
+
+/// The conditions under which a request is carried out.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Preconditions {
+    pub(crate) if_match: Option<Versions>,
+    pub(crate) if_none_match: Option<Versions>,
+    /// In seconds since the Unix epoch; only without `if_match`.
+    pub(crate) if_unmodified_since: Option<i64>,
+    /// The same for reads; only without `if_none_match`.
+    if_modified_since: Option<i64>,
+}
+
+impl Preconditions {
+    /// Reads the conditions from the headers.
+    ///
+    /// # Errors
+    /// If one is malformed: ignoring it would treat it as fulfilled.
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
+        let versions = |name| Versions::in_header(headers, &name);
+        let (if_match, if_none_match) = (versions(IF_MATCH)?, versions(IF_NONE_MATCH)?);
+        // An ETag is more exact (section 13.2.2).
+        let if_unmodified_since =
+            date_in(headers, &IF_UNMODIFIED_SINCE).filter(|_| if_match.is_none());
+        let if_modified_since =
+            date_in(headers, &IF_MODIFIED_SINCE).filter(|_| if_none_match.is_none());
+        Ok(Self { if_match, if_none_match, if_unmodified_since, if_modified_since })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Wraps a command so that it is applied only if the conditions hold for the file at that time.
+    pub(crate) fn guard(self, file: &str, command: Command) -> Command {
+        let command = match self.if_unmodified_since.map(Timestamp::from_seconds) {
+            Some(date) => {
+                let (file, test) = (file.to_owned(), Test::UnmodifiedSince(date));
+                command.when(vec![Condition::File { file, test }])
+            }
+            None => command,
+        };
+        let conditions = [(self.if_none_match, false), (self.if_match, true)];
+        conditions.into_iter().fold(command, |command, (versions, is)| match versions {
+            None => command,
+            Some(Versions::Any) => command.if_version(file, Vec::new(), is),
+            // None of the ETags can belong to a file. An empty list would match any version, so use
+            // one that no file has.
+            Some(Versions::These(versions)) if versions.is_empty() => {
+                command.if_version(file, vec![(Uuid::nil(), 0)], is)
+            }
+            Some(Versions::These(versions)) => command.if_version(file, versions, is),
+        })
+    }
+
+    /// Evaluates the conditions for a read of this version. Returns whether the client has it
+    /// already.
+    ///
+    /// # Errors
+    /// If `If-Match` or `If-Unmodified-Since` does not hold.
+    pub(crate) fn evaluate(
+        &self,
+        found: Version,
+        date: Option<LastModified>,
+    ) -> Result<bool, Problem> {
+        if self.if_match.as_ref().is_some_and(|versions| !versions.include(found)) {
+            let detail = format!("the file is now {}, which `If-Match` does not name", etag(found));
+            return Err(Problem::new(Code::PreconditionFailed, detail));
+        }
+        if let Some((since, date)) = self.if_unmodified_since.zip(date)
+            && date.seconds > since
+        {
+            let detail = format!("the file was changed after `If-Unmodified-Since`, on {date}");
+            return Err(Problem::new(Code::PreconditionFailed, detail));
+        }
+        let is_old =
+            self.if_modified_since.zip(date).is_some_and(|(since, it)| it.seconds <= since);
+        Ok(is_old || self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+    }
+}
+
+/// Whether `Range` applies to this version: `If-Range` names no other.
+pub(crate) fn if_range_matches(
+    headers: &HeaderMap,
+    found: Version,
+    date: Option<LastModified>,
+) -> bool {
+    let is_date =
+        |date: LastModified| date.is_strong && date_in(headers, &IF_RANGE) == Some(date.seconds);
+    headers.get(IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag(found).as_bytes())
+        || date.is_some_and(is_date)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use actix_web::http::header::{HeaderName, HeaderValue};
+    use jangada_files::MAX_VERSIONS;
+
+    use super::*;
+
+    const A: Version = (Uuid::from_u128(0xa), 3);
+    const B: Version = (Uuid::from_u128(0xb), 1);
+
+    #[test]
+    fn etag_lists_are_parsed() {
+        let (a, b) = (etag(A), etag(B));
+        let these = |versions: &[Version]| Some(Versions::These(versions.to_vec()));
+        assert_eq!(Versions::parse(&a), these(&[A]));
+        assert_eq!(Versions::parse(&format!(" {a} ,\t{b},")), these(&[A, B]));
+        assert_eq!(Versions::parse(&format!("W/{a}")), these(&[A]));
+        assert_eq!(Versions::parse("\"foreign\", \"1.2\""), these(&[]));
+        assert_eq!(Versions::parse(&format!("\"a,b\", {b}")), these(&[B]));
+        assert_eq!(Versions::parse(" * "), Some(Versions::Any));
+        for bad in ["x", "\"x", "x\"", "*, \"a\"", "\"a\"\"b\"", "'a'"] {
+            assert_eq!(Versions::parse(bad), None, "{bad}");
+        }
+    }
+
+    fn headers(all: &[(HeaderName, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in all {
+            headers.append(name.clone(), HeaderValue::from_str(value).unwrap());
+        }
+        headers
+    }
+
+    #[test]
+    fn malformed_precondition_is_rejected() {
+        let many = vec![etag(A); MAX_VERSIONS + 1].join(",");
+        for value in ["x", "", many.as_str()] {
+            let found = Preconditions::from_headers(&headers(&[(IF_MATCH, value)]));
+            match value {
+                "" => assert!(found.is_ok(), "no tag at all never matches"),
+                _ => assert_eq!(found.unwrap_err().code, Code::BadHeader, "{value}"),
+            }
+        }
+        let several = headers(&[(IF_MATCH, "*"), (IF_MATCH, "*")]);
+        assert_eq!(Preconditions::from_headers(&several).unwrap_err().code, Code::BadHeader);
+    }
+
+    #[test]
+    fn range_is_ignored_unless_if_range_matches() {
+        assert!(if_range_matches(&headers(&[]), A, None));
+        assert!(if_range_matches(&headers(&[(IF_RANGE, &etag(A))]), A, None));
+        assert!(!if_range_matches(&headers(&[(IF_RANGE, &etag(B))]), A, None));
+        let by_date = headers(&[(IF_RANGE, "Thu, 01 Jan 1970 00:00:07 GMT")]);
+        assert!(!if_range_matches(&by_date, A, None));
+        for (seconds, is_strong, matches) in [(7, true, true), (7, false, false), (6, true, false)]
+        {
+            let date = Some(LastModified { seconds, is_strong });
+            assert_eq!(if_range_matches(&by_date, A, date), matches, "{date:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_etag_round_trips(uuid in any::<u128>(), revision in any::<u64>()) {
+            let version = (Uuid::from_u128(uuid), revision);
+            prop_assert_eq!(Versions::parse(&etag(version)), Some(Versions::These(vec![version])));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The file API: files, uploads, locks, watches and access keys over HTTP. docs/http.md describes it
+//! for its users.
+//!
+//! `PUT /v1/files/NAME` shows the way of a request. `router` finds its row in the table of `routes`,
+//! and decodes the name. The host's [`Worker`] checks the sender and the parameters against that row.
+//! The row's handler, `put` in `handlers/writes.rs`, reads the body, sends a command to the file store
+//! through [`StoreClients`], and builds the response when the cluster has applied the command.
+
+mod answers;
+mod download;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzzing;
+mod handlers;
+mod headers;
+#[cfg(test)]
+mod openapi;
+mod parameters;
+mod router;
+mod routes;
+#[cfg(test)]
+mod testing;
+mod upload;
+mod watch;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use jangada_actors::{Client, Consistency};
+use jangada_files::FeatureLevel;
+use jangada_host::internal::{AuthContext, Call, LocalFuture, Problem, Responder, Shared, Worker};
+use watch::feed::Feed;
+use watch::freshness::NOTHING;
+
+use crate::clients::StoreClients;
+use crate::s3::S3Port;
+
+/// The file API of one HTTP worker. The handlers are its methods.
+pub(crate) struct FileApi {
+    worker: Worker,
+    shared: Arc<Shared>,
+    store: StoreClients,
+    /// The S3 port, whose secret is needed to create access keys.
+    s3: Option<Arc<S3Port>>,
+    /// The latest changes, while this worker has watches.
+    feed: RefCell<Option<Rc<Feed>>>,
+    /// The feature level that the cluster had when it was last asked for. It never falls.
+    level: Cell<FeatureLevel>,
+}
+
+impl FileApi {
+    pub(crate) fn new(worker: Worker, client: Client, s3: Option<Arc<S3Port>>) -> Self {
+        let shared = Arc::clone(&worker.shared);
+        let store = StoreClients::new(Arc::clone(&shared), client);
+        let level = Cell::new(FeatureLevel::FIRST);
+        Self { worker, shared, store, s3, feed: RefCell::default(), level }
+    }
+
+    async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
+        let (request, query) = (&request, request.query_string());
+        let Some(found) = router::find(request.method().as_str(), request.uri().path(), query)
+        else {
+            return self.worker.answer_for_cluster(request, payload).await;
+        };
+        let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
+        let handle = async |auth: &AuthContext| {
+            let (route, subject) = found?;
+            router::is_verbatim(query)?;
+            match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
+                Err(problem) => Err(self.with_full_disks(problem).await),
+                response => response,
+            }
+        };
+        self.worker.respond(request, operation, handle).await
+    }
+
+    /// Waits for a leader if the server knows none. Until it has had one, a new server knows neither
+    /// the founding of its cluster nor its feature level.
+    async fn await_founding(&self) -> Result<(), Problem> {
+        if self.shared.admin.leader().is_none() {
+            self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Responder for FileApi {
+    fn answer(
+        self: Rc<Self>,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> LocalFuture<'static, HttpResponse> {
+        Box::pin(Self::answer(self, request, payload))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use actix_http::h1;
+    use actix_web::http::StatusCode;
+    use actix_web::http::header::CONTENT_LENGTH;
+    use actix_web::test::TestRequest;
+    use bytes::Bytes;
+
+    use super::*;
+    use jangada_actors::{ClockKind, Order, Servers, run};
+
+    /// They need hardly any memory, so one client can have thousands.
+    #[test]
+    fn unfinished_uploads_do_not_block_changes() {
+        let status = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let worker = testing::api(sandbox.client());
+            let put = |payload: Payload| {
+                let request = TestRequest::put().uri("/v1/files/a");
+                let request = request.insert_header((CONTENT_LENGTH, 1)).to_http_request();
+                Rc::clone(&worker).answer(request, payload)
+            };
+            let mut senders = Vec::new();
+            for _ in 0..4000 {
+                let (sender, payload) = h1::Payload::create(false);
+                senders.push(sender);
+                actix_web::rt::spawn(put(payload.into()));
+            }
+            // Until all of them wait for their bodies.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            put(Bytes::from_static(b"x").into()).await.status()
+        });
+        assert_eq!(status.unwrap(), StatusCode::CREATED);
+    }
+
+    /// A server that has just started is still loading its snapshot, and browsers do not retry.
+    #[test]
+    fn stale_read_waits_for_a_paused_server() {
+        let files = run(ClockKind::Virtual, async {
+            let sandbox = testing::sandbox();
+            let reader = testing::api(sandbox.client()).store.reader(Consistency::Stale);
+            sandbox.order(Order::Pause(Servers::All)).await.unwrap();
+            let read = actix_web::rt::spawn(async move { reader.list().await });
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            sandbox.order(Order::Resume(Servers::All)).await.unwrap();
+            read.await.unwrap()
+        });
+        assert!(files.unwrap().unwrap().is_empty());
+    }
+}

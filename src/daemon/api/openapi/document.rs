@@ -1,0 +1,391 @@
+//! Generates the OpenAPI document from the table of operations and the types of the API.
+
+use std::collections::BTreeMap;
+
+use actix_web::http::StatusCode;
+use jangada_client::api::attributes::AttributeFields;
+use jangada_client::api::{
+    AccessKey, AccessKeys, Appended, ChangeEvent, ChangeMembers, ClusterLevel, Deleted, File,
+    FilePart, Holder, KeyRequest, MachineVersions, Names, NewLevel, NewLimits, NewVersion, Page,
+    Parts, Renamed, Restored, Status, StoreLimits, UploadPage,
+};
+use jangada_host::internal::{
+    CLUSTER_ROUTES, Code, Details, HandOver, Health, Hosts, IF_LOCK, IF_MATCH, Kind, Location,
+    Media, Operation, Parameter, REDIRECT, Version, file_operation, in_header,
+};
+use jangada_raft::ServerId;
+use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
+use utoipa::openapi::request_body::RequestBodyBuilder;
+use utoipa::openapi::schema::{KnownFormat, SchemaFormat, Type};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{
+    ArrayBuilder, ComponentsBuilder, ContentBuilder, HeaderBuilder, HttpMethod, InfoBuilder,
+    LicenseBuilder, ObjectBuilder, OpenApi, OpenApiBuilder, Paths, Ref, RefOr, Required,
+    ResponseBuilder, Schema,
+};
+use utoipa::{PartialSchema, ToSchema};
+
+use crate::api::handlers::writes::NewName;
+use crate::api::parameters::PREFER;
+use crate::api::routes::{FILE_ROUTES, UNREACHABLE};
+
+/// Errors of operations that have the name of a file in their path.
+const NAMES: &[Code] = &[Code::BadName];
+/// Errors of operations on a file that has to exist.
+const EXISTING: &[Code] = &[Code::NoSuchFile];
+const CHANGES: &[Code] =
+    &[Code::KeyReused, Code::KeyForgotten, Code::OutcomeUnknown, Code::StoreFull];
+/// Errors of operations that take `If-Lock`.
+const FENCES: &[Code] = &[Code::LockLost, Code::NeedsUpgrade];
+const BODIES: &[Code] = &[
+    Code::TooLarge,
+    Code::TooSlow,
+    Code::Incomplete,
+    Code::BadBody,
+    Code::BadHeader,
+    Code::FormRefused,
+];
+const UPLOADS: &[Code] = &[Code::LengthRequired, Code::UploadLost];
+/// Errors of operations that require a role.
+const AUTHORIZATION: &[Code] = &[Code::Unauthorized, Code::Forbidden];
+/// Errors of all operations except those for monitoring.
+const ALWAYS: &[Code] = &[
+    Code::TooManyRequests,
+    Code::Overloaded,
+    Code::Internal,
+    Code::PreconditionFailed,
+    Code::BadHeader,
+];
+/// Errors of all operations: these checks come first.
+const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
+
+pub(super) const FILE: &str = "/v1/files/{name}";
+
+/// Returns all operations but the home page, which is for people.
+pub(super) fn documented() -> impl Iterator<Item = &'static Operation> {
+    let of_cluster = CLUSTER_ROUTES.iter().map(|route| &route.operation);
+    FILE_ROUTES.iter().map(|route| &route.operation).chain(of_cluster).filter(|it| it.path != "/")
+}
+
+pub(super) fn document() -> String {
+    let mut paths = Paths::new();
+    for operation in documented() {
+        let method = vec![match operation.method {
+            "PUT" => HttpMethod::Put,
+            "POST" => HttpMethod::Post,
+            "DELETE" => HttpMethod::Delete,
+            "HEAD" => HttpMethod::Head,
+            _ => HttpMethod::Get,
+        }];
+        paths.add_path_operation(operation.path, method, to_openapi(operation));
+    }
+    let token = HttpBuilder::new()
+        .scheme(HttpAuthScheme::Bearer)
+        .description(Some("A token with the role that the operation requires."))
+        .build();
+    let mut schemas = Vec::new();
+    schemas.push((File::name().into_owned(), file_with_attributes()));
+    add::<Names>(&mut schemas);
+    add::<Deleted>(&mut schemas);
+    add::<UploadPage>(&mut schemas);
+    add::<Parts>(&mut schemas);
+    add::<StoreLimits>(&mut schemas);
+    add::<NewLimits>(&mut schemas);
+    add::<Holder>(&mut schemas);
+    add::<Appended>(&mut schemas);
+    add::<NewName>(&mut schemas);
+    add::<Renamed>(&mut schemas);
+    schemas.push((Page::name().into_owned(), Page::schema()));
+    add::<ChangeEvent>(&mut schemas);
+    add::<Status>(&mut schemas);
+    schemas.push((ChangeMembers::name().into_owned(), change_of_members()));
+    ChangeMembers::schemas(&mut schemas);
+    add::<HandOver>(&mut schemas);
+    add::<ClusterLevel>(&mut schemas);
+    add::<NewLevel>(&mut schemas);
+    add::<MachineVersions>(&mut schemas);
+    add::<NewVersion>(&mut schemas);
+    add::<Restored>(&mut schemas);
+    add::<KeyRequest>(&mut schemas);
+    add::<AccessKey>(&mut schemas);
+    add::<AccessKeys>(&mut schemas);
+    add::<Health>(&mut schemas);
+    add::<Version>(&mut schemas);
+    add::<Details>(&mut schemas);
+    let mut components = ComponentsBuilder::new()
+        .schemas_from_iter(schemas)
+        .security_scheme("token", SecurityScheme::Http(token));
+    for header in RESPONSE_HEADERS {
+        let built = HeaderBuilder::new()
+            .schema(Some(value_schema(header.kind)))
+            .description(Some(header.description));
+        components = components.header(header.name, built.build());
+    }
+    let license = "MIT OR Apache-2.0";
+    let license = LicenseBuilder::new().name(license).identifier(Some(license)).build();
+    let info = InfoBuilder::new()
+        .title("jangada")
+        .version("v1")
+        .description(Some("A replicated file store; docs/http.md has the details."))
+        .license(Some(license))
+        .build();
+    let document: OpenApi =
+        OpenApiBuilder::new().info(info).paths(paths).components(Some(components.build())).build();
+    let mut text = document.to_pretty_json().expect("invariant: the document serializes");
+    text.push('\n');
+    text
+}
+
+/// The schema of a file's metadata, with what `Stat` adds to it.
+fn file_with_attributes() -> RefOr<Schema> {
+    let mut schema = File::schema();
+    if let RefOr::T(Schema::Object(file)) = &mut schema {
+        let ttl = ObjectBuilder::new().schema_type(Type::Integer);
+        let ttl = ttl.description(Some("Its time to live in milliseconds, if it has one."));
+        file.properties.insert("ttl_ms".to_owned(), ttl.into());
+        let parts = ObjectBuilder::new().schema_type(Type::Integer);
+        let parts = parts.description(Some("The number of parts that it was joined from, if any."));
+        file.properties.insert("parts".to_owned(), parts.into());
+        let layout = ArrayBuilder::new().items(FilePart::schema());
+        let layout = layout.description(Some("Those parts, for `stat` with `layout=true`."));
+        file.properties.insert("layout".to_owned(), layout.into());
+        if let RefOr::T(Schema::Object(attributes)) = AttributeFields::schema() {
+            file.properties.extend(attributes.properties);
+        }
+    }
+    schema
+}
+
+/// The schema of a change of members, with what the server demands and its type cannot express.
+fn change_of_members() -> RefOr<Schema> {
+    let mut schema = ChangeMembers::schema();
+    if let RefOr::T(Schema::Object(change)) = &mut schema
+        && let Some(RefOr::T(Schema::Array(voters))) = change.properties.get_mut("voters")
+    {
+        change.min_properties = Some(1);
+        voters.unique_items = true;
+        voters.items = value_schema(Kind::Count(ServerId::MAX_NUMBER as usize)).into();
+    }
+    schema
+}
+
+/// Adds the schema of a type, and those it refers to.
+fn add<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+    schemas.push((T::name().into_owned(), T::schema()));
+    T::schemas(schemas);
+}
+
+/// Converts an operation to its form in the document.
+fn to_openapi(operation: &Operation) -> OperationBuilder {
+    let is_head = operation.method == "HEAD";
+    let id = if is_head { "head" } else { operation.name };
+    let mut built = OperationBuilder::new().summary(Some(operation.summary)).operation_id(Some(id));
+    if let Some(role) = operation.role {
+        built = built
+            .description(Some(format!("Requires the role `{role}`.")))
+            .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
+    }
+    for parameter in operation.parameters.iter().filter(|parameter| parameter.is_listed) {
+        let location = match parameter.location {
+            Location::Path => ParameterIn::Path,
+            Location::Query => ParameterIn::Query,
+            Location::Header => ParameterIn::Header,
+        };
+        let required = if parameter.is_required { Required::True } else { Required::False };
+        let parameter = ParameterBuilder::new()
+            .name(parameter.name)
+            .parameter_in(location)
+            .required(required)
+            .description(Some(parameter.description))
+            .schema(Some(value_schema(parameter.kind)));
+        built = built.parameter(parameter);
+    }
+    if let Some(media) = operation.body {
+        let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
+        let required = if operation.is_body_optional { Required::False } else { Required::True };
+        let body = RequestBodyBuilder::new()
+            .content(media_type(media), content)
+            .required(Some(required))
+            .build();
+        built = built.request_body(Some(body));
+    }
+    for (status, description, media) in operation.answers {
+        let mut answer = ResponseBuilder::new().description(*description);
+        if let Some(media) = *media {
+            let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
+            if matches!(media, Media::Metrics) {
+                answer = answer.content(media_type(Media::Text), content.clone());
+            }
+            answer = answer.content(media_type(media), content);
+        }
+        built = built.response(*status, with_headers(operation, answer, status));
+    }
+    if only_reads(operation) && !operation.takes(&IF_MATCH) && !operation.is_monitoring {
+        let answer = ResponseBuilder::new().description("Only with `If-None-Match: *`");
+        built = built.response("304", answer);
+    }
+    for (status, codes) in problems(operation) {
+        let mut answer = ResponseBuilder::new().description(codes.join(", "));
+        if !is_head {
+            let problem = body_schema(Media::Json("Problem"));
+            let content = ContentBuilder::new().schema(Some(problem)).build();
+            answer = answer.content("application/problem+json", content);
+        }
+        let status = status.to_string();
+        let answer = with_headers(operation, answer, &status);
+        built = built.response(status, answer);
+    }
+    built
+}
+
+fn only_reads(operation: &Operation) -> bool {
+    matches!(operation.method, "GET" | "HEAD")
+}
+
+/// Adds the headers that the response with this status has, besides those of all responses.
+fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
+    let of_version = operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
+    let has = |name: &str| match name {
+        "ETag" | "X-Jangada-Revision" => of_version,
+        "X-Jangada-Index" => of_version || (status == "204" && operation.path.starts_with(FILE)),
+        "X-Jangada-Hash" => of_version && only_reads(operation) && status != "304",
+        "X-Jangada-Body-Hash" => {
+            operation.name == "get" && operation.method == "GET" && status.starts_with('2')
+        }
+        "Last-Modified" | "X-Jangada-Modified" | "X-Jangada-Mode" | "X-Jangada-Parts" => {
+            operation.name == "get" && status.starts_with('2')
+        }
+        "Content-Range" => matches!(status, "206" | "416"),
+        "Location" => {
+            status == "307"
+                || (status == "201" && (of_version || operation.name == "begin_upload"))
+                || (status == "200" && operation.path.ends_with("rename"))
+        }
+        _ => matches!(status, "429" | "503" | "504"),
+    };
+    let names = RESPONSE_HEADERS.iter().map(|header| header.name).filter(|name| has(name));
+    names.fold(answer, |answer, name| {
+        answer.header_ref(name, Ref::new(format!("#/components/headers/{name}")))
+    })
+}
+
+/// All possible errors, by status.
+fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
+    let needs_files = file_operation(operation.method, operation.path).is_some();
+    let of_file = operation.takes(&PREFER);
+    let changes = !only_reads(operation);
+    let (none, named): (&[Code], _) = (&[], operation.path.starts_with(FILE));
+    let all = [
+        operation.codes,
+        if of_file { UNREACHABLE } else { none },
+        if needs_files { &[Code::OtherMachine] } else { none },
+        if operation.path.contains("{name}") { NAMES } else { none },
+        if named && operation.method != "PUT" { EXISTING } else { none },
+        if changes && of_file { CHANGES } else { none },
+        if operation.takes(&IF_LOCK) { FENCES } else { none },
+        if operation.body.is_some() { BODIES } else { none },
+        if of_file && matches!(operation.body, Some(Media::Bytes)) { UPLOADS } else { none },
+        if operation.role.is_some() { AUTHORIZATION } else { none },
+        if operation.is_monitoring { none } else { ALWAYS },
+        if operation.hosts == Hosts::Any { &[Code::OriginRefused] } else { HOST_CHECKS },
+        &[Code::BadRequest],
+        // This document is returned whatever the parameters are.
+        if operation.path == "/openapi.json" { none } else { &[Code::BadParameter] },
+    ];
+    let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    for code in all.into_iter().flatten() {
+        let names = problems.entry(code.status().as_u16()).or_default();
+        let name = format!("`{code}`");
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    if operation.takes(&REDIRECT) {
+        let status = StatusCode::TEMPORARY_REDIRECT.as_u16();
+        problems.insert(status, vec![format!("`{}`", Code::NotLeader)]);
+    }
+    problems
+}
+
+fn value_schema(kind: Kind) -> RefOr<Schema> {
+    let schema = match kind {
+        Kind::Text => ObjectBuilder::new().schema_type(Type::String),
+        Kind::Short(most) => ObjectBuilder::new()
+            .schema_type(Type::String)
+            .min_length(Some(1))
+            .max_length(Some(most)),
+        Kind::Count(most) => {
+            ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1)).maximum(Some(most))
+        }
+        Kind::Number => ObjectBuilder::new()
+            .schema_type(Type::Integer)
+            .format(Some(SchemaFormat::KnownFormat(KnownFormat::Int64)))
+            .minimum(Some(0)),
+        Kind::Flag => ObjectBuilder::new().schema_type(Type::Boolean),
+        Kind::OneOf(words) => {
+            ObjectBuilder::new().schema_type(Type::String).enum_values(Some(words.to_vec()))
+        }
+    };
+    RefOr::T(Schema::Object(schema.build()))
+}
+
+fn media_type(media: Media) -> &'static str {
+    match media {
+        Media::Bytes => "application/octet-stream",
+        Media::Text => "text/plain",
+        Media::Metrics => "application/openmetrics-text",
+        Media::Events => "text/event-stream",
+        Media::Json(_) | Media::OpenApi => "application/json",
+    }
+}
+
+fn body_schema(media: Media) -> RefOr<Schema> {
+    match media {
+        Media::Bytes => {
+            let bytes = ObjectBuilder::new()
+                .schema_type(Type::String)
+                .format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary)));
+            RefOr::T(Schema::Object(bytes.build()))
+        }
+        Media::Text | Media::Metrics => value_schema(Kind::Text),
+        Media::Events => RefOr::Ref(Ref::from_schema_name("ChangeEvent")),
+        Media::Json(name) => RefOr::Ref(Ref::from_schema_name(name)),
+        Media::OpenApi => {
+            let object = ObjectBuilder::new().schema_type(Type::Object);
+            RefOr::T(Schema::Object(object.build()))
+        }
+    }
+}
+
+/// The headers of responses, besides those that all have.
+const RESPONSE_HEADERS: &[Parameter] = &[
+    in_header("ETag", "The version of the file, as `\"UUID.REVISION\"`.", Kind::Text),
+    in_header("X-Jangada-Revision", "The revision of the file.", Kind::Number),
+    in_header("X-Jangada-Index", "The log index that the response reflects.", Kind::Number),
+    in_header(
+        "X-Jangada-Hash",
+        "The BLAKE3 hash of the whole file, in hexadecimal. Missing for older versions, and for \
+         some files from parts.",
+        Kind::Text,
+    ),
+    in_header(
+        "X-Jangada-Body-Hash",
+        "The BLAKE3 hash of the body, in hexadecimal. Only with `Prefer: hash`.",
+        Kind::Text,
+    ),
+    in_header("Last-Modified", "The time of the file, if it has one.", Kind::Text),
+    in_header("X-Jangada-Modified", "The same in full (RFC 3339).", Kind::Text),
+    in_header("X-Jangada-Mode", "The Unix permissions of the file, in octal.", Kind::Text),
+    in_header(
+        "X-Jangada-Parts",
+        "The number of parts that the file was uploaded in; 0 if it has neither parts nor a hash.",
+        Kind::Number,
+    ),
+    in_header("Content-Range", "Which bytes of the file these are, and its size.", Kind::Text),
+    in_header(
+        "Location",
+        "The path of the file; with 307, the URL of the same request at the leader.",
+        Kind::Text,
+    ),
+    in_header("Retry-After", "After how many seconds a retry may succeed.", Kind::Number),
+];

@@ -1,0 +1,519 @@
+//! The table of the file API's routes, which continues that of the cluster's routes in
+//! `jangada-host`. Routing, authorization, the check for unknown parameters, dispatch and the OpenAPI
+//! document all come from it. A new route is one row here and its handler in `handlers/`.
+
+use std::rc::Rc;
+
+use jangada_host::internal::{
+    CONSISTENCY, Call, Code, IF_LOCK, IF_MATCH, LEADING, Media, Operation, REDIRECT, Reply, Role,
+    Route,
+};
+
+use super::FileApi;
+use super::parameters::*;
+use super::router::Subject;
+
+pub(super) type Handler = for<'a> fn(&'a Rc<FileApi>, Call<'a>, &'a Subject) -> Reply<'a>;
+
+/// Errors of every operation that must reach the file store.
+pub(crate) const UNREACHABLE: &[Code] =
+    &[Code::NotLeader, Code::NoLeader, Code::NoQuorum, Code::Unavailable];
+
+/// Errors of changes to access keys.
+const KEY_CHANGES: &[Code] = &[
+    Code::BadName,
+    Code::NoSuchFile,
+    Code::NameExists,
+    Code::NeedsUpgrade,
+    Code::Refused,
+    Code::NoLeader,
+    Code::NoQuorum,
+    Code::Unavailable,
+    Code::OutcomeUnknown,
+    Code::StoreFull,
+];
+
+/// The answers of an operation that makes a new file.
+const CREATED: &[(&str, &str, Option<Media>)] = &[
+    ("201", "The file was created", Some(Media::Json("FileMetadata"))),
+    ("200", "An existing file was replaced", Some(Media::Json("FileMetadata"))),
+];
+
+#[rustfmt::skip]
+pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
+    Route {
+        operation: Operation {
+            name: "put",
+            method: "PUT",
+            path: "/v1/files/{name}",
+            role: Some(Role::Write),
+            summary: "Stores the body as a file, atomically",
+            parameters: &[
+                NAME, REPLACE, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG,
+                S3_CHECKSUM, S3_HEADERS, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, VERBATIM, PREFER,
+                IF_LOCK, FENCED, IF_UNMODIFIED,
+            ],
+            body: Some(Media::Bytes),
+            answers: CREATED,
+            codes: &[Code::NameExists],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.put(call.request, call.payload, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "get",
+            method: "GET",
+            path: "/v1/files/{name}",
+            role: Some(Role::Read),
+            summary: "Returns the content of a file, or a part of it",
+            parameters: &[
+                NAME, AT, CONSISTENCY, BY, REDIRECT, RANGE, IF_RANGE, IF_MATCH, IF_NONE_MATCH,
+                VERBATIM, PREFER, IF_UNMODIFIED, IF_MODIFIED,
+            ],
+            answers: &[
+                ("200", "The whole content", Some(Media::Bytes)),
+                ("206", "The requested range", Some(Media::Bytes)),
+                ("304", "Not modified: the client has this version", None),
+            ],
+            codes: &[Code::RangeNotSatisfiable, Code::HistoryGone, Code::NotYet],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.get(call.request, call.token(), path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "get",
+            method: "HEAD",
+            path: "/v1/files/{name}",
+            role: Some(Role::Read),
+            summary: "Returns the headers of a file",
+            parameters: &[
+                NAME, AT, CONSISTENCY, BY, REDIRECT, IF_MATCH, IF_NONE_MATCH, VERBATIM, PREFER,
+                IF_UNMODIFIED, IF_MODIFIED,
+            ],
+            answers: &[
+                ("200", "The file exists", None),
+                ("304", "Not modified: the client has this version", None),
+            ],
+            codes: &[Code::HistoryGone, Code::NotYet],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.get(call.request, call.token(), path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "delete",
+            method: "DELETE",
+            path: "/v1/files/{name}",
+            role: Some(Role::Write),
+            summary: "Deletes a file",
+            parameters: &[
+                NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, VERBATIM, PREFER, IF_LOCK, FENCED,
+                IF_UNMODIFIED,
+            ],
+            answers: &[("204", "The file was deleted", None)],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.delete(call.request, call.auth, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "append",
+            method: "POST",
+            path: "/v1/files/{name}/append",
+            role: Some(Role::Write),
+            summary: "Appends the body to a file, atomically",
+            parameters: &[
+                NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
+                IF_UNMODIFIED, VERBATIM.unlisted(),
+            ],
+            body: Some(Media::Bytes),
+            answers: &[("200", "The body was appended", Some(Media::Json("Appended")))],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.append(call.request, call.payload, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "rename",
+            method: "POST",
+            path: "/v1/files/{name}/rename",
+            role: Some(Role::Write),
+            summary: "Renames a file or a folder",
+            parameters: &[
+                NAME, BY, REDIRECT, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
+                IF_UNMODIFIED, VERBATIM.unlisted(),
+            ],
+            body: Some(Media::Json("NewName")),
+            answers: &[
+                ("200", "The file was renamed", Some(Media::Json("Renamed"))),
+                ("204", "The folder was renamed", None),
+            ],
+            codes: &[Code::NameExists],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.rename(call.request, call.payload, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "stat",
+            method: "GET",
+            path: "/v1/files/{name}/stat",
+            role: Some(Role::Read),
+            summary: "Returns the metadata of a file",
+            parameters: &[
+                NAME, AT, CONSISTENCY, BY, LAYOUT, REDIRECT, IF_MATCH, IF_NONE_MATCH, PREFER,
+                IF_UNMODIFIED, IF_MODIFIED, VERBATIM.unlisted(),
+            ],
+            answers: &[
+                ("200", "The file exists", Some(Media::Json("FileMetadata"))),
+                ("304", "Not modified: the client has this version", None),
+            ],
+            codes: &[Code::HistoryGone, Code::NotYet],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.stat(call.request, call.token(), path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "list",
+            method: "GET",
+            path: "/v1/files",
+            role: Some(Role::Read),
+            summary: "Lists the files by name, in pages",
+            parameters: &[BEGINNING, DELIMITER, AFTER, LIMIT, CONSISTENCY, REDIRECT, PREFER],
+            answers: &[("200", "A page of files", Some(Media::Json("Page")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.list(call.request, call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "copy",
+            method: "POST",
+            path: "/v1/copy/{name}",
+            role: Some(Role::Write),
+            summary: "Copies a file to this name, without moving its bytes",
+            parameters: &[
+                NAME, SOURCE.required(), WHOSE, REPLACE, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE,
+                PACKED, S3_ETAG, S3_CHECKSUM, S3_HEADERS, KEY, IF_MATCH, IF_NONE_MATCH, PREFER,
+                IF_LOCK, FENCED, IF_UNMODIFIED,
+            ],
+            answers: CREATED,
+            codes: &[Code::NoSuchFile, Code::NameExists, Code::TooLarge],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.copy(call.request, call.auth, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "set_attributes",
+            method: "PUT",
+            path: "/v1/attributes/{name}",
+            role: Some(Role::Write),
+            summary: "Replaces all attributes of a file",
+            parameters: &[
+                NAME, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG, S3_CHECKSUM,
+                S3_HEADERS, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED, IF_UNMODIFIED,
+            ],
+            answers: &[("200", "The file has them", Some(Media::Json("FileMetadata")))],
+            codes: &[Code::NoSuchFile],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.set_attributes(call.request, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "delete_each",
+            method: "POST",
+            path: "/v1/delete",
+            role: Some(Role::Write),
+            summary: "Deletes up to 1,000 files in one step",
+            parameters: &[KEY, PREFER, IF_LOCK, FENCED],
+            body: Some(Media::Json("Names")),
+            answers: &[("200", "No file has these names any more", Some(Media::Json("Deleted")))],
+            codes: &[Code::BadName, Code::PreconditionFailed],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.delete_each(call.request, call.payload, call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "begin_upload",
+            method: "POST",
+            path: "/v1/uploads/{name}",
+            role: Some(Role::Write),
+            summary: "Begins an upload in parts",
+            parameters: &[
+                NAME, SIZE, MARK, MODIFIED, MODE, TYPE, METADATA, RAW_TYPE, PACKED, S3_ETAG,
+                S3_CHECKSUM, S3_HEADERS, KEY, PREFER, IF_LOCK, FENCED,
+            ],
+            answers: &[("201", "The upload has begun", Some(Media::Json("Upload")))],
+            codes: &[Code::TooLarge],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.begin_upload(call.request, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "uploads",
+            method: "GET",
+            path: "/v1/uploads",
+            role: Some(Role::Read),
+            summary: "Lists the unfinished uploads, in pages",
+            parameters: &[BEGINNING, AFTER, AFTER_ID, LIMIT, PREFER],
+            answers: &[("200", "A page of uploads", Some(Media::Json("UploadPage")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.uploads(call.request, call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "put_part",
+            method: "PUT",
+            path: "/v1/upload/{id}/{name}",
+            role: Some(Role::Write),
+            summary: "Stores the body as a part, in place of one that has its number",
+            parameters: &[
+                ID, NAME, PART.required(), OFFSET, PART_CHECKSUM, KEY, PREFER, IF_LOCK, FENCED,
+            ],
+            body: Some(Media::Bytes),
+            answers: &[("200", "The part was stored", Some(Media::Json("Part")))],
+            codes: &[Code::NoSuchUpload],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.put_part(call.request, call.payload, call.auth, path.upload()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "parts",
+            method: "GET",
+            path: "/v1/upload/{id}/{name}",
+            role: Some(Role::Read),
+            summary: "Lists the parts of an upload",
+            parameters: &[ID, NAME, PREFER],
+            answers: &[("200", "All parts", Some(Media::Json("Parts")))],
+            codes: &[Code::NoSuchUpload, Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.parts(call.request, call.token(), path.upload())),
+    },
+    Route {
+        operation: Operation {
+            name: "complete_upload",
+            method: "POST",
+            path: "/v1/upload/{id}/{name}",
+            role: Some(Role::Write),
+            summary: "Makes a file of these parts, atomically",
+            parameters: &[
+                ID, NAME, REPLACE, KEY, IF_MATCH, IF_NONE_MATCH, PREFER, IF_LOCK, FENCED,
+                IF_UNMODIFIED,
+            ],
+            body: Some(Media::Json("Parts")),
+            answers: CREATED,
+            codes: &[Code::NoSuchUpload, Code::NoSuchPart, Code::NameExists],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.complete_upload(call.request, call.payload, call.auth, path.upload()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "abort_upload",
+            method: "DELETE",
+            path: "/v1/upload/{id}/{name}",
+            role: Some(Role::Write),
+            summary: "Aborts an upload",
+            parameters: &[ID, NAME, KEY, PREFER, IF_LOCK, FENCED],
+            answers: &[("204", "The upload and its parts are gone", None)],
+            codes: &[Code::NoSuchUpload],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.abort_upload(call.request, call.auth, path.upload()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "limits",
+            method: "GET",
+            path: "/v1/cluster/limits",
+            role: Some(Role::Read),
+            summary: "Returns the limits of the store, and what is used of them",
+            parameters: &[PREFER],
+            answers: &[("200", "The limits", Some(Media::Json("StoreLimits")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.limits(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "set_limits",
+            method: "POST",
+            path: "/v1/cluster/limits",
+            role: Some(Role::Admin),
+            summary: "Changes limits of the store, for all servers",
+            parameters: &[KEY, PREFER],
+            body: Some(Media::Json("NewLimits")),
+            answers: &[("200", "The limits from now on", Some(Media::Json("StoreLimits")))],
+            codes: &[Code::NeedsUpgrade],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.set_limits(call.request, call.payload, call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "lock",
+            method: "PUT",
+            path: "/v1/locks/{name}",
+            role: Some(Role::Write),
+            summary: "Takes a lock: a file with a time to live, and the body (up to 4 KiB) as its \
+                      value",
+            parameters: &[NAME, TTL, WAIT, TAKE_OVER, KEY, PREFER, IF_LOCK],
+            body: Some(Media::Text),
+            is_body_optional: true,
+            answers: &[("201", "The lock was taken", Some(Media::Json("Holder")))],
+            codes: &[Code::LockHeld, Code::NameExists],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.lock(call.request, call.payload, call.auth, path.file()))
+        },
+    },
+    Route {
+        operation: Operation {
+            name: "holder",
+            method: "GET",
+            path: "/v1/locks/{name}",
+            role: Some(Role::Read),
+            summary: "Returns who holds a lock. With `wait`, waits for a holder; with `If-Lock`, \
+                      too, for the end of that one",
+            parameters: &[NAME, WAIT, PREFER, IF_LOCK],
+            answers: &[("200", "The lock is held", Some(Media::Json("Holder")))],
+            codes: &[Code::NoSuchFile, Code::Incomplete],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| Box::pin(api.holder(call.request, path.file())),
+    },
+    Route {
+        operation: Operation {
+            name: "renew",
+            method: "POST",
+            path: "/v1/lock/renew",
+            role: Some(Role::Write),
+            summary: "Renews a lock, for its time to live",
+            parameters: &[PREFER, IF_LOCK.required()],
+            answers: &[("204", "The lock was renewed", None)],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.renew(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "release",
+            method: "POST",
+            path: "/v1/lock/release",
+            role: Some(Role::Write),
+            summary: "Releases a lock",
+            parameters: &[KEY, PREFER, IF_LOCK.required()],
+            answers: &[("204", "The lock was released", None)],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.release(call.request, call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "watch",
+            method: "GET",
+            path: "/v1/watch",
+            role: Some(Role::Read),
+            summary: "Sends changes of files as server-sent events, whose ids are log indexes",
+            parameters: &[FROM, FOUNDING, PREFIX, LAST_EVENT],
+            answers: &[(
+                "200",
+                "Changes as unnamed events, and `progress` events with an id and empty data, until the \
+                 server stops, is no longer current, or forgets the next changes (event `gone`)",
+                Some(Media::Events),
+            )],
+            codes: &[Code::HistoryGone, Code::NotYet, Code::Unavailable, Code::NoLeader],
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.watch(call.request, call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "upgrade",
+            method: "POST",
+            path: "/v1/cluster/upgrade",
+            role: Some(Role::Admin),
+            summary: "Raises the feature level for good, if every member understands it",
+            parameters: &[REDIRECT],
+            body: Some(Media::Json("NewLevel")),
+            answers: &[("202", "The level is in force, and other servers are learning it", None)],
+            codes: LEADING,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.worker.upgrade(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "keys",
+            method: "GET",
+            path: "/v1/keys",
+            role: Some(Role::Admin),
+            summary: "Lists the access keys for S3, without their secrets",
+            answers: &[("200", "The keys", Some(Media::Json("AccessKeys")))],
+            codes: UNREACHABLE,
+            ..Operation::DEFAULT
+        },
+        handler: |api, _, _| Box::pin(api.keys()),
+    },
+    Route {
+        operation: Operation {
+            name: "create_key",
+            method: "POST",
+            path: "/v1/keys",
+            role: Some(Role::Admin),
+            summary: "Makes an access key for S3",
+            parameters: &[KEY],
+            body: Some(Media::Json("KeyRequest")),
+            answers: &[("201", "The key, with its secret", Some(Media::Json("AccessKey")))],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.create_key(call.request, call.payload, call.auth)),
+    },
+    Route {
+        operation: Operation {
+            name: "revoke_key",
+            method: "DELETE",
+            path: "/v1/keys/{name}",
+            role: Some(Role::Admin),
+            summary: "Revokes an access key",
+            parameters: &[KEY_ID, KEY],
+            answers: &[("204", "The key was revoked", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, path| {
+            Box::pin(api.revoke_key(call.request, call.auth, path.key_id()))
+        },
+    },
+];

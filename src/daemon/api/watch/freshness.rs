@@ -1,0 +1,97 @@
+//! Whether this server is current. If it is not, its watches would be silent while files change.
+
+use std::time::Duration;
+
+use jangada_actors::Consistency;
+use jangada_files::Query;
+use jangada_host::internal::{Code, Problem};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::api::FileApi;
+
+/// How long the server may be not ready: an election should end no watch.
+pub(super) const GRACE: Duration = Duration::from_millis(1500);
+/// How often it is confirmed while there are watches.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the state of the server is looked at.
+const TICK: Duration = Duration::from_millis(50);
+/// A query that returns nothing but the index of its answer.
+pub(crate) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
+
+/// Confirms that the server is current. Returns the index that the leader had applied.
+///
+/// # Errors
+/// Why it is not.
+pub(super) async fn confirm(api: &FileApi) -> Result<u64, Problem> {
+    tokio::select! {
+        biased;
+        problem = until_unready(api) => Err(problem),
+        index = follow_leader(api) => index,
+    }
+}
+
+/// Completes when the server is no longer current, and says why.
+pub(super) async fn until_lost(api: &FileApi) -> Problem {
+    let until_behind = async {
+        loop {
+            sleep(INTERVAL).await;
+            if let Err(problem) = follow_leader(api).await {
+                return problem;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        problem = until_unready(api) => problem,
+        problem = until_behind => problem,
+    }
+}
+
+/// Completes when the server stops, or has not been ready for the grace period.
+async fn until_unready(api: &FileApi) -> Problem {
+    let (admin, mut ready_at) = (&api.shared.admin, Instant::now());
+    loop {
+        match admin.ready() {
+            Ok(()) => ready_at = Instant::now(),
+            Err(reasons) if admin.is_stopping() || ready_at.elapsed() >= GRACE => {
+                return not_current(api, &reasons.join("; "));
+            }
+            Err(_) => {}
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// Checks that the server has what the leader has, or is getting it, and returns the leader's index.
+/// Being ready is not enough: a server whose replies are lost still gets heartbeats, but no entries.
+async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
+    let applied = async |consistency| {
+        let done = api.store.reader(consistency).query(NOTHING).await;
+        done.map(|done| done.index.0).map_err(|error| error.to_string())
+    };
+    let follow = async {
+        while api.shared.admin.ready().is_err() {
+            sleep(TICK).await;
+        }
+        let before = applied(Consistency::Stale).await?;
+        let leader = applied(Consistency::Linearizable).await?;
+        while before < leader && applied(Consistency::Stale).await? == before {
+            sleep(TICK).await;
+        }
+        Ok(leader)
+    };
+    let limit = api.shared.config.limits.request_timeout;
+    let silent = || format!("the leader has sent no answer or no entries for {limit:?}");
+    let followed = timeout(limit, follow).await.unwrap_or_else(|_| Err(silent()));
+    followed.map_err(|reason| not_current(api, &reason))
+}
+
+/// Not `not_ready`, which clients take for the answer to a probe, and do not retry elsewhere.
+fn not_current(api: &FileApi, reason: &str) -> Problem {
+    let code = match api.shared.admin.leader() {
+        None => Code::NoLeader,
+        Some(_) => Code::Unavailable,
+    };
+    let server = api.shared.config.server;
+    Problem::new(code, format!("{server} is not current ({reason}): watch at another server"))
+}

@@ -1,0 +1,49 @@
+//! Where a watch begins.
+
+use actix_web::HttpRequest;
+use jangada_host::internal::{Code, Problem};
+use uuid::Uuid;
+
+/// A position in the log, as far as a request names one.
+pub(super) struct Start {
+    index: Option<u64>,
+    /// The founding whose log is meant.
+    founding: Option<Uuid>,
+}
+
+impl Start {
+    /// Reads `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`, and overrides the parameters.
+    pub(super) fn of(
+        request: &HttpRequest,
+        from: Option<u64>,
+        founding: Option<Uuid>,
+    ) -> Result<Self, Problem> {
+        let Some(id) = request.headers().get("last-event-id") else {
+            return Ok(Self { index: from, founding });
+        };
+        let parse = |id: &str| {
+            let (index, founding) = match id.split_once('@') {
+                Some((index, founding)) => (index, Some(founding.parse().ok()?)),
+                None => (id, founding),
+            };
+            Some(Self { index: Some(index.parse().ok()?), founding })
+        };
+        id.to_str().ok().map(str::trim).and_then(parse).ok_or_else(|| {
+            let detail = "`Last-Event-ID` must be the id of an event: a log index, alone or \
+                          followed by `@` and the id of the founding";
+            Problem::new(Code::BadHeader, detail)
+        })
+    }
+
+    /// Returns the index, unless it is one of another founding than the server's `own`.
+    pub(super) fn index_in(self, own: Option<Uuid>) -> Result<Option<u64>, Problem> {
+        let Some(other) = self.founding.filter(|named| Some(*named) != own) else {
+            return Ok(self.index);
+        };
+        let detail = format!(
+            "this cluster is not of the founding {other}, and knows nothing of that one's changes: \
+             it has been founded again. List the files, and watch from the index of that list"
+        );
+        Err(Problem::new(Code::HistoryGone, detail))
+    }
+}

@@ -1,0 +1,92 @@
+//! The file API and the S3 port reach the file store through these clients. Each HTTP worker has its
+//! own, because a client stays on the thread that has created it.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_actors::{Client, Consistency};
+use jangada_files::ByteSize;
+use jangada_host::internal::{Code, Problem, Shared};
+
+/// The most clients of one worker for changes: enough for some 3,000 at a time.
+const MAX_WRITERS: usize = 16;
+
+/// How long the servers may take to tell each other of a deletion that was just answered.
+const ROOM_DELAY: Duration = Duration::from_millis(600);
+
+/// How many such delays a content waits at most for the space of what was deleted. If that takes
+/// longer, as on a large disk, the content is sent meanwhile.
+const ROOM_CHECKS: u32 = 8;
+
+/// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk, and
+/// those that one server has in flight.
+const UPLOAD_ROOM: u64 = 5 << 20;
+
+/// The clients with which one worker reads and changes the file store.
+pub(crate) struct StoreClients {
+    pub(crate) shared: Arc<Shared>,
+    /// Sends queries, which need no session.
+    client: Client,
+    /// The clients for changes, each with its own session. There are enough of them that none has
+    /// more changes in flight than its session keeps answers.
+    writers: RefCell<Vec<Client>>,
+}
+
+impl StoreClients {
+    pub(crate) fn new(shared: Arc<Shared>, client: Client) -> Self {
+        client.set_timeout(shared.config.limits.request_timeout);
+        Self { shared, client, writers: RefCell::default() }
+    }
+
+    /// A client for queries with this consistency.
+    pub(crate) fn reader(&self, consistency: Consistency) -> Client {
+        let client = self.client.with(consistency);
+        match consistency {
+            Consistency::Stale => client.waiting_at(self.shared.config.server),
+            _ => client,
+        }
+    }
+
+    /// A client for a change.
+    ///
+    /// # Errors
+    /// If too many changes are in flight.
+    pub(crate) fn writer(&self) -> Result<Client, Problem> {
+        let mut writers = self.writers.borrow_mut();
+        if let Some(free) = writers.iter().find(|client| !client.is_session_nearly_full()) {
+            return Ok(free.clone());
+        }
+        if writers.len() == MAX_WRITERS {
+            return Err(Problem::new(Code::Overloaded, "too many changes are in progress"));
+        }
+        let another = self.client.with_new_session();
+        writers.push(another.clone());
+        Ok(another)
+    }
+
+    /// Says why a content of this length does not fit on the disks of a majority, if it does not.
+    pub(crate) async fn check_room(&self, length: u64) -> Option<String> {
+        let admin = &self.shared.admin;
+        admin.lack_of_room(length, false).await.ok()??;
+        for _ in 0..ROOM_CHECKS {
+            tokio::time::sleep(ROOM_DELAY).await;
+            let disks = admin.lack_of_room(length, false).await.ok()??;
+            // Otherwise it depends on how much the latest deletions free.
+            if admin.lack_of_room(length, true).await.ok()?.is_some() {
+                return Some(format!(
+                    "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge \
+                     the disks",
+                    ByteSize(length)
+                ));
+            }
+        }
+        None
+    }
+
+    /// Names the disks that have no room for the chunks of an upload, if those of a majority have
+    /// none. The refusal of a leader cannot name them.
+    pub(crate) async fn full_disks(&self) -> Option<String> {
+        self.shared.admin.lack_of_room(UPLOAD_ROOM, false).await.ok()?
+    }
+}

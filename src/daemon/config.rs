@@ -1,0 +1,114 @@
+//! The settings of a server. A flag takes precedence over an environment variable, that over the
+//! configuration file, and that over the default.
+//!
+//! Every setting is a [`Key`], from whose name follow its flag, its variable (`JANGADA_` and the
+//! name in capitals) and its key in the file. A value has its origin, for errors and for
+//! `jangada config show`.
+
+// `jangada-host` reads the settings. `Config` is a type of this crate because its method `serve`
+// starts a file server, and `Layers` is one because its method `config` returns a `Config`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use jangada_net::tls::IdentityFiles;
+use jangada_raft::ServerId;
+
+#[doc(inline)]
+pub use jangada_host::internal::{
+    ConfigError, HttpSettings, KEYS, Key, LogFormat, S3Settings, Settings, log_filter,
+};
+#[doc(hidden)]
+pub use jangada_host::internal::{cluster_uuid, is_stream, toml_string};
+
+/// All settings of a server: [`Settings`], and those that are newer than that type.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The basic settings.
+    pub settings: Settings,
+    /// A certificate from any authority, with which to serve HTTPS.
+    pub https: Option<IdentityFiles>,
+    /// The servers that the cluster begins with, if a missing data directory is to be created.
+    pub founders: Vec<ServerId>,
+    /// A file with the number of servers, if the members are to follow it.
+    pub replicas_file: Option<PathBuf>,
+    /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
+    pub s3: Option<S3Settings>,
+}
+
+/// The effective value of every setting that has one, with its origin.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Layers(jangada_host::internal::Layers);
+
+impl Config {
+    fn from_host(config: jangada_host::internal::Config) -> Self {
+        let jangada_host::internal::Config {
+            settings,
+            https,
+            founders,
+            replicas_file,
+            s3,
+            joins: _,
+        } = config;
+        Self { settings, https, founders, replicas_file, s3 }
+    }
+
+    pub(crate) fn into_host(self) -> jangada_host::internal::Config {
+        let Self { settings, https, founders, replicas_file, s3 } = self;
+        jangada_host::internal::Config {
+            settings,
+            https,
+            founders,
+            replicas_file,
+            s3,
+            joins: false,
+        }
+    }
+}
+
+impl From<Settings> for Config {
+    fn from(settings: Settings) -> Self {
+        Self::from_host(settings.into())
+    }
+}
+
+impl Layers {
+    /// Merges the layers: flags, environment variables (`variables` returns their values), the
+    /// file, and the defaults. An empty variable counts as not set. `RUST_LOG` also sets `log`,
+    /// with less precedence than `JANGADA_LOG`.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or has an unknown key.
+    pub fn new(
+        flags: &BTreeMap<&'static str, String>,
+        variables: impl Fn(&str) -> Option<String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        jangada_host::internal::Layers::new(flags, variables, file).map(Self)
+    }
+
+    /// Parses the values.
+    ///
+    /// # Errors
+    /// If a value is invalid or missing, or contradicts another.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        self.0.config().map(Config::from_host)
+    }
+
+    /// Parses the values, for a program that needs no more than [`Settings`].
+    ///
+    /// # Errors
+    /// As [`config`](Self::config), and if something is set that only [`Config`] has.
+    pub fn settings(&self) -> Result<Settings, ConfigError> {
+        self.0.settings()
+    }
+}
+
+/// Formats the effective values, with their origins, as a configuration file that gives the same.
+impl fmt::Display for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

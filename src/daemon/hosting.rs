@@ -1,0 +1,68 @@
+//! Plugs the file store into the process of `jangada-host`, together with the file API, the S3 port
+//! and the background tasks that belong to them.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_actors::ReplicaHandle;
+use jangada_files::{FileStore, HistoryLimits};
+use jangada_host::internal::{
+    Config, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,
+};
+use jangada_net::tls::Https;
+use jangada_raft::MachineName;
+use prometheus_client::registry::Registry;
+
+use crate::api::FileApi;
+use crate::clients::StoreClients;
+use crate::idle_uploads;
+use crate::s3::{S3Port, foreign_keys};
+
+/// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
+const HISTORY: HistoryLimits =
+    HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
+
+struct FileServices {
+    s3: Option<Arc<S3Port>>,
+}
+
+/// Returns the machine and the services that make a process a file server.
+pub(crate) fn file_store() -> Hosted {
+    Hosted::new(MachineName::FILES, || Box::new(FileStore::default().with_history(HISTORY)))
+        .with_services(load_services)
+}
+
+fn load_services(
+    config: &Config,
+    s3_tls: Option<Arc<Https>>,
+) -> Result<Arc<dyn Services>, ServerError> {
+    let s3 = config.s3.as_ref().map(|settings| S3Port::load(settings, s3_tls));
+    Ok(Arc::new(FileServices { s3: s3.transpose()?.map(Arc::new) }))
+}
+
+impl Services for FileServices {
+    fn responder(&self, port: Port, worker: Worker, server: &ReplicaHandle) -> Rc<dyn Responder> {
+        match (port, self.s3.clone()) {
+            (Port::S3, Some(s3)) => s3.responder(StoreClients::new(worker.shared, server.client())),
+            (_, s3) => Rc::new(FileApi::new(worker, server.client(), s3)),
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.s3.iter().flat_map(|s3| s3.warnings()).collect()
+    }
+
+    fn register_metrics(&self, registry: &mut Registry) {
+        self.s3.iter().for_each(|s3| s3.metrics.register(registry));
+    }
+
+    fn run(&self, server: ReplicaHandle) -> LocalFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = idle_uploads::drop_abandoned(server.clone()) => {}
+                () = foreign_keys::report(self.s3.as_deref(), server) => {}
+            }
+        })
+    }
+}

@@ -1,0 +1,31 @@
+//! Stands in for `gateway.rs` without the feature `s3`. No key can be made, and so no port.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_host::internal::Responder;
+
+use super::S3Port;
+use crate::clients::StoreClients;
+
+pub(super) enum RootKey {}
+
+impl RootKey {
+    pub(super) fn secret(&self, _: &str) -> String {
+        match *self {}
+    }
+
+    pub(super) fn check(&self) -> [u8; 32] {
+        match *self {}
+    }
+}
+
+pub(super) fn root_key(_: &[u8]) -> Option<RootKey> {
+    None
+}
+
+impl S3Port {
+    pub(crate) fn responder(self: Arc<Self>, _: StoreClients) -> Rc<dyn Responder> {
+        match self.secret.root {}
+    }
+}

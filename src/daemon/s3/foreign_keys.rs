@@ -1,0 +1,28 @@
+//! Tells the operator of a server whose `s3-secret` is not that of the cluster's access keys.
+
+use std::time::Duration;
+
+use jangada_actors::{Consistency, ReplicaHandle};
+
+use super::S3Port;
+
+/// The time between two checks.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Logs such keys whenever they change, and counts them in a metric. Runs until it is dropped.
+pub(crate) async fn report(port: Option<&S3Port>, handle: ReplicaHandle) {
+    let Some(port) = port else { return std::future::pending().await };
+    let client = handle.client().with(Consistency::Stale).waiting_at(handle.id());
+    let mut logged = None;
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let Ok(keys) = client.access_keys().await else { continue };
+        let foreign = port.secret.foreign(&keys);
+        let mismatch = port.secret.mismatch(&foreign);
+        if let Some(news) = mismatch.as_ref().filter(|_| mismatch != logged) {
+            log::error!("{news}");
+        }
+        port.metrics.foreign_keys.set(foreign.len() as i64);
+        logged = mismatch;
+    }
+}

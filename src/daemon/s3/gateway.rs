@@ -1,0 +1,310 @@
+//! Passes requests from actix-web to `jangada-s3`, and its answers back.
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use actix_web::body::{self, BodySize, MessageBody};
+use actix_web::dev::Payload;
+use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use futures_core::Stream;
+use jangada_actors::{Client, Consistency};
+use jangada_host::internal::{
+    Body, Code, HeadBody, InFlight, LocalFuture, Problem, RefusalFormat, RequestTracker, Responder,
+    raw_response, without_body,
+};
+use jangada_net::lock;
+use jangada_s3::{Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down};
+use prometheus_client::metrics::counter::Counter;
+use tokio::time::Instant;
+
+use super::S3Port;
+use crate::clients::StoreClients;
+
+pub(super) use jangada_s3::RootKey;
+
+const XML: &str = "application/xml";
+
+/// The operation of a request that is refused before it is routed.
+const UNKNOWN: &str = "Unknown";
+
+/// The S3 port of one worker.
+struct Gateway {
+    store: Rc<StoreClients>,
+    port: Arc<S3Port>,
+    service: Service,
+}
+
+/// The body of a request, in the pieces in which it arrives.
+struct Incoming {
+    next: Option<NextPiece>,
+    received: Counter,
+}
+
+type NextPiece = Pin<Box<dyn Future<Output = (Box<Body>, Result<Option<Bytes>, Problem>)>>>;
+
+/// The body of a response.
+struct Outgoing {
+    size: u64,
+    pieces: RequestBody,
+    sent: Counter,
+    /// Keeps requests behind it in the socket.
+    _in_flight: Option<InFlight>,
+}
+
+pub(super) fn root_key(material: &[u8]) -> Option<RootKey> {
+    Some(RootKey::new(material))
+}
+
+impl S3Port {
+    /// Returns what answers the S3 requests of one worker.
+    pub(crate) fn responder(self: Arc<Self>, store: StoreClients) -> Rc<dyn Responder> {
+        let store = Rc::new(store);
+        let service = Service::new(store.clone(), self.secret.root.clone(), &self.domains);
+        Rc::new(Gateway { store, port: self, service })
+    }
+}
+
+impl Responder for Gateway {
+    fn answer(
+        self: Rc<Self>,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> LocalFuture<'static, HttpResponse> {
+        Box::pin(async move { self.respond(request, payload).await })
+    }
+
+    fn refusal_format(&self) -> RefusalFormat {
+        raw_refusal
+    }
+}
+
+impl Gateway {
+    async fn respond(&self, request: HttpRequest, payload: Payload) -> HttpResponse {
+        let (began, shared) = (Instant::now(), &self.store.shared);
+        let _in_flight = shared.begin(&request);
+        let (operation, mut response) = self.dispatch(&request, payload).await;
+        shared.conclude(&request, &mut response);
+        self.port.metrics.record(operation, response.status().as_u16(), began.elapsed());
+        match *request.method() {
+            Method::HEAD => without_body(response),
+            _ => response,
+        }
+    }
+
+    async fn dispatch(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> (&'static str, HttpResponse) {
+        let _permit = match self.store.shared.acquire_request() {
+            Ok(permit) => permit,
+            Err(problem) => {
+                self.log(request, UNKNOWN, unread("SlowDown", &problem.detail));
+                return (UNKNOWN, self.response(request, slow_down(&problem.detail)));
+            }
+        };
+        let Ok(converted) = self.request(request, payload) else {
+            let why = "the target or a header of the request is malformed";
+            self.log(request, UNKNOWN, unread("BadRequest", why));
+            let document = error_document("BadRequest", why);
+            return (UNKNOWN, HttpResponse::BadRequest().content_type(XML).body(document));
+        };
+        let Answer { operation, response, refusal } = self.service.answer(converted).await;
+        if let Some(refusal) = refusal {
+            self.log(request, operation, refusal);
+        }
+        (operation, self.response(request, response))
+    }
+
+    /// Many clients show nothing of an error but its status, or not even that.
+    fn log(&self, from: &HttpRequest, operation: &str, refusal: Refusal) {
+        let Refusal { code, reason, request, access_key } = refusal;
+        let limiter = &self.port.refusal_logs[usize::from(access_key.is_some())];
+        let access_key = access_key.unwrap_or_default();
+        // A client that is refused for each of its files takes one line a minute.
+        let kind = format!("{access_key} {operation} {code} {reason}");
+        let Some(left_out) = lock(limiter).allow_new(kind) else { return };
+        let client = from.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
+        log::info!(
+            operation, request:%, code:%, reason:%, access_key:%, client:%, left_out;
+            "an S3 request was refused"
+        );
+    }
+
+    /// Converts a request. Signatures cover its target as it was sent.
+    fn request(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> http::Result<http::Request<RequestBody>> {
+        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+        let mut converted = http::Request::builder().method(request.method().as_str()).uri(target);
+        if self.port.tls.is_some() {
+            converted = converted.extension(http::uri::Scheme::HTTPS);
+        }
+        for (name, value) in request.headers() {
+            converted = converted.header(name.as_str(), value.as_bytes());
+        }
+        let body = Body::raw(request, payload, &self.store.shared.config.limits);
+        let (next, received) = (next_piece(Box::new(body)), self.port.metrics.received.clone());
+        converted.body(Box::pin(Incoming { next: Some(next), received }))
+    }
+
+    fn response(
+        &self,
+        request: &HttpRequest,
+        response: http::Response<jangada_s3::Body>,
+    ) -> HttpResponse {
+        const ALIKE: &str = "invariant: both versions of `http` take the same statuses and headers";
+        let (head, body) = response.into_parts();
+        let mut response =
+            HttpResponse::new(StatusCode::from_u16(head.status.as_u16()).expect(ALIKE));
+        for (name, value) in &head.headers {
+            let name = HeaderName::from_bytes(name.as_ref()).expect(ALIKE);
+            let value = HeaderValue::from_bytes(value.as_bytes()).expect(ALIKE);
+            response.headers_mut().append(name, value);
+        }
+        let sent = &self.port.metrics.sent;
+        response.set_body(match body {
+            jangada_s3::Body::None => body::None::new().boxed(),
+            jangada_s3::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
+            jangada_s3::Body::Full(bytes) => {
+                sent.inc_by(bytes.len() as u64);
+                bytes.boxed()
+            }
+            jangada_s3::Body::Stream(size, pieces) => {
+                let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+                let _in_flight = requests.map(RequestTracker::begin);
+                Outgoing { size, pieces, sent: sent.clone(), _in_flight }.boxed()
+            }
+        })
+    }
+}
+
+impl Host for StoreClients {
+    fn reader(&self) -> Client {
+        StoreClients::reader(self, Consistency::Linearizable)
+    }
+
+    fn local(&self) -> Client {
+        StoreClients::reader(self, Consistency::Stale)
+    }
+
+    fn writer(&self) -> Option<Client> {
+        StoreClients::writer(self).ok()
+    }
+
+    fn reserve(
+        &self,
+        direction: Direction,
+        bytes: usize,
+    ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
+        Box::pin(async move {
+            let permits = match direction {
+                Direction::Request => self.shared.reserve_for_request(None, bytes).await,
+                Direction::Response => self.shared.reserve_for_response(None, bytes),
+            };
+            Some(Box::new(permits.ok()?) as Reservation)
+        })
+    }
+
+    fn check_room(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(StoreClients::check_room(self, length))
+    }
+
+    fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(StoreClients::full_disks(self))
+    }
+
+    #[expect(
+        clippy::disallowed_types,
+        clippy::disallowed_methods,
+        reason = "signatures expire, and objects are dated, by the wall clock"
+    )]
+    fn now(&self) -> Duration {
+        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
+    }
+}
+
+/// The refusal of a request that has not been read.
+fn unread(code: &str, reason: &str) -> Refusal {
+    let (code, reason) = (code.to_owned(), reason.to_owned());
+    Refusal { code, reason, request: String::new(), access_key: None }
+}
+
+fn next_piece(mut body: Box<Body>) -> NextPiece {
+    Box::pin(async move {
+        let piece = body.next_part().await;
+        (body, piece)
+    })
+}
+
+impl Stream for Incoming {
+    type Item = io::Result<Bytes>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        let Some(next) = &mut this.next else { return Poll::Ready(None) };
+        let (body, piece) = ready!(next.as_mut().poll(context));
+        this.next = None;
+        if let Ok(Some(piece)) = &piece {
+            this.received.inc_by(piece.len() as u64);
+            this.next = Some(next_piece(body));
+        }
+        let failure = |problem: Problem| match problem.code {
+            Code::TooSlow => io::Error::new(io::ErrorKind::TimedOut, problem.detail.clone()),
+            _ => io::Error::other(problem.detail.clone()),
+        };
+        Poll::Ready(piece.map_err(failure).transpose())
+    }
+}
+
+impl MessageBody for Outgoing {
+    /// After it, the connection is closed, before all of the body was sent.
+    type Error = io::Error;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.size)
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Bytes>>> {
+        let this = self.get_mut();
+        let piece = ready!(this.pieces.as_mut().poll_next(context));
+        match &piece {
+            Some(Ok(bytes)) => _ = this.sent.inc_by(bytes.len() as u64),
+            Some(Err(error)) => log::warn!("a download over S3 breaks off: {error}"),
+            None => {}
+        }
+        Poll::Ready(piece)
+    }
+}
+
+/// What S3 answers to a request that has this problem with its headers, before it disconnects.
+fn raw_refusal(problem: &Problem, is_head: bool) -> Bytes {
+    let code = match problem.code {
+        Code::TooSlow => "RequestTimeout",
+        Code::HeadersTooLarge => "RequestHeaderSectionTooLarge",
+        Code::UriTooLong => "InvalidURI",
+        _ => "BadRequest",
+    };
+    let body = error_document(code, &problem.detail);
+    raw_response(StatusCode::BAD_REQUEST, XML, body.as_bytes(), is_head)
+}
+
+/// An error as S3 writes it. The message must be the server's own text: it is not escaped.
+fn error_document(code: &str, message: &str) -> String {
+    format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
+         <Error><Code>{code}</Code><Message>{message}</Message></Error>"
+    )
+}

@@ -1,0 +1,44 @@
+//! The metrics of the S3 port. Its connections and requests in flight count among those of HTTP.
+
+use std::time::Duration;
+
+use jangada_host::internal::{Labels, durations, status_class};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+pub(crate) struct S3Metrics {
+    requests: Family<Labels<2>, Counter>,
+    durations: Family<Labels<1>, Histogram>,
+    pub(super) received: Counter,
+    pub(super) sent: Counter,
+    pub(crate) foreign_keys: Gauge,
+}
+
+impl S3Metrics {
+    pub(super) fn new() -> Self {
+        let (requests, received, sent, foreign_keys) = Default::default();
+        Self { requests, durations: durations(), received, sent, foreign_keys }
+    }
+
+    pub(super) fn record(&self, operation: &'static str, status: u16, took: Duration) {
+        let operation = ("operation", operation);
+        // The server has not failed if it refuses a feature, so alerts on `5xx` must not see that.
+        let class = if status == 501 { "501" } else { status_class(status) };
+        self.requests.get_or_create(&[operation, ("status", class)]).inc();
+        self.durations.get_or_create(&[operation]).observe(took.as_secs_f64());
+    }
+
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        let registry = registry.sub_registry_with_prefix("s3");
+        registry.register("requests", "S3 requests answered", self.requests.clone());
+        let help = "From the headers of an S3 request to those of its answer";
+        registry.register("request_duration_seconds", help, self.durations.clone());
+        registry.register("received_bytes", "Bytes of S3 bodies received", self.received.clone());
+        registry.register("sent_bytes", "Bytes of S3 bodies sent", self.sent.clone());
+        let help = "Access keys that this server refuses, because its `s3-secret` is another one";
+        registry.register("foreign_keys", help, self.foreign_keys.clone());
+    }
+}

@@ -1,0 +1,60 @@
+//! The S3 port. Its protocol is the crate `jangada-s3`; its connections, workers and limits are
+//! those of the HTTP API.
+#![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "no port can be loaded"))]
+
+pub(crate) mod foreign_keys;
+#[cfg_attr(not(feature = "s3"), path = "absent.rs")]
+mod gateway;
+mod metrics;
+mod secret;
+
+use std::sync::{Arc, Mutex};
+
+use jangada_host::internal::{S3Settings, ServerError};
+use jangada_net::LogLimiter;
+use jangada_net::tls::Https;
+use metrics::S3Metrics;
+use secret::Secret;
+
+/// What the workers of the S3 port share.
+pub(crate) struct S3Port {
+    pub(crate) secret: Secret,
+    /// `None` for plain HTTP.
+    pub(crate) tls: Option<Arc<Https>>,
+    pub(crate) metrics: S3Metrics,
+    domains: Vec<String>,
+    /// For the refusals of requests without a valid signature, and for those of the others.
+    /// Strangers are not to crowd out what the users of the port need to know.
+    refusal_logs: [Mutex<LogLimiter>; 2],
+}
+
+impl S3Port {
+    /// Reads the port's secret. `tls` is the certificate with which the host serves the port.
+    pub(crate) fn load(
+        settings: &S3Settings,
+        tls: Option<Arc<Https>>,
+    ) -> Result<Self, ServerError> {
+        Ok(Self {
+            secret: Secret::read(&settings.secret)?,
+            tls,
+            metrics: S3Metrics::new(),
+            domains: settings.domains.clone(),
+            refusal_logs: Default::default(),
+        })
+    }
+
+    /// Why clients would refuse its certificate, and who else can make up the secrets of keys.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.secret.exposure());
+        let Some(tls) = &self.tls else { return warnings };
+        let uncovered = self.domains.iter().filter(|it| !tls.is_valid_for(&format!("bucket.{it}")));
+        warnings.extend(uncovered.map(|domain| {
+            format!(
+                "the certificate of the S3 port is not valid for *.{domain} (`s3-domains`), so \
+                 clients that name a bucket in the host refuse it"
+            )
+        }));
+        warnings.extend(tls.warnings(&[]));
+        warnings
+    }
+}

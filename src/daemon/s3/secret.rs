@@ -1,0 +1,115 @@
+//! The setting `s3-secret`, from which the secrets of access keys derive.
+//!
+//! The log has only the id of a key, its rights, and a hash by which a server can tell whether it
+//! has the secret that the key was made with.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use jangada_files::AccessKey;
+use jangada_host::internal::{ConfigError, is_stream, read_text};
+use jangada_text::{expand_home, name, trim};
+
+use super::gateway::{RootKey, root_key};
+
+const MIN_CHARACTERS: usize = 32;
+const MAX_FILE_BYTES: u64 = 4096;
+
+pub(crate) struct Secret {
+    pub(super) root: RootKey,
+    path: PathBuf,
+}
+
+impl Secret {
+    /// Reads the file. Blanks around its text, and its encoding, make no difference.
+    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
+        let text = read_text(path, MAX_FILE_BYTES)?;
+        let text = trim(&text);
+        if text.chars().count() < MIN_CHARACTERS {
+            let why = format!(
+                "`s3-secret` needs at least {MIN_CHARACTERS} characters that nobody can guess: make \
+                 it with `openssl rand -hex 32`"
+            );
+            return Err(ConfigError::in_file(path, why));
+        }
+        let root = root_key(text.as_bytes()).ok_or_else(|| {
+            ConfigError::in_file(path, "this program was built without the feature `s3`")
+        })?;
+        Ok(Self { root, path: path.to_owned() })
+    }
+
+    /// A key without rights.
+    pub(crate) fn new_key(&self, id: &str) -> AccessKey {
+        AccessKey::new(id, self.root.check())
+    }
+
+    /// The secret of the key with this id.
+    pub(crate) fn of_key(&self, id: &str) -> String {
+        self.root.secret(id)
+    }
+
+    /// Those of these keys that were made with another secret.
+    pub(crate) fn foreign<'a>(&self, keys: &'a [AccessKey]) -> Vec<&'a AccessKey> {
+        let check = self.root.check();
+        keys.iter().filter(|key| key.check != check).collect()
+    }
+
+    /// What to tell the operator about such keys, if there are any.
+    pub(crate) fn mismatch(&self, foreign: &[&AccessKey]) -> Option<String> {
+        let (first, others) = foreign.split_first()?;
+        let more = match others.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "{} (`s3-secret`) is not the secret of the access key `{}`{more}, which this server \
+             therefore refuses. Give all servers the same file, and restart them; if it was \
+             replaced on purpose, revoke the old keys",
+            name(&self.path),
+            first.label.escape_debug()
+        ))
+    }
+
+    /// A warning if every user can read the file.
+    pub(super) fn exposure(&self) -> Option<String> {
+        let mode = expand_home(&self.path).metadata().ok()?.permissions().mode();
+        (mode & 0o004 != 0 && !is_stream(&self.path)).then(|| {
+            let path = name(&self.path);
+            format!("every user can read {path} (`s3-secret`): restrict it with `chmod 600`")
+        })
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "s3")]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "0123456789abcdef0123456789abcdef";
+
+    fn read(text: &str) -> Result<Secret, ConfigError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        Secret::read(file.path())
+    }
+
+    #[test]
+    fn another_editor_makes_no_other_secret() {
+        let first = read(TEXT).unwrap();
+        let is_same = |text: &str| {
+            let other = read(text).unwrap();
+            [
+                other.of_key("id") == first.of_key("id"),
+                other.foreign(&[first.new_key("id")]).is_empty(),
+            ]
+        };
+        assert_eq!(is_same(&format!("\u{feff}{TEXT}\r\n")), [true; 2]);
+        assert_eq!(is_same(&TEXT.to_uppercase()), [false; 2]);
+    }
+
+    #[test]
+    fn a_short_secret_is_refused_and_not_shown() {
+        let error = read(&TEXT[1..]).err().unwrap().to_string();
+        assert!(error.contains("at least 32 characters") && !error.contains("abcdef"), "{error}");
+    }
+}

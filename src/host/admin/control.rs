@@ -1,0 +1,71 @@
+//! What a program can ask of the server that it embeds, from any thread and any executor.
+
+use std::sync::Arc;
+
+use jangada_actors::ReplicaHandle;
+use jangada_client::api::Status;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::AdminService;
+use crate::http::admin::Admin;
+use crate::members::goal::{Goal, Missed};
+
+/// A handle to a server that has started. It does not keep the server from ending.
+#[derive(Clone)]
+pub struct Control {
+    admin: Arc<AdminService>,
+    /// That of the server's thread, which has the timers.
+    runtime: Handle,
+}
+
+impl Control {
+    /// Call it on the server's thread.
+    pub(crate) fn new(admin: Arc<AdminService>) -> Self {
+        Self { admin, runtime: Handle::current() }
+    }
+
+    /// A handle to its actors.
+    pub fn handle(&self) -> &ReplicaHandle {
+        &self.admin.handle
+    }
+
+    /// Its address for HTTP clients.
+    pub fn http_address(&self) -> &str {
+        &self.admin.links.http
+    }
+
+    /// Its address for other servers and native clients.
+    pub fn peer_address(&self) -> &str {
+        &self.admin.links.peer
+    }
+
+    /// What it answers at `/v1/cluster`; `None` if it has ended.
+    pub async fn status(&self) -> Option<Status> {
+        let admin = self.admin.clone();
+        self.run(async move { admin.status().await.ok() }).await?
+    }
+
+    /// Returns when the cluster has reached the goal; `None` if the server ends before, or is one
+    /// of the file store.
+    pub async fn reach(&self, goal: Goal) -> Option<Result<(), Missed>> {
+        let relay = self.admin.relay.clone()?;
+        self.run(async move { relay.reach(&goal).await }).await
+    }
+
+    /// Runs a future on the server's thread, for as long as the caller waits.
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (mut done, result) = oneshot::channel();
+        self.runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                () = done.closed() => {}
+                value = work => drop(done.send(value)),
+            }
+        });
+        result.await.ok()
+    }
+}

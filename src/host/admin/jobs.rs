@@ -1,0 +1,32 @@
+//! Runs functions on the server's thread, for requests that the HTTP server's threads answer.
+
+use jangada_actors::Replica;
+use tokio::sync::{mpsc, oneshot};
+
+/// A function that runs on the server's thread.
+pub(crate) type Job = Box<dyn FnOnce(&Replica) + Send>;
+
+/// The most jobs that wait for the server's thread.
+pub(crate) const MAX_WAITING: usize = 64;
+
+/// Runs a function on the server's thread, and returns its result; `None` if the server has ended.
+pub(crate) async fn run_job<T: Send + 'static>(
+    jobs: &mpsc::Sender<Job>,
+    job: impl FnOnce(&Replica) -> T + Send + 'static,
+) -> Option<T> {
+    let (reply, result) = oneshot::channel();
+    let job = Box::new(move |server: &Replica| {
+        // Fails if the client has disconnected.
+        let _ = reply.send(job(server));
+    });
+    jobs.send(job).await.ok()?;
+    result.await.ok()
+}
+
+/// Runs what [`run_job`] sends. Never returns.
+pub(crate) async fn run_jobs(server: &Replica, mut jobs: mpsc::Receiver<Job>) {
+    while let Some(job) = jobs.recv().await {
+        job(server);
+    }
+    std::future::pending::<()>().await;
+}

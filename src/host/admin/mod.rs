@@ -1,0 +1,428 @@
+//! Implements the administration interface of the HTTP API.
+
+pub(crate) mod control;
+pub(crate) mod jobs;
+pub(crate) mod why;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_actors::{
+    ClusterView, Observation, Order, OrderError, Replica, ReplicaHandle, TraceEvent,
+};
+use jangada_client::api::{ChangeMembers, ClusterLevel, Member, Membership, Progress, Status};
+use jangada_net::Peers;
+use jangada_raft::{
+    Change, ChangeRefusal, ChangeRequest, HandoverRefusal, Index, MachineName, ServerId,
+};
+use jangada_script::{Statement, Variables, parse};
+use jobs::{Job, run_job};
+use prometheus_client::registry::Registry;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::founding::level;
+use crate::http::admin::{Admin, AdminFuture, HealthResult, Leader, MachineAdmin};
+use crate::http::problem::{Code, Problem, unanswered};
+use crate::members::relay::{self, Declined, Relay};
+use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::metrics::encode;
+
+/// Administers the server. Shared by all workers of the HTTP server.
+pub(crate) struct AdminService {
+    pub(crate) cluster: Uuid,
+    pub(crate) handle: ReplicaHandle,
+    /// The name of the state machine, unless it is the file store.
+    pub(crate) machine: Option<MachineName>,
+    /// Has the versions and the backups of such a machine.
+    pub(crate) machine_admin: Option<Arc<dyn MachineAdmin>>,
+    /// Takes the orders for such a machine to the leader.
+    pub(crate) relay: Option<Relay>,
+    pub(crate) links: Links,
+    pub(crate) health: HealthMonitor,
+    pub(crate) registry: Registry,
+    pub(crate) began: Instant,
+    /// Whether clients may inject faults.
+    pub(crate) chaos: bool,
+    /// For what only the server's thread can do.
+    pub(crate) jobs: mpsc::Sender<Job>,
+    /// The members that the server knew when it started, as a line of its trace.
+    pub(crate) initial_members: Option<TraceEvent>,
+    /// Becomes true when the server begins to stop.
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+/// The connections and the own addresses of the server.
+#[derive(Clone)]
+pub(crate) struct Links {
+    pub(crate) peers: Peers,
+    /// The address for HTTP clients.
+    pub(crate) http: String,
+    /// The address for other servers.
+    pub(crate) peer: String,
+}
+
+/// A server that has been unresponsive for this long counts as dead.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A server with more committed entries to apply than this is not ready.
+const MAX_APPLY_LAG: u64 = 10_000;
+
+impl AdminService {
+    fn http_of(&self, id: ServerId) -> Option<String> {
+        match id == self.handle.id() {
+            true => Some(self.links.http.clone()),
+            false => self.links.peers.address(id)?.1.http,
+        }
+    }
+
+    fn member(&self, id: ServerId, seen: &Observation) -> Member {
+        let own = id == self.handle.id();
+        let Links { peers, peer, .. } = &self.links;
+        let stats = peers.stats(id);
+        let peer = match own {
+            true => Some(peer.clone()),
+            false => peers.address(id).map(|(address, _)| address),
+        };
+        let progress = seen.raft.peers.iter().find(|peer| peer.id == id).map(|peer| Progress {
+            match_index: peer.match_index.0,
+            alive: peer.alive,
+            snapshot: peer.fetched.is_some(),
+        });
+        let round_trip = stats.as_ref().and_then(|stats| stats.round_trip);
+        let connected = own || stats.is_some_and(|stats| stats.connected.is_some());
+        let refusal = if connected { peers.machines().mismatch(id) } else { peers.refusal(id) };
+        Member {
+            id: id.0,
+            membership: membership(id, seen),
+            priority: seen.raft.configuration.priority(id),
+            http: self.http_of(id),
+            peer,
+            connected,
+            refusal,
+            round_trip_micros: round_trip.map(|it| it.as_micros() as u64),
+            progress,
+        }
+    }
+
+    fn refusal(&self, error: &OrderError) -> Problem {
+        match error {
+            OrderError::Change(ChangeRefusal::NotLeader(_))
+            | OrderError::Handover(HandoverRefusal::NotLeader(_)) => {
+                Problem::not_leader(self.leader())
+            }
+            OrderError::Unknown | OrderError::Ended => outcome_unknown(),
+            error => Problem::new(Code::Refused, error.to_string()),
+        }
+    }
+}
+
+impl Admin for AdminService {
+    fn status(&self) -> AdminFuture<'_, Status> {
+        Box::pin(async {
+            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            let raft = &seen.raft;
+            let members = raft.configuration.members();
+            Ok(Status {
+                id: raft.id.0,
+                cluster: self.cluster.to_string(),
+                role: raft.role.to_string(),
+                term: raft.term.0,
+                leader: raft.leader.map(|leader| leader.0),
+                leader_address: raft.leader.and_then(|leader| self.http_of(leader)),
+                last_log_index: raft.last_log.index.0,
+                last_log_term: raft.last_log.term.0,
+                log_base_index: raft.log_base.0,
+                commit_index: raft.commit_index.0,
+                last_applied: seen.applied.0,
+                snapshot_index: raft.snapshot.0,
+                // A founding member that has voted has recovered, but its disk may not record that
+                // before the first entry. While a snapshot is written, there is no entry either.
+                recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
+                disk_full: self.health.latest().is_some_and(|sample| sample.full)
+                    || self.handle.has_no_room(),
+                configuration_index: raft.configured_at.0,
+                changing: raft.configuration.is_changing(),
+                members: members.into_iter().map(|id| self.member(id, &seen)).collect(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                uptime_seconds: self.began.elapsed().as_secs(),
+            })
+        })
+    }
+
+    fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            let request = change_request(change)?;
+            match &self.relay {
+                Some(relay) => relayed(relay, relay::Order::Change(request, None)).await,
+                None => self.handle.change(request).await.map_err(|error| self.refusal(&error)),
+            }
+        })
+    }
+
+    fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            let to = to.map(number).transpose()?;
+            match &self.relay {
+                Some(relay) => relayed(relay, relay::Order::HandOver(to)).await,
+                None => self.handle.hand_over(to).await.map_err(|error| self.refusal(&error)),
+            }
+        })
+    }
+
+    fn level(&self) -> AdminFuture<'_, ClusterLevel> {
+        Box::pin(async {
+            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            let mut level = level::report(&seen, &self.links.peers);
+            level.machine = self.machine.map(|name| name.to_string());
+            Ok(level)
+        })
+    }
+
+    fn raise_level(&self, to: u32) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            let (levels, own) = (self.links.peers.levels(), seen.raft.id);
+            let checked = level::check(&level::report(&seen, &self.links.peers), to);
+            let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < to);
+            match seen.raft.leader {
+                Some(leader) if leader == own => {
+                    checked?;
+                    level::raise(&self.handle, levels, to).await
+                }
+                // It may be too old to understand the request.
+                Some(leader) if is_behind(leader) && checked.is_err() => checked,
+                _ => Err(Problem::not_leader(self.leader())),
+            }
+        })
+    }
+
+    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
+        Box::pin(async move { Ok(self.handle.lack_of_room(bytes, hopeful).await) })
+    }
+
+    fn snapshot(&self) {
+        self.handle.take_snapshot();
+    }
+
+    fn chaos(&self, order: String) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.chaos {
+                let reason = "the server was started without --chaos";
+                return Err(Problem::new(Code::Forbidden, reason));
+            }
+            let orders = faults(&order)?;
+            let disturb =
+                move |server: &Replica| orders.iter().try_for_each(|order| server.disturb(order));
+            let done = run_job(&self.jobs, disturb).await.ok_or_else(outcome_unknown)?;
+            done.map_err(|error| Problem::new(Code::Refused, error.to_string()))
+        })
+    }
+
+    fn why(&self, question: String) -> AdminFuture<'_, String> {
+        Box::pin(async move {
+            let members = self.initial_members.as_ref();
+            why::answer(&self.jobs, &self.handle, members, &question).await
+        })
+    }
+
+    fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
+        Some((self.machine_admin.as_deref()?, &self.handle))
+    }
+
+    fn founding(&self) -> Option<Uuid> {
+        self.links.peers.founding().id()
+    }
+
+    fn leader(&self) -> Option<Leader> {
+        let leader = self.handle.cluster_view().leader?;
+        Some(Leader { id: leader.0, address: self.http_of(leader) })
+    }
+
+    fn live(&self) -> HealthResult {
+        let silent = match self.health.latest() {
+            Some(sample) => sample.at.elapsed(),
+            None => self.began.elapsed(),
+        };
+        match silent > LIVENESS_TIMEOUT {
+            true => Err(vec![format!("the server has not reacted for {} s", silent.as_secs())]),
+            false => Ok(()),
+        }
+    }
+
+    fn ready(&self) -> HealthResult {
+        let mut reasons = self.live().err().unwrap_or_default();
+        if self.is_stopping() {
+            reasons.push("the server is shutting down".to_owned());
+        }
+        reasons.extend(self.handle.closed_because());
+        match self.health.latest() {
+            None => reasons.push("the server has just started".to_owned()),
+            Some(sample) => {
+                let (raft, applied) = (&sample.seen.raft, sample.seen.applied);
+                let behind = raft.commit_index - applied;
+                let members = raft.configuration.members();
+                if !members.is_empty() && !members.contains(&raft.id) {
+                    reasons.push("the server is not a member of the cluster".to_owned());
+                } else if raft.leader.is_none() {
+                    reasons.push("the server knows no leader".to_owned());
+                }
+                if raft.recovering {
+                    reasons.push("a quorum has not recovered the server yet".to_owned());
+                }
+                if sample.seen.catching_up {
+                    reasons.push("the server is fetching or restoring a snapshot".to_owned());
+                }
+                if behind > MAX_APPLY_LAG {
+                    reasons.push(format!("the server has {behind} entries to apply"));
+                }
+            }
+        }
+        // A stray server of another machine takes nothing from one that has its cluster.
+        let ClusterView { leader, members } = self.handle.cluster_view();
+        let mut strangers = self.links.peers.machines().mismatches();
+        strangers.retain(|(id, _)| members.is_empty() || members.contains(id));
+        if !reasons.is_empty() || strangers.iter().any(|(id, _)| Some(*id) == leader) {
+            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        }
+        // Nor does one of another founding. But if those outnumber the members, then this server
+        // has probably founded the cluster again by mistake, and clients should keep away from it.
+        let strangers = self.links.peers.founding().strangers();
+        if !reasons.is_empty() || strangers.len() > members.len() {
+            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        }
+        if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    }
+
+    fn metrics(&self) -> String {
+        encode(&self.registry)
+    }
+
+    fn is_stopping(&self) -> bool {
+        // An error means that the server has ended already.
+        self.stopping.has_changed().unwrap_or(true)
+    }
+}
+
+async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
+    relay.at_leader(order).await.map(drop).map_err(|declined| match declined {
+        Declined::NoLeader => Problem::not_leader(None),
+        Declined::NotNow(why) | Declined::Impossible(why) => Problem::new(Code::Refused, why),
+        Declined::Unknown => {
+            let detail = "the leader was lost before it answered; check whether this was done";
+            Problem::new(Code::OutcomeUnknown, detail)
+        }
+    })
+}
+
+fn membership(id: ServerId, seen: &Observation) -> Membership {
+    let known = &seen.raft.configuration;
+    match (known.is_voter(id), known.future_voters().contains(&id)) {
+        (true, true) => Membership::Voter,
+        (true, false) => Membership::Leaving,
+        (false, true) => Membership::Joining,
+        (false, false) => Membership::Learner,
+    }
+}
+
+/// The server stops, or was lost with the request, before it says whether it was carried out.
+fn outcome_unknown() -> Problem {
+    let detail = "the server is shutting down; check at another one whether this was done";
+    Problem::new(Code::OutcomeUnknown, detail)
+}
+
+fn bad_body(detail: impl Into<String>) -> Problem {
+    Problem::new(Code::BadBody, detail)
+}
+
+fn number(number: u64) -> Result<ServerId, Problem> {
+    ServerId::from_number(number).ok_or_else(|| {
+        bad_body(format!("the number of a server must be from 1 to {}", ServerId::MAX_NUMBER))
+    })
+}
+
+/// Parses the voters. A repeated number is an error: it may be a typo for another server.
+fn unique_server_ids(numbers: Vec<u64>) -> Result<Vec<ServerId>, Problem> {
+    let mut servers = Vec::new();
+    for id in numbers {
+        let id = number(id)?;
+        if servers.contains(&id) {
+            return Err(bad_body(format!("{id} is named twice among `voters`")));
+        }
+        servers.push(id);
+    }
+    Ok(servers)
+}
+
+fn change_request(change: ChangeMembers) -> Result<ChangeRequest, Problem> {
+    let ChangeMembers { voters, add, remove, priority, expected } = change;
+    let change = match (voters, add, remove, priority) {
+        (Some(voters), None, None, None) => Change::Voters(unique_server_ids(voters)?),
+        (None, Some(new), None, None) if new.learner => Change::AddLearner(number(new.id)?),
+        (None, Some(new), None, None) => Change::Add(number(new.id)?),
+        (None, None, Some(id), None) => Change::Remove(number(id)?),
+        (None, None, None, Some(wanted)) => Change::Priority(number(wanted.id)?, wanted.priority),
+        _ => {
+            let wanted = "expected exactly one of `voters`, `add`, `remove` and `priority`";
+            return Err(bad_body(wanted));
+        }
+    };
+    Ok(ChangeRequest { change, expected: expected.map(Index) })
+}
+
+/// Parses a command of the console that injects faults. They are carried out one after the other,
+/// until one is refused.
+fn faults(line: &str) -> Result<Vec<Order>, Problem> {
+    match parse(line, &Variables::default()) {
+        Ok(Some(Statement::Order(order) | Statement::Try(order))) => Ok(vec![order]),
+        Ok(Some(Statement::BothWays { there, back })) => Ok(vec![there, back]),
+        Ok(_) => Err(bad_body(format!("`{line}` is not a fault that can be injected"))),
+        Err(error) => Err(bad_body(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jangada_actors::{ClockKind, ReplicaOptions, run};
+    use jangada_net::{PeersConfig, Role, Security};
+    use jangada_raft::{Configuration, PersistentState};
+    use jangada_storage::{Identity, MemoryDisk};
+
+    /// A client that is told that nothing was changed would retry, and could have it done twice.
+    #[test]
+    fn only_changes_have_an_unknown_outcome_when_the_server_ends() {
+        run(ClockKind::Virtual, async {
+            let (cluster, id) = (Uuid::from_u128(7), ServerId(1));
+            let founding = PersistentState::founding(Configuration::new([id]));
+            let disk = Box::new(MemoryDisk::new(&founding));
+            let identity = Identity { cluster, server: id };
+            let server = Replica::start(ReplicaOptions::new(identity, 1, disk)).unwrap();
+            let config = PeersConfig::new(cluster, Role::Server(id), Security::Insecure);
+            let peers = Peers::start(config, |_| {}).await.unwrap();
+            let admin = AdminService {
+                cluster,
+                handle: server.handle(),
+                machine: None,
+                machine_admin: None,
+                relay: None,
+                links: Links { peers, http: String::new(), peer: String::new() },
+                health: HealthMonitor::default(),
+                registry: Registry::default(),
+                began: Instant::now(),
+                chaos: true,
+                jobs: mpsc::channel(1).0,
+                initial_members: None,
+                stopping: watch::channel(true).1,
+            };
+            server.end(Duration::ZERO).await;
+            let why = admin.why("why no-leader".to_owned()).await.unwrap_err();
+            let queries = [admin.status().await.unwrap_err().code, why.code];
+            assert_eq!(queries, [Code::Unavailable; 2]);
+            let fault = admin.chaos("heal".to_owned()).await.unwrap_err();
+            let changes = [admin.transfer(None).await.unwrap_err().code, fault.code];
+            assert_eq!(changes, [Code::OutcomeUnknown; 2]);
+        })
+        .unwrap();
+    }
+}

@@ -1,0 +1,127 @@
+//! Answers `why` questions from the recorded events of the server.
+
+use std::sync::Arc;
+
+use jangada_actors::{Event, EventKind, Replica, ReplicaHandle, TraceEvent};
+use jangada_raft::{Index, Status, Time};
+use jangada_script::{AnyInquiry, AnyQuestion};
+use jangada_why::explain_events;
+use tokio::sync::mpsc;
+
+use super::jobs::{Job, run_job};
+use crate::http::problem::{Code, Problem, unanswered};
+
+/// Answers a question such as `why no-leader`. The orders behind a fault are not known here, so the
+/// answer names no cause: it lists the events that led to what the question is about, as far as
+/// this server recorded them. It has only its own events. `members` are those that it knew when it
+/// started, as [`initial_members`] returns them.
+pub(crate) async fn answer(
+    jobs: &mpsc::Sender<Job>,
+    handle: &ReplicaHandle,
+    members: Option<&TraceEvent>,
+    question: &str,
+) -> Result<String, Problem> {
+    let inquiry = parse_inquiry(question)?;
+    match inquiry.question {
+        AnyQuestion::NotCommitted(index) if inquiry.at.is_none() => {
+            let seen = handle.observe().await.ok_or_else(unanswered)?;
+            return Ok(explain_uncommitted(index, &seen.raft));
+        }
+        AnyQuestion::NotCommitted(_) => {
+            let detail = "a server keeps no earlier states of its log: ask without `at`";
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        AnyQuestion::Overwritten(..) => {
+            let detail = "a server keeps no earlier states of its log, but its recording does: ask \
+                          on the page of `jangada web DIR...`";
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        AnyQuestion::RefusedVote(_) => {
+            let detail = format!(
+                "a server keeps no messages, but its recording does: run `jangada replay DIR... \
+                 --trace FILE`, then `jangada {inquiry} --trace FILE`"
+            );
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        AnyQuestion::LostLeadership(server) if server != handle.id() => {
+            let own = handle.id();
+            let detail = format!("{own} can answer this only about itself: ask {server}");
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        AnyQuestion::LostLeadership(_) | AnyQuestion::NoLeader => {}
+    }
+    let history = |server: &Replica| {
+        let events = server.events().latest(usize::MAX);
+        (events.iter().map(TraceEvent::from).collect::<Vec<_>>(), server.timing())
+    };
+    let (events, timing) = run_job(jobs, history).await.ok_or_else(unanswered)?;
+    let events: Vec<_> = members.cloned().into_iter().chain(events).collect();
+    let answer = explain_events(&events, timing, &inquiry);
+    Ok(format!("{answer}(All times count from when {} started.)\n", handle.id()))
+}
+
+/// Explains whether the server knows this entry to be committed, and what the entry waits for.
+fn explain_uncommitted(index: Index, raft: &Status) -> String {
+    let (own, committed, last) = (raft.id, raft.commit_index, raft.last_log.index);
+    if index <= committed {
+        return format!("{index} is committed: {own} knows it.\n");
+    }
+    if index > last {
+        return format!("{own} has no entry {index}: its log ends at {last}.\n");
+    }
+    let waits = match raft.leader {
+        None => "it knows no leader".to_owned(),
+        Some(leader) if leader != own => format!("{leader} leads, and knows which servers lack it"),
+        Some(_) => {
+            let peers = raft.peers.iter().map(|peer| (peer.id, peer.match_index));
+            let lack = peers.chain([(own, raft.durable_index)]).filter(|(_, has)| *has < index);
+            let lack: Vec<_> = lack.map(|(id, _)| id.to_string()).collect();
+            match lack.join(", ").as_str() {
+                // It is committed together with the first entry of this term (section 5.4.2).
+                "" => "it leads, and has not committed an entry of its own term yet".to_owned(),
+                lack => format!("it leads, and these do not have it on their disks: {lack}"),
+            }
+        }
+    };
+    format!(
+        "{own} has entry {index}, but knows the log to be committed only up to {committed}: \
+         {waits}.\n"
+    )
+}
+
+fn parse_inquiry(question: &str) -> Result<AnyInquiry, Problem> {
+    AnyInquiry::parse(question).map_err(|_| {
+        let detail = format!(
+            "`{question}` is not a question: ask `why no-leader`, `why S1 lost leadership` or \
+             `why 17 is not committed`"
+        );
+        Problem::new(Code::BadParameter, detail)
+    })
+}
+
+/// The members that a server knows when it starts, as a line of its trace. There is no event for a
+/// configuration from a snapshot or from the founding of the cluster.
+pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
+    let configuration = Arc::new(raft.configuration.clone());
+    let kind = EventKind::Configured { server: raft.id, at: raft.configured_at, configuration };
+    TraceEvent::from(&Event { at: Time::default(), kind })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jangada_actors::ServerStatus;
+    use jangada_raft::RoleKind;
+
+    #[test]
+    fn a_leader_names_itself_if_its_own_disk_lacks_the_entry() {
+        let leader = ServerStatus::example(2, RoleKind::Leader).raft.unwrap();
+        let behind = Index(leader.last_log.index.0 - 1);
+        let slow = Status { durable_index: behind, commit_index: behind, ..leader };
+        let text = explain_uncommitted(slow.last_log.index, &slow);
+        assert!(text.contains("do not have it on their disks: S2."), "{text}");
+        let new = Status { durable_index: slow.last_log.index, ..slow };
+        let text = explain_uncommitted(new.last_log.index, &new);
+        assert!(text.contains("has not committed an entry of its own term yet."), "{text}");
+    }
+}

@@ -1,0 +1,753 @@
+//! The settings of a server. A flag takes precedence over an environment variable, that over the
+//! configuration file, and that over the default.
+//!
+//! Every setting is a [`Key`], from whose name follow its flag, its variable (`JANGADA_` and the
+//! name in capitals) and its key in the file. A value has its origin, for errors and for
+//! `jangada config show`.
+
+pub(crate) mod peers;
+pub(crate) mod pod;
+mod portable;
+pub(crate) mod program;
+pub(crate) mod s3;
+pub(crate) mod values;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jangada_actors::SnapshotPolicy;
+use jangada_net::Role;
+use jangada_net::tls::{IdentityFiles, TlsFiles};
+use jangada_raft::{ServerId, Timing};
+use jangada_script::parse_duration;
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
+use peers::{PeerAddresses, parse_address, server_id, server_ids};
+use s3::S3Settings;
+use uuid::Uuid;
+use values::{
+    blackbox_bytes, hosts, log_filter, log_format, origins, path, positive, positive_duration,
+    positive_u32, scrub_period, size, timeouts, toml_string, uuid, whole, workers,
+};
+
+use crate::http::config::Limits;
+
+/// One setting.
+#[derive(Clone, Copy, Debug)]
+pub struct Key {
+    /// Its name in the file, such as `snapshot-entries`. The flag has `--` before it.
+    pub name: &'static str,
+    /// The placeholder for its value in usage lines; `None` for a switch.
+    pub value: Option<&'static str>,
+    /// The help text.
+    pub help: &'static str,
+    /// The default; `None` if there is none, or if it depends on other settings.
+    pub default: Option<&'static str>,
+}
+
+/// Every setting.
+pub const KEYS: &[Key] = &[
+    key("id", "N", "The server's number, from 1 [default: that of the data directory]", None),
+    key("data", "DIR", "The data directory, made by `jangada init` or `jangada join`", None),
+    key("cluster", "UUID", "Refuse a data directory of another cluster", None),
+    key(
+        "founders",
+        "N,N,...",
+        "The servers that the cluster begins with. With this, the server creates a missing data \
+         directory: it founds the cluster if none of them has data, and otherwise joins it",
+        None,
+    ),
+    key(
+        "pod",
+        "NAME.DOMAIN",
+        "The DNS name of this pod of a StatefulSet. Its number, its addresses and `peers` follow \
+         from that and from `replicas-file`",
+        None,
+    ),
+    key(
+        "replicas-file",
+        "FILE",
+        "A file with the number of servers. The leader then adds every server that connects, and \
+         removes ended ones beyond that number. Without `founders`, a server with no data joins",
+        None,
+    ),
+    switch(
+        "portable",
+        "Paths in the file are relative to the file, and `data` is `data` beside it by default, \
+         or N in the state directory of a systemd unit",
+    ),
+    key(
+        "listen",
+        "ADDR",
+        "The address to listen on for servers and native clients [default: its own address in \
+         `peers`, or 127.0.0.1:4000 + id]",
+        None,
+    ),
+    key(
+        "http",
+        "ADDR",
+        "The address to listen on for HTTP clients [default: 127.0.0.1:3000 + id]",
+        None,
+    ),
+    key(
+        "advertise",
+        "HOST:PORT",
+        "The address at which other servers reach this one [default: that of `listen`]",
+        None,
+    ),
+    key(
+        "advertise-http",
+        "HOST:PORT",
+        "The address at which HTTP clients reach this server [default: that of `http`]; needed if \
+         `http` is 0.0.0.0",
+        None,
+    ),
+    key(
+        "peers",
+        "N=HOST:PORT,...",
+        "The addresses of the other servers; may include this server's own",
+        Some(""),
+    ),
+    key("tls", "DIR", "The directory with the certificates that `jangada cert` makes", None),
+    key(
+        "tls-ca",
+        "FILE",
+        "The certificate of the cluster's authority [default: ca.pem in `tls`]",
+        None,
+    ),
+    key("tls-cert", "FILE", "The server's certificate [default: serverN.pem in `tls`]", None),
+    key(
+        "tls-key",
+        "FILE",
+        "The private key of that certificate [default: serverN.key in `tls`]",
+        None,
+    ),
+    switch("insecure", "Use plain text between servers, without certificates"),
+    key(
+        "tokens",
+        "FILE",
+        "The file with the tokens of HTTP clients; without it, only loopback addresses are served",
+        None,
+    ),
+    switch("https", "Serve HTTPS instead of HTTP, with the certificate of `tls` or `https-cert`"),
+    key(
+        "https-cert",
+        "FILE",
+        "A certificate for HTTPS from any authority, followed by its intermediate ones; turns on \
+         `https`",
+        None,
+    ),
+    key("https-key", "FILE", "The private key of that certificate", None),
+    switch(
+        "http-open",
+        "Serve other machines without tokens, because a proxy in front controls access",
+    ),
+    key(
+        "http-hosts",
+        "NAME,...",
+        "Host names that clients may use for this server, besides `localhost`, its own addresses \
+         and the names in its certificate",
+        Some(""),
+    ),
+    key(
+        "http-origins",
+        "URL,...",
+        "Web sites whose pages may send requests, as in `https://example.org`",
+        Some(""),
+    ),
+    key(
+        "http-workers",
+        "N",
+        "Threads for HTTP; `auto` is half the processors, 1 to 4",
+        Some("auto"),
+    ),
+    key(
+        "http-connections",
+        "N",
+        "The maximum number of open HTTP connections; more have to wait",
+        Some("4096"),
+    ),
+    key(
+        "http-rate",
+        "N",
+        "The maximum requests per second for each token, or for all clients if there are no tokens",
+        None,
+    ),
+    key(
+        "http-body",
+        "SIZE",
+        "The largest content of unannounced length; below 1GiB, of any",
+        Some("1GiB"),
+    ),
+    key("http-headers-timeout", "TIME", "How long the headers of a request may take", Some("5s")),
+    key(
+        "http-silence",
+        "TIME",
+        "How long a client may stall while it sends a body or receives an answer",
+        Some("15s"),
+    ),
+    key(
+        "s3",
+        "ADDR",
+        "The address to listen on for S3 clients, or with `pod` just its port; needs `s3-secret`",
+        Some("off"),
+    ),
+    key(
+        "s3-secret",
+        "FILE",
+        "A file with 32 or more random characters, from which the secrets of access keys derive; \
+         must be the same on all servers",
+        None,
+    ),
+    key(
+        "s3-domains",
+        "NAME,...",
+        "Domains below which a host name is a bucket: `s3.example.org` for `BUCKET.s3.example.org`",
+        Some(""),
+    ),
+    key(
+        "s3-cert",
+        "FILE",
+        "A certificate for the S3 port from any authority, followed by its intermediate ones \
+         [default: that of the HTTP port, if it has one]",
+        None,
+    ),
+    key("s3-key", "FILE", "The private key of that certificate", None),
+    key(
+        "election-timeout",
+        "MIN..MAX",
+        "How long to wait for a leader before starting an election; drawn from this range each \
+         time",
+        Some("300ms..600ms"),
+    ),
+    key("heartbeat", "TIME", "The interval between a leader's heartbeats", Some("50ms")),
+    switch(
+        "leases",
+        "Answer `lease` reads from the leader's lease, which delays elections; must be the same on \
+         all servers",
+    ),
+    key(
+        "snapshot-entries",
+        "N",
+        "Take a snapshot when the log has grown by this many entries; sooner if the state is small",
+        Some("131072"),
+    ),
+    key(
+        "snapshot-bytes",
+        "SIZE",
+        "Take a snapshot when the log has grown by this much; sooner if the state is small",
+        Some("24MiB"),
+    ),
+    key(
+        "snapshot-keep",
+        "N",
+        "Log entries to keep behind a snapshot: a server that lacks only these needs no snapshot",
+        Some("4096"),
+    ),
+    key(
+        "scrub",
+        "TIME",
+        "The time in which all contents on the disk are read once, to find and repair damage; \
+         `off` for never",
+        Some("7d"),
+    ),
+    key(
+        "blackbox",
+        "SIZE",
+        "The size of the recording of the Raft core's inputs; `off` for none",
+        Some("64MiB"),
+    ),
+    key("shutdown-timeout", "TIME", "How long a clean shutdown may take", Some("5s")),
+    switch("chaos", "Let clients with the role `chaos` inject faults into this server"),
+    key(
+        "log",
+        "FILTER",
+        "What to log: a level, or one for each module, as in `warn,jangada::net=debug`; RUST_LOG \
+         sets it, too",
+        // Events of jangada, and warnings of its dependencies.
+        Some("warn,jangada=info"),
+    ),
+    key("log-format", "FORMAT", "The format of the log: `text` or `json`", Some("text")),
+];
+
+const fn key(
+    name: &'static str,
+    value: &'static str,
+    help: &'static str,
+    default: Option<&'static str>,
+) -> Key {
+    Key { name, value: Some(value), help, default }
+}
+
+const fn switch(name: &'static str, help: &'static str) -> Key {
+    Key { name, value: None, help, default: Some("false") }
+}
+
+/// Why the settings cannot be used, and what would be valid.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(crate) String);
+
+/// The effective value of every setting that has one, with its origin.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Layers(BTreeMap<&'static str, (String, String)>);
+
+/// All settings of a server: [`Settings`], and those that are newer than that type.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Config {
+    /// The basic settings.
+    pub settings: Settings,
+    /// A certificate from any authority, with which to serve HTTPS.
+    pub https: Option<IdentityFiles>,
+    /// The servers that the cluster begins with, if a missing data directory is to be created.
+    pub founders: Vec<ServerId>,
+    /// A file with the number of servers, if the members are to follow it.
+    pub replicas_file: Option<PathBuf>,
+    /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
+    pub s3: Option<S3Settings>,
+    /// Whether a missing data directory is created without `founders`, too, to join the cluster.
+    pub joins: bool,
+}
+
+impl From<Settings> for Config {
+    fn from(settings: Settings) -> Self {
+        let founders = Vec::new();
+        Self { settings, https: None, founders, replicas_file: None, s3: None, joins: false }
+    }
+}
+
+impl Config {
+    /// Whether a missing data directory is created.
+    pub(crate) fn creates_directory(&self) -> bool {
+        !self.founders.is_empty() || self.replicas_file.is_some() || self.joins
+    }
+
+    pub(crate) fn serves_https(&self) -> bool {
+        self.settings.http_settings.secure || self.https.is_some()
+    }
+}
+
+/// The largest configuration file.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A server's basic settings. `Config` adds those of later releases.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Settings {
+    /// Its number.
+    pub id: ServerId,
+    /// Its data directory.
+    pub data: PathBuf,
+    /// The only cluster whose data it opens; any if `None`.
+    pub cluster: Option<Uuid>,
+    /// The address to listen on for other servers and native clients.
+    pub listen: String,
+    /// The address to listen on for HTTP clients.
+    pub http: String,
+    /// The address at which others reach `listen`, if it is another one.
+    pub advertise: Option<String>,
+    /// The address at which clients reach `http`, if it is another one.
+    pub advertise_http: Option<String>,
+    /// The addresses of the other servers.
+    pub peers: PeerAddresses,
+    /// The certificates; `None` for plain text.
+    pub tls: Option<TlsFiles>,
+    /// The token file.
+    pub tokens: Option<PathBuf>,
+    /// The settings of the HTTP server.
+    pub http_settings: HttpSettings,
+    /// The election timeout and the heartbeat interval.
+    pub timing: Timing,
+    /// Whether leaders have leases.
+    pub leases: bool,
+    /// When to take snapshots.
+    pub snapshots: SnapshotPolicy,
+    /// The number of entries that are kept in the log behind a snapshot.
+    pub kept_entries: u64,
+    /// The time in which all contents on the disk are read once to find damage; `None` for never.
+    pub scrub_period: Option<Duration>,
+    /// The size of the recording of the Raft core's inputs, in bytes; `None` for no recording.
+    pub black_box: Option<u64>,
+    /// How long a graceful stop may take.
+    pub shutdown_timeout: Duration,
+    /// Whether clients may inject faults.
+    pub chaos: bool,
+    /// The log filter: a level, or one for each module, as [`log_filter`] accepts it.
+    pub log: String,
+    /// The format of the log.
+    pub log_format: LogFormat,
+}
+
+/// The settings of the HTTP server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HttpSettings {
+    /// Whether to serve HTTPS instead of HTTP.
+    pub secure: bool,
+    /// Whether to serve other machines without tokens.
+    pub open: bool,
+    /// Further host names of the server.
+    pub hosts: Vec<String>,
+    /// The origins whose pages may make cross-origin requests.
+    pub origins: Vec<String>,
+    /// The number of threads.
+    pub workers: usize,
+    /// Limits on size, number and time.
+    pub limits: Limits,
+}
+
+/// The format of the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogFormat {
+    /// Text for people.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+impl ConfigError {
+    /// Reports what is wrong with the file at `path`.
+    #[doc(hidden)]
+    pub fn in_file(path: &Path, reason: impl fmt::Display) -> Self {
+        Self(format!("{}: {reason}", name(path)))
+    }
+
+    pub(crate) fn https_without_certificate() -> Self {
+        let why = "`https` needs certificates: give `tls` instead of `insecure`, or `https-cert` \
+                   and `https-key`";
+        Self(why.to_owned())
+    }
+}
+
+/// The environment variable of a setting.
+fn env_var_name(key: &str) -> String {
+    format!("JANGADA_{}", key.replace('-', "_").to_uppercase())
+}
+
+impl Settings {
+    /// The defaults of `jangada serve`: the server listens on this machine only, for HTTP on port
+    /// 3000 + `id`, for other servers on 4000 + `id`. Without `tls`, servers communicate in plain
+    /// text, and anyone who reaches that port may read and change everything. Set the fields to
+    /// change the rest.
+    ///
+    /// # Errors
+    /// If no server has this number, or the path is empty.
+    pub fn new(id: ServerId, data: &Path, tls: Option<TlsFiles>) -> Result<Self, ConfigError> {
+        let (id, path) = (id.0.to_string(), data.display().to_string());
+        let given = [("id", id), ("data", path), ("insecure", "true".to_owned())];
+        let settings = Layers::new(&BTreeMap::from(given), |_| None, None)?.settings()?;
+        Ok(Self { data: data.to_owned(), tls, ..settings })
+    }
+}
+
+impl Layers {
+    /// Merges the layers: flags, environment variables (`variables` returns their values), the
+    /// file, and the defaults. An empty variable counts as not set. `RUST_LOG` also sets `log`,
+    /// with less precedence than `JANGADA_LOG`.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or has an unknown key.
+    pub fn new(
+        flags: &BTreeMap<&'static str, String>,
+        variables: impl Fn(&str) -> Option<String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        let source = file;
+        let mut file = file.map(read_file).transpose()?.unwrap_or_default();
+        let value = |key: &Key| {
+            let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
+            let by_variable = || {
+                let name = env_var_name(key.name);
+                let value = variables(&name).filter(|value| !value.is_empty())?;
+                Some((value, name))
+            };
+            // Other programs read this variable, too: an invalid value may be meant for them.
+            let by_rust_log = || {
+                let makes_sense = |value: &String| key.name == "log" && log_filter(value).is_ok();
+                let value = variables("RUST_LOG").filter(makes_sense)?;
+                Some((value, "RUST_LOG".to_owned()))
+            };
+            let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
+            let file = file.remove(key.name);
+            let said = flag.or_else(by_variable).or_else(by_rust_log).or(file);
+            let found = said.or_else(by_default)?;
+            Some((key.name, found))
+        };
+        let mut layers = Self(KEYS.iter().filter_map(value).collect());
+        if let Some(source) = source {
+            layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
+        }
+        layers.add_pod_defaults();
+        if let Some(Ok(id)) = layers.id_on_disk() {
+            layers.0.insert("id", (id.0.to_string(), "from the data directory".to_owned()));
+        }
+        layers.add_default_addresses();
+        if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
+            layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
+        }
+        Ok(layers)
+    }
+
+    /// The number that the data directory has, if one is set, and `id` is not.
+    fn id_on_disk(&self) -> Option<Result<ServerId, DataDirError>> {
+        let data = self.get("data", path).ok()?.filter(|_| !self.0.contains_key("id"))?;
+        Some(DataDir::identify(&data, ExpectedIdentity::default()).map(|found| found.server))
+    }
+
+    /// Adds the addresses to listen on, unless they are set, or the server's number is not valid.
+    fn add_default_addresses(&mut self) {
+        let Ok(id) = self.required("id", server_id) else { return };
+        let local = |base: u64| (format!("127.0.0.1:{}", base + id.0), "default".to_owned());
+        // The others look for it there.
+        let peers = self.get("peers", str::parse::<PeerAddresses>).ok().flatten();
+        let own = peers.and_then(|mut peers| peers.0.remove(&id));
+        let own = own.map(|address| (address, "from `peers`".to_owned()));
+        self.0.entry("listen").or_insert_with(|| own.unwrap_or_else(|| local(4000)));
+        self.0.entry("http").or_insert_with(|| local(3000));
+    }
+
+    /// Parses the values.
+    ///
+    /// # Errors
+    /// If a value is invalid or missing, or contradicts another.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        self.pod()?;
+        let settings = self.basic_settings()?;
+        let replicas_file = self.get("replicas-file", path)?;
+        let founders = self.get("founders", server_ids)?.unwrap_or_default();
+        self.required("portable", boolean)?;
+        let (secure, s3) = (settings.http_settings.secure, self.s3()?);
+        let why = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
+            (None, None) if secure && settings.tls.is_none() => {
+                return Err(ConfigError::https_without_certificate());
+            }
+            (None, None) => return Ok(Config { founders, replicas_file, s3, ..settings.into() }),
+            (Some(certificate), Some(key)) if secure => {
+                let https = Some(IdentityFiles { certificate, key });
+                return Ok(Config { https, founders, replicas_file, s3, ..settings.into() });
+            }
+            (Some(_), Some(_)) => "`https-cert` is set, but `https` is off: remove one of them",
+            _ => "`https-cert` and `https-key` must be given together",
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
+    /// Parses the values, for a program that needs no more than [`Settings`].
+    ///
+    /// # Errors
+    /// As [`config`](Self::config), and if something is set that only [`Config`] has.
+    pub fn settings(&self) -> Result<Settings, ConfigError> {
+        let config = self.config()?;
+        if config.creates_directory() {
+            let why = "this program does not support `founders` and `replicas-file`";
+            return Err(ConfigError(why.to_owned()));
+        }
+        let unsupported = match (config.https, config.s3) {
+            (None, None) => return Ok(config.settings),
+            (Some(_), _) => "https-cert",
+            (_, Some(_)) => "s3",
+        };
+        Err(ConfigError(format!("this program does not support `{unsupported}`")))
+    }
+
+    fn basic_settings(&self) -> Result<Settings, ConfigError> {
+        let id = self.required("id", server_id).map_err(|error| match self.id_on_disk() {
+            Some(Err(why)) => ConfigError(format!("{error}. It cannot be read either: {why}")),
+            _ => error,
+        })?;
+        let (min, max) = self.required("election-timeout", timeouts)?;
+        let heartbeat = self.required("heartbeat", parse_duration)?;
+        let timing = Timing { election_timeout_min: min, election_timeout_max: max, heartbeat };
+        if heartbeat.is_zero() || heartbeat * 2 > min {
+            return Err(ConfigError(format!(
+                "`heartbeat` ({}) must be at most half the shortest `election-timeout` ({})",
+                self.shown("heartbeat"),
+                self.shown("election-timeout")
+            )));
+        }
+        let entries = self.required("snapshot-entries", positive)?;
+        let bytes = self.required("snapshot-bytes", size)?;
+        Ok(Settings {
+            id,
+            data: self.required("data", path)?,
+            cluster: self.get("cluster", uuid)?,
+            listen: self.required("listen", parse_address)?,
+            http: self.required("http", parse_address)?,
+            advertise: self.get("advertise", parse_address)?,
+            advertise_http: self.get("advertise-http", parse_address)?,
+            peers: self.required("peers", str::parse)?,
+            tls: self.tls(id)?,
+            tokens: self.get("tokens", path)?,
+            http_settings: self.http_settings()?,
+            timing,
+            leases: self.required("leases", boolean)?,
+            snapshots: SnapshotPolicy { entries, bytes },
+            kept_entries: self.required("snapshot-keep", whole)?,
+            scrub_period: self.required("scrub", scrub_period)?,
+            black_box: self.required("blackbox", blackbox_bytes)?,
+            shutdown_timeout: self.required("shutdown-timeout", parse_duration)?,
+            chaos: self.required("chaos", boolean)?,
+            log: self.required("log", log_filter)?,
+            log_format: self.required("log-format", log_format)?,
+        })
+    }
+
+    fn http_settings(&self) -> Result<HttpSettings, ConfigError> {
+        Ok(HttpSettings {
+            secure: self.required("https", boolean)?,
+            open: self.required("http-open", boolean)?,
+            hosts: self.required("http-hosts", hosts)?,
+            origins: self.required("http-origins", origins)?,
+            workers: self.required("http-workers", workers)?,
+            limits: Limits {
+                connections: self.required("http-connections", positive_u32)? as usize,
+                rate: self.get("http-rate", positive_u32)?,
+                body: self.required("http-body", size)?,
+                header_timeout: self.required("http-headers-timeout", positive_duration)?,
+                silence: self.required("http-silence", positive_duration)?,
+                ..Limits::default()
+            },
+        })
+    }
+
+    fn tls(&self, id: ServerId) -> Result<Option<TlsFiles>, ConfigError> {
+        let insecure = self.required("insecure", boolean)?;
+        let directory = self.get("tls", path)?;
+        let directory = directory.map(|it| TlsFiles::in_directory(&it, &Role::Server(id)));
+        let (authority, own) = directory.map(|files| (files.authority, files.identity)).unzip();
+        let (certificate, key) = own.flatten().map(|own| (own.certificate, own.key)).unzip();
+        let authority = self.get("tls-ca", path)?.or(authority);
+        let certificate = self.get("tls-cert", path)?.or(certificate);
+        let key = self.get("tls-key", path)?.or(key);
+        let why = match (insecure, authority, certificate, key) {
+            (true, None, None, None) => return Ok(None),
+            (true, ..) => "certificates cannot be combined with `insecure`: remove one of them",
+            (false, None, None, None) => {
+                "no certificates: give --tls DIR (`jangada cert` makes it), or --insecure, but \
+                 then anyone who reaches the port for servers can read and change everything"
+            }
+            (false, Some(authority), Some(certificate), Some(key)) => {
+                let identity = Some(IdentityFiles { certificate, key });
+                return Ok(Some(TlsFiles { authority, identity }));
+            }
+            (false, ..) => {
+                "without `tls`, all of `tls-ca`, `tls-cert` and `tls-key` must be given together"
+            }
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
+    fn shown(&self, key: &str) -> String {
+        self.0.get(key).map_or_else(String::new, |(value, origin)| format!("{value}, {origin}"))
+    }
+
+    fn get<T>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some((value, origin)) = self.0.get(key) else { return Ok(None) };
+        let invalid = |why: String| ConfigError(format!("`{key}` = `{value}` ({origin}): {why}"));
+        parse(value).map(Some).map_err(invalid)
+    }
+
+    fn required<T>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<T, ConfigError> {
+        self.get(key, parse)?.ok_or_else(|| {
+            let variable = env_var_name(key);
+            ConfigError(format!(
+                "`{key}` is not set: give --{key}, {variable}, or `{key}` in the file"
+            ))
+        })
+    }
+}
+
+/// Formats the effective values, with their origins, as a configuration file that gives the same.
+impl fmt::Display for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for key in KEYS {
+            let Some((value, origin)) = self.0.get(key.name) else {
+                writeln!(f, "# {} is not set", key.name)?;
+                continue;
+            };
+            let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
+            let is_bare = is_number || key.value.is_none() && value.parse::<bool>().is_ok();
+            let value = if is_bare { value.clone() } else { toml_string(value) };
+            // The name of a file may have anything in it.
+            writeln!(f, "{} = {value}  # {}", key.name, origin.replace(char::is_control, "?"))?;
+        }
+        Ok(())
+    }
+}
+
+/// The quotes that word processors make.
+const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
+
+/// Reads the configuration file, with each value as a flag would give it.
+fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
+    let text = plain_blanks(&read_text(path, MAX_FILE_BYTES)?);
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
+        let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
+        ConfigError::in_file(path, format!("{error}{hint}"))
+    })?;
+    let mut values = BTreeMap::new();
+    for (key, value) in table {
+        let key = key.to_ascii_lowercase().replace('_', "-");
+        if !KEYS.iter().any(|known| known.name == key) {
+            let reason = format!("unknown setting `{key}`{}", hint(&key));
+            return Err(ConfigError::in_file(path, reason));
+        }
+        let text = plain(&value).ok_or_else(|| {
+            let wanted = "a string, a whole number, true, false, or a list of these";
+            ConfigError::in_file(path, format!("`{key}` must be {wanted}"))
+        })?;
+        if values.insert(key.clone(), (text, name(path).into_owned())).is_some() {
+            return Err(ConfigError::in_file(path, format!("`{key}` is set twice")));
+        }
+    }
+    Ok(values)
+}
+
+/// Reads a text file of at most `limit` bytes that a setting names.
+pub fn read_text(path: &Path, limit: u64) -> Result<String, ConfigError> {
+    jangada_text::read(path, limit)
+        .map_err(|error| ConfigError(format!("cannot read {}: {error}", name(path))))
+}
+
+/// Whether this is standard input, a pipe or a device, which can be read only once.
+pub fn is_stream(path: &Path) -> bool {
+    is_standard(path) || expand_home(path).metadata().is_ok_and(|it| !it.is_file())
+}
+
+/// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as
+/// `key=value`.
+fn plain(value: &toml::Value) -> Option<String> {
+    let several = |values: Option<Vec<String>>| values.map(|values| values.join(","));
+    match value {
+        toml::Value::String(text) => Some(text.clone()),
+        toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Boolean(on) => Some(on.to_string()),
+        toml::Value::Array(values) => several(values.iter().map(plain).collect()),
+        toml::Value::Table(table) => {
+            let pair = |(key, value): (&String, _)| Some(format!("{key}={}", plain(value)?));
+            several(table.iter().map(pair).collect())
+        }
+        toml::Value::Float(_) | toml::Value::Datetime(_) => None,
+    }
+}
+
+fn hint(unknown: &str) -> String {
+    let similar = |key: &Key| (strsim::jaro_winkler(unknown, key.name), key.name);
+    let best = KEYS.iter().map(similar).max_by(|a, b| a.0.total_cmp(&b.0));
+    match best {
+        Some((similarity, name)) if similarity > 0.8 => format!("; did you mean `{name}`?"),
+        _ => "; `jangada config show` lists the settings".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! The settings of a server that a program starts: it has neither flags nor variables.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use uuid::{Builder, Uuid};
+
+use super::{ConfigError, KEYS, Layers, hint};
+
+/// The origin of what a program has set.
+const PROGRAM: &str = "set by the program";
+
+impl Layers {
+    /// Merges what a program has `given`, by the names of the settings, a file, and the defaults.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or a name is unknown.
+    pub fn of_program(
+        given: &BTreeMap<String, String>,
+        file: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        let mut known = BTreeMap::new();
+        for (name, value) in given {
+            let key = KEYS.iter().find(|key| key.name == name.replace('_', "-"));
+            let unknown = || ConfigError(format!("unknown setting `{name}`{}", hint(name)));
+            known.insert(key.ok_or_else(unknown)?.name, value.clone());
+        }
+        let mut layers = Self::new(&known, |_| None, file)?;
+        for (name, value) in known {
+            layers.0.insert(name, (value, PROGRAM.to_owned()));
+        }
+        Ok(layers)
+    }
+
+    /// The value of a setting.
+    pub fn effective(&self, name: &str) -> Option<&str> {
+        Some(&self.0.get(name)?.0)
+    }
+
+    /// The value of a setting, unless that is its default.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        let (value, origin) = self.0.get(name)?;
+        (origin != "default").then_some(value)
+    }
+
+    /// Replaces the default of a setting.
+    pub fn set_default(&mut self, name: &'static str, value: &str) {
+        if self.given(name).is_none() {
+            self.0.insert(name, (value.to_owned(), "default".to_owned()));
+        }
+    }
+}
+
+/// The uuid of a cluster, from that uuid or from a name. The same name always has the same uuid.
+///
+/// # Errors
+/// If it is empty, or looks like a uuid with a mistake.
+pub fn cluster_uuid(text: &str) -> Result<Uuid, String> {
+    let name = jangada_text::trim(text);
+    if let Ok(uuid) = name.parse() {
+        return Ok(uuid);
+    }
+    if name.is_empty()
+        || name.len() > 30 && name.split('-').count() == 5 && name.find('-') == Some(8)
+    {
+        let example = "176832c1-8c8f-4703-a65b-f2e73aea0b4e";
+        return Err(format!("expected a name, such as `my-bank`, or a uuid, such as {example}"));
+    }
+    let hash = blake3::derive_key("jangada: the uuid of a cluster", name.as_bytes());
+    Ok(Builder::from_custom_bytes(std::array::from_fn(|place| hash[place])).into_uuid())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It is in data directories and certificates.
+    #[test]
+    fn a_name_keeps_its_uuid() {
+        let uuid = cluster_uuid("my-bank").unwrap().to_string();
+        assert_eq!(uuid, "271bdb16-8927-8e7c-ab24-9bc60131530f");
+        assert_eq!(cluster_uuid(&uuid), cluster_uuid(" my-bank\n"));
+        assert!(cluster_uuid(&uuid[..35]).is_err() && cluster_uuid(" ").is_err());
+    }
+}

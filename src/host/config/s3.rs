@@ -1,0 +1,103 @@
+//! The settings of the S3 port.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use jangada_net::tls::{IdentityFiles, is_host};
+use jangada_text::list;
+
+use super::peers::parse_address;
+use super::values::{is_word, path};
+use super::{ConfigError, Layers};
+
+/// The settings of the S3 port.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct S3Settings {
+    /// The address to listen on.
+    pub address: String,
+    /// The file from which the secrets of all access keys derive. It is the same on all servers.
+    pub secret: PathBuf,
+    /// The domains below which a host name is a bucket, in lower case.
+    pub domains: Vec<String>,
+    /// A certificate for this port alone. Without one, it has that of the HTTP port, if any.
+    pub certificate: Option<IdentityFiles>,
+}
+
+impl S3Settings {
+    /// A port at this address, on which buckets are named in the path.
+    pub fn new(address: impl Into<String>, secret: impl Into<PathBuf>) -> Self {
+        let (address, secret) = (address.into(), secret.into());
+        Self { address, secret, domains: Vec::new(), certificate: None }
+    }
+}
+
+impl Layers {
+    /// The settings of the S3 port, unless it is off.
+    pub(super) fn s3(&self) -> Result<Option<S3Settings>, ConfigError> {
+        let domains = self.required("s3-domains", domains)?;
+        let certificate = match (self.get("s3-cert", path)?, self.get("s3-key", path)?) {
+            (Some(certificate), Some(key)) => Some(IdentityFiles { certificate, key }),
+            (None, None) => None,
+            _ => return Err(ConfigError("`s3-cert` and `s3-key` must be given together".into())),
+        };
+        let Some(address) = self.required("s3", address_or_off)? else { return Ok(None) };
+        let secret = self.get("s3-secret", path)?.ok_or_else(|| {
+            let why = "`s3` needs `s3-secret`: make a file with `openssl rand -hex 32 > FILE`, and \
+                       give the same one to all servers";
+            ConfigError(why.to_owned())
+        })?;
+        Ok(Some(S3Settings { address, secret, domains, certificate }))
+    }
+}
+
+fn address_or_off(text: &str) -> Result<Option<String>, String> {
+    match is_word(text, "off") {
+        true => Ok(None),
+        false => parse_address(text).map(Some).map_err(|why| format!("{why}, or `off`")),
+    }
+}
+
+fn domains(text: &str) -> Result<Vec<String>, String> {
+    let domain = |word: &str| {
+        let is_name = is_host(word) && !word.contains('*') && word.parse::<IpAddr>().is_err();
+        is_name.then(|| word.to_ascii_lowercase()).ok_or_else(|| {
+            format!("`{word}` would match no request: write it in the form `s3.example.org`")
+        })
+    };
+    list(text).map(domain).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(flags: &[(&'static str, &str)]) -> Result<Option<S3Settings>, String> {
+        let flags = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
+        Layers::new(&flags, |_| None, None).unwrap().s3().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_port_is_off_unless_it_has_an_address() {
+        assert_eq!(parse(&[]), Ok(None));
+        assert_eq!(parse(&[("s3", " Off"), ("s3-secret", "a")]), Ok(None));
+        let on = parse(&[("s3", "[::]:1"), ("s3-secret", "a"), ("s3-domains", "S3.test, b")]);
+        let domains = vec!["s3.test".to_owned(), "b".to_owned()];
+        assert_eq!(on, Ok(Some(S3Settings { domains, ..S3Settings::new("[::]:1", "a") })));
+    }
+
+    #[test]
+    fn what_cannot_work_is_refused() {
+        for (key, value, why) in [
+            ("s3", "true", "expected HOST:PORT"),
+            ("s3", "[::]:1", "needs `s3-secret`"),
+            ("s3-cert", "a.pem", "must be given together"),
+            ("s3-domains", "*.s3.test", "would match no request"),
+            ("s3-domains", "s3.test:3501", "would match no request"),
+            ("s3-domains", "10.0.0.1", "would match no request"),
+        ] {
+            let error = parse(&[(key, value)]).unwrap_err();
+            assert!(error.contains(why), "{value}: {error}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The values of settings. Letter case and blanks make no difference, except in paths.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jangada_invariants::blackbox::MIN_BYTES;
+use jangada_script::parse_duration;
+use jangada_text::{expand_home, list, trim};
+use uuid::Uuid;
+
+use super::LogFormat;
+
+/// Writes a text as a string of TOML. What cannot be seen, or a terminal would obey, is escaped.
+pub fn toml_string(text: &str) -> String {
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\\' => format!("\\{character}"),
+        _ if character == '\'' || character.escape_debug().len() == 1 => character.to_string(),
+        _ => format!("\\U{:08X}", u32::from(character)),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+pub(super) fn is_word(text: &str, word: &str) -> bool {
+    trim(text).eq_ignore_ascii_case(word)
+}
+
+/// Parses host names, in the form that the `Host` header has them in, without the port.
+pub(super) fn hosts(text: &str) -> Result<Vec<String>, String> {
+    let is_host = |word: &str| !word.contains([':', '/']) || word.parse::<IpAddr>().is_ok();
+    words_like("example.org", text, is_host)
+}
+
+/// Parses origins, in the form that the `Origin` header has them in.
+pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
+    let is_origin = |word: &str| {
+        let site = word.split_once("://").map_or("", |(_, site)| site);
+        !site.is_empty() && !site.contains('/')
+    };
+    words_like("https://example.org", text, is_origin)
+}
+
+/// Parses a list of words that are compared literally with headers. One in another form would never
+/// match, so it is an error.
+fn words_like(
+    example: &str,
+    text: &str,
+    is_like_it: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, String> {
+    let words: Vec<_> = list(text).map(str::to_ascii_lowercase).collect();
+    if let Some(wrong) = words.iter().find(|word| !is_like_it(word)) {
+        return Err(format!("`{wrong}` would match no request: write it in the form `{example}`"));
+    }
+    Ok(words)
+}
+
+pub(super) fn whole(text: &str) -> Result<u64, String> {
+    trim(text).parse().map_err(|_| "expected a whole number".to_owned())
+}
+
+pub(super) fn positive(text: &str) -> Result<u64, String> {
+    let number = whole(text)?;
+    if number == 0 { Err("must be at least 1".to_owned()) } else { Ok(number) }
+}
+
+pub(super) fn positive_u32(text: &str) -> Result<u32, String> {
+    u32::try_from(positive(text)?).map_err(|_| format!("must be at most {}", u32::MAX))
+}
+
+pub(super) fn workers(text: &str) -> Result<usize, String> {
+    /// One for each processor of a large machine.
+    const MOST: usize = 256;
+    if is_word(text, "auto") {
+        // Every request takes time on the server's own thread, too.
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        return Ok((processors / 2).clamp(1, 4));
+    }
+    Some(positive_u32(text)? as usize)
+        .filter(|it| *it <= MOST)
+        .ok_or_else(|| format!("must be at most {MOST}"))
+}
+
+pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text)?;
+    if time.is_zero() { Err("must be longer than zero".to_owned()) } else { Ok(time) }
+}
+
+pub(super) fn path(text: &str) -> Result<PathBuf, String> {
+    if text.is_empty() {
+        Err("expected a path".to_owned())
+    } else {
+        Ok(expand_home(Path::new(text)))
+    }
+}
+
+pub(super) fn uuid(text: &str) -> Result<Uuid, String> {
+    trim(text)
+        .parse()
+        .map_err(|_| "expected a uuid, such as 176832c1-8c8f-4703-a65b-f2e73aea0b4e".to_owned())
+}
+
+/// Checks a log filter, and returns it without blanks. The logger would take a misspelled level
+/// for the name of a module, and log nothing else. With two slashes it would log nothing at all.
+///
+/// # Errors
+/// What is invalid, and what would be valid.
+pub fn log_filter(text: &str) -> Result<String, String> {
+    let is_level = |word: &str| word.parse::<log::LevelFilter>().is_ok();
+    // A pattern that lines must match may follow a slash.
+    let (levels, pattern) = text.split_once('/').unwrap_or((text, ""));
+    if pattern.contains('/') {
+        return Err("the pattern after the first `/` must not contain another `/`".to_owned());
+    }
+    let mut parts: Vec<String> = list(levels).map(|it| jangada_text::words(it).collect()).collect();
+    if parts.is_empty() {
+        // Without any level, not even errors would be logged.
+        parts.push(String::new());
+    }
+    let makes_sense = |part: &str| match part.split_once('=') {
+        Some((_, level)) => is_level(level),
+        // A module without a level means all levels.
+        None => is_level(part) || part.starts_with("jangada"),
+    };
+    match parts.iter().find(|part| !makes_sense(part)) {
+        None => Ok(parts.join(",") + &text[levels.len()..]),
+        Some(wrong) => Err(format!(
+            "`{wrong}` has no valid level: use off, error, warn, info, debug or trace, or one of \
+             them for a module, as in `jangada::net=debug`"
+        )),
+    }
+}
+
+pub(super) fn log_format(text: &str) -> Result<LogFormat, String> {
+    match trim(text).to_ascii_lowercase().as_str() {
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        _ => Err("expected `text` or `json`".to_owned()),
+    }
+}
+
+/// Parses a range such as `300ms..600ms`.
+pub(super) fn timeouts(text: &str) -> Result<(Duration, Duration), String> {
+    let wanted = || "expected a range, such as `300ms..600ms`".to_owned();
+    let (min, max) = jangada_text::duration_range(text)?;
+    if max > Duration::from_secs(24 * 3600) {
+        return Err("must be at most 24h".to_owned());
+    }
+    // With equal timeouts, servers would start elections at the same time again and again.
+    if min.is_zero() || min >= max { Err(wanted()) } else { Ok((min, max)) }
+}
+
+/// Parses a size such as `64MiB`, or a number of bytes.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    Some(jangada_text::size(text)?)
+        .filter(|bytes| *bytes > 0)
+        .ok_or_else(|| "expected a size above zero, such as `64MiB`".to_owned())
+}
+
+/// Parses a time such as `7d` or `12h`, or `off`.
+pub(super) fn scrub_period(text: &str) -> Result<Option<Duration>, String> {
+    const YEAR: u64 = 366 * 86_400;
+    if is_word(text, "off") {
+        return Ok(None);
+    }
+    match jangada_text::duration(text).map_err(|why| format!("{why}, or `off`"))? {
+        period if (1..=YEAR).contains(&period.as_secs()) => Ok(Some(period)),
+        _ => Err("must be from one second to a year, or `off`".to_owned()),
+    }
+}
+
+/// Parses a size such as `64MiB`, or `off`.
+pub(super) fn blackbox_bytes(text: &str) -> Result<Option<u64>, String> {
+    if is_word(text, "off") {
+        return Ok(None);
+    }
+    let bytes = size(text).map_err(|why| format!("{why}, or `off`"))?;
+    match bytes >= MIN_BYTES {
+        true => Ok(Some(bytes)),
+        false => Err(format!("must be at least {} MiB, or `off`", MIN_BYTES >> 20)),
+    }
+}

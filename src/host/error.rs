@@ -1,0 +1,148 @@
+//! The errors of a server process, and their exit codes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use jangada_net::PeersError;
+use jangada_net::tls::TlsError;
+use jangada_storage::{DataDirError, Identity, StorageError};
+
+use crate::config::ConfigError;
+
+/// Why a server cannot start, or has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServerError {
+    /// Its settings are invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// Its data directory cannot be used.
+    #[error("{error}{next}", error = .0, next = next_step_of(.0))]
+    Directory(DataDirError),
+    /// It cannot listen for other servers.
+    #[error(transparent)]
+    Peers(#[from] PeersError),
+    /// Its certificates cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// It cannot listen for HTTP clients.
+    #[error("cannot serve HTTP at {address}: {error}")]
+    Http {
+        /// The address.
+        address: String,
+        /// The system's error.
+        error: io::Error,
+    },
+    /// It cannot listen for S3 clients.
+    #[error("cannot serve S3 at {address}: {error}")]
+    #[non_exhaustive]
+    S3 {
+        /// The address.
+        address: String,
+        /// The system's error.
+        error: io::Error,
+    },
+    /// The name at which it is to listen does not lead to this machine.
+    #[error("cannot listen at {address}: {error}; correct the name, or listen at an address")]
+    #[non_exhaustive]
+    Name {
+        /// The name and the port.
+        address: String,
+        /// Why not.
+        error: io::Error,
+    },
+    /// Its storage failed while it ran.
+    #[error(
+        "the storage in {} failed, and the server ends: {error}{}",
+        data.display(),
+        next_step(data, *identity, error)
+    )]
+    Storage {
+        /// The data directory.
+        data: PathBuf,
+        /// The cluster and the server that it belongs to.
+        identity: Identity,
+        /// What is wrong.
+        error: Box<StorageError>,
+    },
+    /// One of its actors panicked.
+    #[error("an assertion failed, and the server ends: {0}")]
+    Assertion(String),
+    /// The system denies a basic resource.
+    #[error("the operating system refuses {what}: {error}")]
+    System {
+        /// The resource.
+        what: &'static str,
+        /// The system's error.
+        error: io::Error,
+    },
+}
+
+impl From<DataDirError> for ServerError {
+    fn from(error: DataDirError) -> Self {
+        Self::Directory(error)
+    }
+}
+
+impl ServerError {
+    /// The exit code of the process.
+    ///
+    /// | code | meaning | restarting |
+    /// |---|---|---|
+    /// | 0 | a graceful stop | |
+    /// | 1 | an assertion failed, or the system denies a basic resource | may help |
+    /// | 2 | the settings or the certificates are invalid | does not help |
+    /// | 3 | the data directory cannot be used, or its state is wrong | does not help |
+    /// | 4 | an address cannot be listened on | may help |
+    /// | 5 | the disk failed while the server ran | may help |
+    /// | 128 + n | signal n ended it at once | |
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Assertion(_) | Self::System { .. } => 1,
+            Self::Config(_) | Self::Tls(_) => 2,
+            Self::Directory(_) => 3,
+            Self::Storage { error, .. } if error.needs_operator() => 3,
+            Self::Peers(_) | Self::Http { .. } | Self::S3 { .. } | Self::Name { .. } => 4,
+            Self::Storage { .. } => 5,
+        }
+    }
+}
+
+/// What to do with a server that must rejoin its cluster, without the final full stop.
+///
+/// Covers the case that there are no other servers: the log that would say so is damaged.
+pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) -> String {
+    format!(
+        "Run `jangada join --id {} --data {} --cluster {cluster} --damaged`, which moves its log \
+         aside, and start the server again: it gets everything from the other servers. If there \
+         are none, as in a cluster of one, create a new cluster and restore a backup",
+        server.0,
+        data.display()
+    )
+}
+
+/// The end of the message of a storage error: what to do if the server must rejoin.
+fn next_step(data: &Path, identity: Identity, error: &StorageError) -> String {
+    let less = match error {
+        StorageError::NotFormatted => "",
+        _ => ", unless `jangada log verify` names less to do",
+    };
+    match error.must_join_again() {
+        true => format!(". {}{less}", rejoin_instructions(data, identity)),
+        false => String::new(),
+    }
+}
+
+fn next_step_of(error: &DataDirError) -> String {
+    match error {
+        DataDirError::Storage { path, identity, error } => {
+            path.parent().map_or_else(String::new, |data| next_step(data, *identity, error))
+        }
+        _ => String::new(),
+    }
+}
+
+/// Returns the error of a server whose actors have ended without giving a reason.
+pub fn unexpected_end() -> ServerError {
+    ServerError::Assertion("its actors ended unexpectedly".to_owned())
+}

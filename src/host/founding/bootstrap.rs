@@ -1,0 +1,124 @@
+//! Creates data directories: for founding members, and for servers that join.
+
+use std::path::{Path, PathBuf};
+
+use jangada_raft::{Configuration, PersistentState, ServerId};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT};
+use uuid::Uuid;
+
+/// Why a data directory was not created. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BootstrapError {
+    /// A founding member must be a voter.
+    #[error("{0} is a founding server, so it must be among the voters")]
+    NotAmongVoters(ServerId),
+    /// The directory is missing, and founding the cluster might found it for the second time.
+    #[error(
+        "{0} would found the cluster alone, and nobody could tell it that the cluster exists and \
+         that it has lost its disk. For a new cluster, run `jangada init` once without \
+         --if-missing; otherwise run `jangada join`"
+    )]
+    Alone(ServerId),
+    /// The founders would each draw a uuid of their own.
+    #[error("all founding servers need the same uuid, also after a lost disk: give --cluster")]
+    NoCluster,
+    /// The directory cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DataDirError),
+}
+
+/// Creates the data directory of a founding member. All founding members need the same cluster uuid
+/// and the same voters: servers of different clusters refuse each other's connections. If this is
+/// repeated for a member that has lost its disk, it recovers from the others as if it joined,
+/// provided that a majority of the founding members still have their logs.
+///
+/// # Errors
+/// If there is a data directory already, or it cannot be written.
+pub fn bootstrap(
+    data: &Path,
+    identity: &Identity,
+    voters: &[ServerId],
+) -> Result<(), BootstrapError> {
+    ensure_voter(identity.server, voters)?;
+    Ok(create_founder(data, identity, voters, false)?)
+}
+
+/// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
+/// before each start. The server founds the cluster only if all voters have empty logs. Returns
+/// the cluster, and whether the directory is new.
+///
+/// # Errors
+/// If the directory is another server's or cannot be written, or if nothing could keep the server
+/// from founding an existing cluster again.
+pub fn bootstrap_if_missing(
+    data: &Path,
+    server: ServerId,
+    cluster: Option<Uuid>,
+    voters: &[ServerId],
+) -> Result<(Uuid, bool), BootstrapError> {
+    ensure_voter(server, voters)?;
+    if let Some(found) = existing(data, server, cluster)? {
+        return Ok((found.cluster, false));
+    }
+    let cluster = match (cluster, voters) {
+        (None, [_]) => Uuid::new_v4(),
+        (None, _) => return Err(BootstrapError::NoCluster),
+        (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
+        (Some(cluster), _) => cluster,
+    };
+    create_founder(data, &Identity { cluster, server }, voters, true)?;
+    Ok((cluster, true))
+}
+
+/// The identity of a data directory, which must be this server's; `None` if there is none yet.
+pub(crate) fn existing(
+    data: &Path,
+    server: ServerId,
+    cluster: Option<Uuid>,
+) -> Result<Option<Identity>, DataDirError> {
+    match DataDir::identify(data, ExpectedIdentity { cluster, server: Some(server) }) {
+        Err(DataDirError::NotFound { .. }) => Ok(None),
+        found => Ok(Some(found?).filter(|_| !DataDir::is_unfinished(data))),
+    }
+}
+
+/// Creates the data directory of one of the voters. If the founding is to be `unanimous`, it takes
+/// all of them.
+pub(crate) fn create_founder(
+    data: &Path,
+    identity: &Identity,
+    voters: &[ServerId],
+    unanimous: bool,
+) -> Result<(), DataDirError> {
+    // This may be a repetition after the disk was lost, and nothing here can tell.
+    let founding = PersistentState {
+        recovering: true,
+        ..PersistentState::founding(Configuration::new(voters.iter().copied()))
+    };
+    DataDir::create_founder(data, identity, &founding, NEWEST_FORMAT, unanimous)
+}
+
+fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapError> {
+    voters.contains(&server).then_some(()).ok_or(BootstrapError::NotAmongVoters(server))
+}
+
+/// Creates the data directory of a server that joins a cluster, or rejoins it after it has lost its
+/// disk. It neither votes nor counts towards a quorum until a quorum has recovered it.
+///
+/// # Errors
+/// If there is a data directory already, or it cannot be written.
+pub fn join(data: &Path, identity: &Identity) -> Result<(), BootstrapError> {
+    Ok(DataDir::create(data, identity, &PersistentState::joining())?)
+}
+
+/// Replaces the damaged log of a server that cannot start, so that it rejoins its cluster. The old
+/// log, if there is one, is kept in the directory that is returned.
+///
+/// # Errors
+/// If the log is not damaged, or the directory belongs to another server.
+pub fn rejoin(data: &Path, identity: &Identity) -> Result<Option<PathBuf>, BootstrapError> {
+    let Identity { cluster, server } = *identity;
+    DataDir::identify(data, ExpectedIdentity { cluster: Some(cluster), server: Some(server) })?;
+    Ok(DataDir::reformat_joining(data)?)
+}

@@ -1,0 +1,95 @@
+//! Founds a cluster at a feature level, and raises that for an operator.
+//!
+//! The level is written ahead. A server first records it in its data directory, which older
+//! programs refuse from then on, and [`Levels`] has every server do the same before it receives
+//! anything more. Only then may an entry raise the level of the replicated state. So whatever
+//! happens to the members after they were checked, no older program ever has that entry.
+
+use std::sync::Arc;
+
+use jangada_actors::{EventKind, Observation, Replica, ReplicaHandle};
+use jangada_client::api::{ClusterLevel, MemberLevel};
+use jangada_files::{FeatureLevel, raise_level};
+use jangada_net::{Levels, NEWEST_LEVEL, Peers};
+use jangada_raft::ServerId;
+use jangada_storage::{DataDir, NEWEST_FORMAT};
+
+use crate::http::problem::{Code, Problem};
+
+const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get() && NEWEST_LEVEL == NEWEST_FORMAT);
+
+/// Makes a server that has just been started keep its level in its directory. Only the state of one
+/// that `has_files` follows it: that takes commands of the file store.
+pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
+    let (id, write) = (server.id(), directory.level_writer());
+    let levels = Levels::new(directory.level(), move |level| {
+        write(level).map_err(|error| error.to_string())?;
+        log::info!(server = id.0; "{id} is at feature level {level}");
+        Ok(())
+    });
+    if has_files {
+        let recorded = levels.clone();
+        server.follow_level(move || FeatureLevel::new(recorded.current()));
+    }
+    if let Some(level) = directory.founding_level() {
+        let (levels, founders) = (levels.clone(), directory.founders());
+        server.events().watch(move |event| {
+            // An older founder may be needed for the majority. One that is down is not.
+            let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < level);
+            if matches!(event.kind, EventKind::Founded { .. })
+                && !founders.iter().copied().any(is_behind)
+                && let Err(error) = levels.raise(level)
+            {
+                log::warn!("the cluster may not begin at feature level {level}: {error}");
+            }
+        });
+    }
+    levels
+}
+
+/// The level, and what the members of the latest configuration understand.
+pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
+    let member = |id: ServerId| match id == seen.raft.id {
+        true => MemberLevel::new(id.0, Some(NEWEST_LEVEL), true),
+        false => MemberLevel::new(id.0, peers.levels().understood_by(id), peers.is_connected(id)),
+    };
+    let members = seen.raft.configuration.members().into_iter().map(member);
+    ClusterLevel::new(peers.levels().current(), NEWEST_LEVEL, members.collect())
+}
+
+/// Fails unless the cluster can rise to this level. If it has begun to, that must be completed,
+/// whatever has become of the members since. A level that it has passed is fine, so that a script that
+/// raises to it keeps working; but nobody rises to the first one.
+pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
+    let (current, obstacles) = (cluster.level, cluster.obstacles(level).join(", "));
+    let detail = if level < current && level <= FeatureLevel::FIRST.get() {
+        format!("the cluster is at feature level {current}, which cannot be lowered")
+    } else if level > current && !obstacles.is_empty() {
+        format!(
+            "the cluster stays at feature level {current}: {obstacles}. Every member must run and \
+             understand level {level}; upgrade, start or remove these"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Problem::new(Code::Refused, detail))
+}
+
+/// Raises the level, at the leader.
+pub(crate) async fn raise(
+    handle: &ReplicaHandle,
+    levels: &Levels,
+    level: u32,
+) -> Result<(), Problem> {
+    let unfinished = |why: String| {
+        let detail =
+            format!("feature level {level} may be in force only in part ({why}); repeat it");
+        Problem::new(Code::OutcomeUnknown, detail)
+    };
+    if level < levels.current() {
+        return Ok(());
+    }
+    levels.raise(level).map_err(unfinished)?;
+    let applied = handle.proposer(handle.id()).propose(raise_level(FeatureLevel::new(level))).await;
+    applied.map(drop).map_err(|error| unfinished(error.to_string()))
+}

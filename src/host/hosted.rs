@@ -1,0 +1,93 @@
+//! The state machine that a server carries.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_actors::{ReplicaHandle, StateMachine, StateMachineFactory};
+use jangada_net::tls::Https;
+use jangada_raft::MachineName;
+use prometheus_client::registry::Registry;
+
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::http::admin::MachineAdmin;
+use crate::http::server::{LocalFuture, Port, Responder};
+use crate::http::worker::Worker;
+
+/// A state machine for a server: the file store, or that of another program.
+///
+/// The commands and queries of the file store would be garbage to another machine. So whatever
+/// sends one by itself, or for an HTTP client, asks for `own_name` first.
+pub struct Hosted {
+    name: MachineName,
+    make: Box<dyn Fn() -> Box<dyn StateMachine> + Send>,
+    pub(crate) admin: Option<Arc<dyn MachineAdmin>>,
+    pub(crate) load_services: LoadServices,
+}
+
+/// Creates the [`Services`] of a machine from the settings and the certificate of the S3 port.
+type LoadServices = fn(&Config, Option<Arc<Https>>) -> Result<Arc<dyn Services>, ServerError>;
+
+/// What a state machine adds to its process: routes, metrics and background tasks. The default
+/// methods add nothing, which leaves the routes that administer the cluster.
+pub trait Services: Send + Sync {
+    /// Returns what answers the requests to one port. Each worker calls this on its own thread.
+    fn responder(&self, _port: Port, worker: Worker, _server: &ReplicaHandle) -> Rc<dyn Responder> {
+        Rc::new(worker)
+    }
+
+    /// Returns what the operator should correct in the setup of these services.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Adds the metrics of these services to those of the process.
+    fn register_metrics(&self, _registry: &mut Registry) {}
+
+    /// Runs the background tasks on the server's thread. The server fails if this completes.
+    fn run(&self, _server: ReplicaHandle) -> LocalFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct NoServices;
+
+impl Services for NoServices {}
+
+impl Hosted {
+    /// The machine of this name, which the server's thread makes.
+    pub fn new(
+        name: MachineName,
+        make: impl Fn() -> Box<dyn StateMachine> + Send + 'static,
+    ) -> Self {
+        Self {
+            name,
+            make: Box::new(make),
+            admin: None,
+            load_services: |_, _| Ok(Arc::new(NoServices)),
+        }
+    }
+
+    /// Adds services, which the process loads before it starts its actors.
+    pub fn with_services(self, load_services: LoadServices) -> Self {
+        Self { load_services, ..self }
+    }
+
+    /// Gives the admin port the versions and the backups of the machine.
+    pub fn with_admin(self, admin: Arc<dyn MachineAdmin>) -> Self {
+        Self { admin: Some(admin), ..self }
+    }
+
+    pub(crate) fn name(&self) -> MachineName {
+        self.name
+    }
+
+    /// Its name, unless it is the file store.
+    pub(crate) fn own_name(&self) -> Option<MachineName> {
+        Some(self.name).filter(|name| *name != MachineName::FILES)
+    }
+
+    pub(crate) fn into_factory(self) -> StateMachineFactory {
+        Rc::new(self.make)
+    }
+}

@@ -1,0 +1,200 @@
+//! Access control: host names, origins, tokens and rate limits.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use actix_web::http::Method;
+use actix_web::http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_MAX_AGE,
+    ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, HOST, HeaderValue, ORIGIN,
+};
+use actix_web::{HttpRequest, HttpResponse};
+use tokio::time::Instant;
+
+use super::tokens::Token;
+use crate::http::problem::{Code, Problem};
+use crate::http::routes::operation::{Hosts, Operation};
+use crate::http::worker::shared::Shared;
+
+/// The sender of a request.
+#[derive(Default)]
+pub struct AuthContext {
+    /// Its token, if the request has a valid one.
+    pub token: Option<Arc<Token>>,
+    /// The request has a token that is not valid.
+    has_unknown_token: bool,
+    /// The origin of a cross-origin request, which is an allowed one.
+    pub(crate) origin: Option<HeaderValue>,
+}
+
+impl AuthContext {
+    /// Checks where a request comes from, before anything else is done with it.
+    ///
+    /// # Errors
+    /// If its host is not a name of this server, or its origin is not allowed.
+    pub(crate) fn from_request(
+        request: &HttpRequest,
+        operation: Option<&Operation>,
+        shared: &Shared,
+    ) -> Result<Self, Problem> {
+        let shown = shared.config.tokens.as_ref().zip(bearer_token(request));
+        let token = shown.and_then(|(tokens, token)| tokens.find(token));
+        let takes_any_host = match operation.map_or(Hosts::Own, |it| it.hosts) {
+            Hosts::Any => true,
+            Hosts::AnyWithToken => token.is_some(),
+            Hosts::Own => false,
+        };
+        // RFC 9110, section 7.4.
+        if request.uri().scheme_str() == Some("https") && shared.config.tls.is_none() {
+            let detail = "this request is for `https`, and came without TLS";
+            return Err(Problem::new(Code::HostRefused, detail));
+        }
+        let host = request_host(request)?;
+        if let Some(host) = host.filter(|_| !takes_any_host)
+            && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config.hosts))
+        {
+            let detail = format!(
+                "`{}` is not a name of this server: add it to the server's `http-hosts`, or use \
+                 the server's address",
+                host.escape_debug()
+            );
+            return Err(Problem::new(Code::HostRefused, detail));
+        }
+        let origin = request.headers().get(ORIGIN);
+        let own = origin.is_some_and(|origin| is_same_origin(origin, host));
+        let origin = origin.filter(|_| !own).cloned();
+        if let Some(origin) = &origin
+            && !shared.config.origins.iter().any(|known| known.as_bytes() == origin.as_bytes())
+        {
+            let origin = String::from_utf8_lossy(origin.as_bytes());
+            let detail = format!(
+                "pages of {} may not send requests to this server: it is not among its \
+                 `http-origins`",
+                origin.escape_debug()
+            );
+            return Err(Problem::new(Code::OriginRefused, detail));
+        }
+        Ok(Self { has_unknown_token: shown.is_some() && token.is_none(), token, origin })
+    }
+
+    /// Checks that the sender may use this route.
+    ///
+    /// # Errors
+    /// If the route needs a token, or a role that the token lacks.
+    pub(crate) fn authorize(&self, operation: &Operation, shared: &Shared) -> Result<(), Problem> {
+        let Some(role) = operation.role else { return Ok(()) };
+        match &self.token {
+            Some(token) if token.has_role(role) => Ok(()),
+            Some(token) => {
+                let detail = format!("the token `{}` lacks the role `{role}`", token.name);
+                Err(Problem::new(Code::Forbidden, detail))
+            }
+            None if shared.config.tokens.is_none() => Ok(()),
+            None if self.has_unknown_token => {
+                let detail = "this server does not know the token: it reads its tokens two \
+                              seconds after their file has changed, and on SIGHUP";
+                Err(Problem::new(Code::Unauthorized, detail))
+            }
+            None => {
+                let detail = format!(
+                    "this needs a token with the role `{role}`: send `Authorization: Bearer \
+                     TOKEN`, or name its file with --token-file"
+                );
+                Err(Problem::new(Code::Unauthorized, detail))
+            }
+        }
+    }
+
+    /// Counts the request towards the rate limit.
+    ///
+    /// # Errors
+    /// If the limit is exceeded.
+    pub(crate) fn check_rate(&self, shared: &Shared) -> Result<(), Problem> {
+        let (rate, now) = (shared.config.limits.rate, Instant::now());
+        let taken = match &self.token {
+            Some(token) => token.try_acquire(rate, now),
+            None => rate.is_none_or(|rate| shared.anonymous_limiter.try_acquire(rate, now)),
+        };
+        let detail = "more requests per second than allowed";
+        if taken { Ok(()) } else { Err(Problem::new(Code::TooManyRequests, detail)) }
+    }
+
+    /// The owner of the request's idempotency key: the name of the token, or empty.
+    pub fn owner(&self) -> &str {
+        self.token.as_ref().map_or("", |token| &token.name)
+    }
+
+    pub(crate) fn is_preflight(&self, request: &HttpRequest) -> bool {
+        let asks = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+        self.origin.is_some() && asks && *request.method() == Method::OPTIONS
+    }
+
+    pub(crate) fn preflight(&self) -> HttpResponse {
+        let headers = "authorization, content-type, idempotency-key, if-lock, if-match, \
+                       if-none-match, if-modified-since, if-unmodified-since, if-range, range, \
+                       last-event-id, prefer";
+        HttpResponse::NoContent()
+            .insert_header((ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT, POST, DELETE"))
+            .insert_header((ACCESS_CONTROL_ALLOW_HEADERS, headers))
+            .insert_header((ACCESS_CONTROL_MAX_AGE, "600"))
+            .finish()
+    }
+}
+
+fn bearer_token(request: &HttpRequest) -> Option<&str> {
+    let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// The host, and port if there is one, that the request is addressed to. Headers that proxies add,
+/// such as `X-Forwarded-Host`, are ignored.
+///
+/// # Errors
+/// If it is malformed (RFC 9112, section 3.2). actix-web has refused a repeated or missing one.
+fn request_host(request: &HttpRequest) -> Result<Option<&str>, Problem> {
+    let header = request.headers().get(HOST).map(HeaderValue::as_bytes);
+    let target = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    let mut counts = None;
+    for host in header.into_iter().chain(target) {
+        counts = str::from_utf8(host).ok().filter(|host| host_name(host).is_some());
+        if counts.is_none() {
+            let detail = format!("`{}` is not a host with an optional port", host.escape_ascii());
+            return Err(Problem::new(Code::BadRequest, detail));
+        }
+    }
+    Ok(counts)
+}
+
+/// The name or address in `HOST[:PORT]`; `None` if it has another form (RFC 3986, section 3.2.2).
+fn host_name(host: &str) -> Option<&str> {
+    let (name, port) = match host.strip_prefix('[') {
+        Some(rest) => {
+            // A zone follows a `%`.
+            let (address, port) = rest.split_once(']')?;
+            address.split('%').next()?.parse::<Ipv6Addr>().ok()?;
+            (address, port)
+        }
+        None => host.split_at(host.find(':').unwrap_or(host.len())),
+    };
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:".contains(&byte);
+    let digits = if port.is_empty() { port } else { port.strip_prefix(':')? };
+    (name.bytes().all(fits) && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
+}
+
+/// Whether the server may be addressed by this name. IP addresses are always allowed: unlike a
+/// name, an attacker cannot make them resolve to this server (DNS rebinding).
+fn is_allowed_host(name: &str, known: &[String]) -> bool {
+    let name = name.strip_suffix('.').unwrap_or(name);
+    name.parse::<IpAddr>().is_ok()
+        || name.eq_ignore_ascii_case("localhost")
+        || known.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// Whether the origin is this server itself, as the request addressed it.
+fn is_same_origin(origin: &HeaderValue, host: Option<&str>) -> bool {
+    let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+    match (origin, host) {
+        (Some((_, page)), Some(host)) => page.eq_ignore_ascii_case(host),
+        _ => false,
+    }
+}

@@ -1,0 +1,339 @@
+//! Tokens, their roles and their rate limits.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use jangada_net::lock;
+use ring::digest::{SHA256, digest};
+use tokio::sync::Semaphore;
+use tokio::time::{Duration, Instant};
+
+use crate::http::worker::shared::MEMORY_UNIT;
+
+/// What a token allows. `Read` includes `Metrics`; otherwise no role includes another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Role {
+    /// See the metrics, and no files.
+    Metrics,
+    /// Read files, watch them, and see the status of the cluster.
+    Read,
+    /// Change files.
+    Write,
+    /// Change members, leader and snapshots.
+    Admin,
+    /// Inject faults.
+    Chaos,
+}
+
+/// The tokens of a server, which can be replaced while it runs. Only their hashes are stored.
+#[derive(Debug, Default)]
+pub struct Tokens(Mutex<Vec<Arc<Token>>>);
+
+/// A token.
+#[derive(Debug)]
+pub struct Token {
+    /// Names it in logs, and separates its idempotency keys from those of others.
+    pub(crate) name: String,
+    roles: Vec<Role>,
+    hash: Hash,
+    /// Its own limit of requests per second.
+    rate: Option<u32>,
+    limiter: RateLimiter,
+    /// Limits its watches.
+    pub(crate) watches: Arc<Semaphore>,
+    /// Limits the memory for its uploads and downloads, in units of [`MEMORY_UNIT`] bytes.
+    pub(crate) body_memory: Arc<Semaphore>,
+}
+
+/// The hash of a token. Both kinds are kept as a `blake3::Hash`, which compares in constant time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Hash {
+    Blake3(blake3::Hash),
+    /// For tools that have no BLAKE3, such as Helm.
+    Sha256(blake3::Hash),
+}
+
+/// A token bucket that holds the requests of one second.
+#[derive(Debug, Default)]
+pub(crate) struct RateLimiter(Mutex<Option<Level>>);
+
+/// The level of a bucket at some time.
+#[derive(Clone, Copy, Debug)]
+struct Level {
+    at: Instant,
+    /// In nanoseconds: one request takes a second divided by the rate.
+    left: u128,
+}
+
+const MAX_TOKENS: usize = 1000;
+/// The most watches of one token, which leaves some for others.
+pub(crate) const MAX_WATCHES: usize = 192;
+/// The most memory for the uploads and downloads of one token, in bytes. It is three quarters of
+/// what all uploads, or all downloads, may have, which leaves some for others.
+pub(crate) const MAX_BODY_MEMORY: usize = 144 << 20;
+
+impl Role {
+    fn parse(word: &str) -> Option<Self> {
+        let all = [Role::Metrics, Role::Read, Role::Write, Role::Admin, Role::Chaos];
+        all.into_iter().find(|role| role.to_string().eq_ignore_ascii_case(word))
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Role::Metrics => "metrics",
+            Role::Read => "read",
+            Role::Write => "write",
+            Role::Admin => "admin",
+            Role::Chaos => "chaos",
+        })
+    }
+}
+
+impl Hash {
+    /// Those of a token, one of each kind.
+    fn all_of(token: &str) -> [Self; 2] {
+        let sha256 = digest(&SHA256, token.as_bytes());
+        let sha256 = sha256.as_ref().try_into().expect("invariant: SHA-256 has 32 bytes");
+        [
+            Self::Blake3(blake3::hash(token.as_bytes())),
+            Self::Sha256(blake3::Hash::from_bytes(sha256)),
+        ]
+    }
+
+    /// Parses a word of a token file; `None` if it names no kind of hash.
+    fn parse(word: &str) -> Option<Result<Self, blake3::HexError>> {
+        let (kind, digits) = word.split_once(':')?;
+        let kind = match kind.to_ascii_lowercase().as_str() {
+            "blake3" => Self::Blake3,
+            "sha256" => Self::Sha256,
+            _ => return None,
+        };
+        Some(blake3::Hash::from_hex(digits).map(kind))
+    }
+}
+
+/// The hash of a token as in a token file: `blake3:`, then what `b3sum` prints for the token.
+pub fn hash_token(token: &str) -> String {
+    format!("blake3:{}", blake3::hash(token.as_bytes()))
+}
+
+impl Tokens {
+    /// The largest token file.
+    #[doc(hidden)]
+    pub const MAX_FILE_BYTES: u64 = 1 << 20;
+
+    /// Parses a token file. Each line is `NAME ROLES HASH [RATE/s]`, with commas between roles.
+    /// Empty lines are ignored, and so is everything from a word that begins with `#`.
+    ///
+    /// # Errors
+    /// If a line is malformed, or two lines have the same name or the same token: which one, and
+    /// what is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut tokens: Vec<Arc<Token>> = Vec::new();
+        for (line, text) in (1..).zip(text.lines()) {
+            let words = jangada_text::words(text).take_while(|word| !word.starts_with('#'));
+            let words: Vec<_> = words.collect();
+            if words.is_empty() {
+                continue;
+            }
+            let wrong = |reason: String| {
+                format!(
+                    "line {line} of the tokens: {reason}; a line is NAME ROLES HASH [RATE/s], such \
+                     as `backup read,write blake3:0f3a… 100/s`"
+                )
+            };
+            let token = Token::parse(&words).map_err(wrong)?;
+            if tokens.iter().any(|other| other.name == token.name) {
+                return Err(wrong(format!("the name `{}` is already used", token.name)));
+            }
+            if let Some(other) = tokens.iter().find(|other| other.hash == token.hash) {
+                return Err(wrong(format!("the token of `{}` is the same", other.name)));
+            }
+            if tokens.len() == MAX_TOKENS {
+                return Err(wrong(format!("there are more than {MAX_TOKENS} tokens")));
+            }
+            tokens.push(Arc::new(token));
+        }
+        Ok(Self(Mutex::new(tokens)))
+    }
+
+    /// Whether there are no tokens, so that every client is refused.
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.0).is_empty()
+    }
+
+    /// Takes over the tokens of `others`. One that is unchanged keeps counting towards its limits.
+    pub(crate) fn replace(&self, others: &Self) {
+        let old = lock(&self.0).clone();
+        let kept = |new: &Arc<Token>| Arc::clone(old.iter().find(|it| it.is(new)).unwrap_or(new));
+        let new = lock(&others.0).iter().map(kept).collect();
+        *lock(&self.0) = new;
+    }
+
+    /// Whether this token admits to the native port, where every client can read and write.
+    pub(crate) fn admits(&self, presented: &str) -> bool {
+        let token = self.find(presented);
+        token.is_some_and(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
+    }
+
+    /// Finds the presented token. How long it takes does not say which one matches, or how nearly.
+    pub(crate) fn find(&self, presented: &str) -> Option<Arc<Token>> {
+        let hashes = Hash::all_of(presented);
+        let mut found = None;
+        for token in lock(&self.0).iter() {
+            if hashes.contains(&token.hash) {
+                found = Some(Arc::clone(token));
+            }
+        }
+        found
+    }
+}
+
+impl Token {
+    fn parse(words: &[&str]) -> Result<Self, String> {
+        let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
+        if rest.len() < 2 {
+            return Err(format!("it has {} words", words.len()));
+        }
+        let hash = rest.iter().enumerate().find_map(|(at, word)| Some((at, Hash::parse(word)?)));
+        let (at, hash) = hash.ok_or("the hash must begin with `blake3:` or `sha256:`")?;
+        let (roles, rate) = (rest[..at].join(" "), rest[at + 1..].join(" "));
+        let role = |word| Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"));
+        let roles: Vec<_> = jangada_text::list(&roles).map(role).collect::<Result<_, _>>()?;
+        if roles.is_empty() {
+            return Err("it has no roles".to_owned());
+        }
+        let hash = hash.map_err(|error| format!("the hash: {error}"))?;
+        if Hash::all_of("").contains(&hash) {
+            return Err("the hash is that of an empty token".to_owned());
+        }
+        let rate = match rate.as_str() {
+            "" => None,
+            rate => {
+                let parts = rate.split_once('/');
+                let per_second = parts.filter(|(_, unit)| unit.trim().eq_ignore_ascii_case("s"));
+                let number = per_second.and_then(|(number, _)| number.trim().parse().ok());
+                let number = number.filter(|number| *number > 0);
+                Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
+            }
+        };
+        let (name, limiter) = ((*name).to_owned(), RateLimiter::default());
+        let watches = Arc::new(Semaphore::new(MAX_WATCHES));
+        let body_memory = Arc::new(Semaphore::new(MAX_BODY_MEMORY / MEMORY_UNIT));
+        Ok(Self { name, roles, hash, rate, limiter, watches, body_memory })
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        (self.hash, &self.name, &self.roles, self.rate)
+            == (other.hash, &other.name, &other.roles, other.rate)
+    }
+
+    /// Whether it has the role, or one that includes it.
+    pub(crate) fn has_role(&self, role: Role) -> bool {
+        self.roles.contains(&role) || (role == Role::Metrics && self.has_role(Role::Read))
+    }
+
+    /// Counts a request; `false` if there are too many. `rate` applies if it has no own limit.
+    pub(crate) fn try_acquire(&self, rate: Option<u32>, now: Instant) -> bool {
+        self.rate.or(rate).is_none_or(|rate| self.limiter.try_acquire(rate, now))
+    }
+}
+
+impl RateLimiter {
+    /// Counts a request; `false` if there are more than `rate` per second.
+    pub(crate) fn try_acquire(&self, rate: u32, now: Instant) -> bool {
+        let full = Duration::from_secs(1).as_nanos();
+        let one = full / u128::from(rate.max(1));
+        let mut level = lock(&self.0);
+        let before = level.unwrap_or(Level { at: now, left: full });
+        let gained = now.saturating_duration_since(before.at).as_nanos();
+        let left = (before.left + gained).min(full);
+        let taken = left >= one;
+        *level =
+            Some(Level { at: now.max(before.at), left: if taken { left - one } else { left } });
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(name: &str, roles: &str, token: &str) -> String {
+        format!("{name} {roles} {}", hash_token(token))
+    }
+
+    #[test]
+    fn parse_error_names_the_line_and_the_reason() {
+        let good = line("a", "read", "x");
+        let cases = [
+            ("a read".to_owned(), "2 words"),
+            (line("a", "reed", "x"), "`reed` is not a role"),
+            ("a read x".to_owned(), "must begin with `blake3:`"),
+            ("a read blake3:12".to_owned(), "the hash"),
+            // `printf %s "$TOKEN" | b3sum`, without a TOKEN.
+            (line("a", "read,write", ""), "an empty token"),
+            (format!("{good} fast"), "`fast` is not a rate"),
+            (format!("{good} 0/s"), "`0/s` is not a rate"),
+            (format!("{good} 1/s more"), "`1/s more` is not a rate"),
+            (format!("{good}\n{}", line("a", "read", "y")), "the name `a` is already used"),
+            (format!("{good}\n{}", line("b", "read", "x")), "the token of `a`"),
+        ];
+        for (text, reason) in cases {
+            let error = Tokens::parse(&text).unwrap_err();
+            let line = format!("line {} of the tokens: ", text.lines().count());
+            assert!(error.starts_with(&line) && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_line_is_read_as_people_write_it() {
+        let parse = |text: String| Tokens::parse(&text).unwrap().find("x").unwrap();
+        let clean = parse(line("a", "read,write", "x") + " 5/s");
+        let hash = hash_token("x").to_uppercase();
+        assert!(parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's")).is(&clean));
+    }
+
+    #[test]
+    fn a_hash_may_be_one_of_sha256() {
+        let digits = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        let admits = |kind, token| {
+            Tokens::parse(&format!("a read,write {kind}:{digits}")).unwrap().admits(token)
+        };
+        assert!(admits("sha256", "abc") && !admits("sha256", "abd") && !admits("blake3", "abc"));
+        let empty =
+            "a read sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        assert!(Tokens::parse(empty).unwrap_err().contains("an empty token"));
+    }
+
+    /// Otherwise each change of the file would give every client new limits.
+    #[test]
+    fn an_unchanged_token_survives_a_reload() {
+        let file = |roles| format!("{}\n{}", line("a", "read", "x"), line("b", roles, "y"));
+        let tokens = Tokens::parse(&file("read,write")).unwrap();
+        let before = tokens.find("x").unwrap();
+        tokens.replace(&Tokens::parse(&file("read")).unwrap());
+        assert!(Arc::ptr_eq(&before, &tokens.find("x").unwrap()) && !tokens.admits("y"));
+    }
+
+    #[test]
+    fn rate_limiter_allows_one_second_of_burst() {
+        let limiter = RateLimiter::default();
+        let start = Instant::now();
+        let taken = |from: u64, to: u64| {
+            (from..to)
+                .filter(|ms| limiter.try_acquire(10, start + Duration::from_millis(*ms)))
+                .count()
+        };
+        assert_eq!(taken(0, 1), 1);
+        // The bucket is full at first, and gains its whole capacity each second.
+        assert_eq!(taken(1, 2000), 9 + 20 - 1);
+        assert_eq!(taken(60_000, 60_001), 1);
+        assert_eq!(
+            (0..100).filter(|_| limiter.try_acquire(10, start + Duration::from_secs(90))).count(),
+            10
+        );
+    }
+}

@@ -1,0 +1,119 @@
+//! The administration interface of a server, in plain types: none of Raft's internals.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use jangada_actors::{Consistency, ReplicaHandle};
+use jangada_client::api::{ChangeMembers, ClusterLevel, MachineVersions, Restored, Status};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+use super::problem::Problem;
+use crate::members::goal::Missed;
+
+/// The result of a method of [`Admin`], which may have to wait for the actors.
+pub type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
+
+/// Administers one server. Shared by all workers of the HTTP server.
+pub trait Admin: Send + Sync + 'static {
+    /// The status of the server, and of the cluster as far as it knows. Contacts no other server.
+    fn status(&self) -> AdminFuture<'_, Status>;
+
+    /// Changes the members. Only the leader can. Completes when the change has begun.
+    fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()>;
+
+    /// Transfers leadership to this server, or to the best one. Completes when that has begun.
+    fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()>;
+
+    /// The feature level, and what the members understand. Contacts no other server.
+    fn level(&self) -> AdminFuture<'_, ClusterLevel>;
+
+    /// Raises the feature level. Only the leader can. Completes when it has applied that.
+    fn raise_level(&self, to: u32) -> AdminFuture<'_, ()>;
+
+    /// Names the disks that are too full, if no majority has room for a content of this size. What
+    /// they are about to free counts as room if `hopeful`. Contacts no other server.
+    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
+
+    /// Makes this server take a snapshot.
+    fn snapshot(&self);
+
+    /// Injects a fault into the server's links, with an order as at the console (`cut S1 -> S2`).
+    /// Refused unless the server was started with chaos allowed.
+    fn chaos(&self, order: String) -> AdminFuture<'_, ()>;
+
+    /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
+    fn why(&self, question: String) -> AdminFuture<'_, String>;
+
+    /// What administers a program's own state machine, and its server; `None` for the file store.
+    fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
+        None
+    }
+
+    /// The id of the cluster's founding, once the server knows it. A cluster that an older release
+    /// has founded has none.
+    fn founding(&self) -> Option<Uuid> {
+        None
+    }
+
+    /// The leader, as far as this server knows.
+    fn leader(&self) -> Option<Leader>;
+
+    /// Whether the server's actors are responsive.
+    ///
+    /// # Errors
+    /// Every reason to restart the process.
+    fn live(&self) -> HealthResult;
+
+    /// Whether it can answer clients: it knows a leader, has caught up, and is not stopping.
+    ///
+    /// # Errors
+    /// Every reason why not.
+    fn ready(&self) -> HealthResult;
+
+    /// The metrics, as OpenMetrics text without the final `# EOF`.
+    fn metrics(&self) -> String;
+
+    /// Whether the server has begun to stop. Open watches must end then.
+    fn is_stopping(&self) -> bool;
+}
+
+/// The result of a health check: every reason why it failed.
+pub type HealthResult = Result<(), Vec<String>>;
+
+/// The leader.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+pub struct Leader {
+    /// The number of the server.
+    pub id: u64,
+    /// The address of its HTTP server, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
+}
+
+/// What the admin port asks of a program's own machine. No method blocks, and each channel is closed if
+/// the server ends.
+pub trait MachineAdmin: Send + Sync {
+    /// Asks the members for their versions.
+    fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions>;
+
+    /// Puts a version in force.
+    fn raise(&self, server: &ReplicaHandle, version: u32) -> oneshot::Receiver<Result<(), Missed>>;
+
+    /// Returns the pieces of a backup. An error is the last of them.
+    fn export(
+        &self,
+        server: &ReplicaHandle,
+        consistency: Consistency,
+    ) -> mpsc::Receiver<Result<Bytes, String>>;
+
+    /// Restores the backup that arrives in these pieces.
+    fn import(
+        &self,
+        server: &ReplicaHandle,
+        backup: mpsc::Receiver<Bytes>,
+        replace: bool,
+    ) -> oneshot::Receiver<Result<Restored, Missed>>;
+}

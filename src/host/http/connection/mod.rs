@@ -1,0 +1,660 @@
+//! The byte stream below HTTP, with timeouts for slow clients.
+//!
+//! It adds what actix-web lacks:
+//!
+//! - **Timeouts** for a client that never finishes the headers of a request, or that reads a
+//!   response byte by byte.
+//! - **Problem details** for input that is not HTTP: actix-web answers it with a bare status, which
+//!   is replaced here.
+//! - **One request at a time.** actix-web reads all available input and parses every request in it
+//!   before it answers the first. Each takes kilobytes of memory until then, and anyone can send
+//!   thousands of tiny ones, without a token. It also frames each response for the request that it
+//!   has parsed last, so a `HEAD` would cost an earlier response its body. So input is passed on in
+//!   small pieces, up to the end of a request, and not at all while the client reads no response.
+
+pub(crate) mod expect_continue;
+pub(crate) mod permit;
+mod read_pace;
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+use std::{io, mem};
+
+use bytes::{Buf, Bytes};
+use permit::ConnectionPermit;
+use read_pace::ReadPace;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep_until};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+use super::problem::{Code, Problem};
+
+/// A client's connection, with timeouts for reading and writing.
+pub(crate) struct Connection {
+    io: MaybeTlsStream,
+    pub(crate) requests: Rc<RequestTracker>,
+    reading: Timer,
+    writing: Timer,
+    /// Bytes passed on since the reader last had to wait.
+    forwarded_bytes: u64,
+    /// Input that was read before its turn, at most [`READ_BUDGET`].
+    held: Bytes,
+    /// When writing became blocked, if it is.
+    blocked: Option<Instant>,
+    /// How long writing may stay blocked.
+    pace: ReadPace,
+    /// How long the system waits for the client to accept what was written.
+    system_timeout: Duration,
+    /// What is known of the request whose headers are arriving.
+    arriving: Arriving,
+    /// The problem that is being sent, in place of a bare response of actix-web or because the
+    /// headers are too large.
+    replacement: Bytes,
+    /// Writes such a problem for the clients of this port, and for `HEAD` or not.
+    pub(crate) refusal_format: RefusalFormat,
+    _permit: ConnectionPermit,
+}
+
+/// Encodes a problem as a whole response. The flag says whether the request was `HEAD`.
+pub type RefusalFormat = fn(&Problem, bool) -> Bytes;
+
+/// The beginning of a request that actix-web may never pass on.
+#[derive(Default)]
+struct Arriving {
+    is_head: bool,
+    has_first_line: bool,
+}
+
+/// A socket, or TLS over one.
+pub(crate) type MaybeTlsStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// The state of the requests of one connection, shared between the stream below HTTP and the
+/// handlers above it.
+pub struct RequestTracker {
+    /// The number of requests being answered.
+    in_flight: Cell<usize>,
+    /// When the headers of the next request must be complete.
+    deadline: Cell<Option<Instant>>,
+    /// The input is the rest of a body that was refused.
+    refused: Cell<bool>,
+    /// The size of the input since the last request began: of the headers of the next one.
+    header_bytes: Cell<usize>,
+    /// The latest request is a watch or waits for a lock, which lasts until the client closes it.
+    is_watch: Cell<bool>,
+    /// The client has closed its side of the connection.
+    has_ended: Cell<bool>,
+    /// Input arrived that belongs to no known request, and nothing was written since. Only then can
+    /// a response be actix-web's own, and not a content that looks like one.
+    fresh: Cell<bool>,
+    /// How many more bytes of its body the latest request waits for.
+    wanted: Cell<u64>,
+    /// To be woken when more input may be passed on.
+    blocked_reader: Cell<Option<Waker>>,
+    /// How long headers may take.
+    header_timeout: Duration,
+    /// How long a connection may take from the end of a request, or a piece of its response, to the
+    /// end of the next request's headers.
+    idle_timeout: Duration,
+}
+
+/// Counts a request as being answered until it is dropped.
+pub struct InFlight(Rc<RequestTracker>);
+
+/// Until it is dropped, a request ends when its client closes the connection.
+pub struct Waiting(Rc<RequestTracker>);
+
+/// A timer whose deadline may change.
+#[derive(Default)]
+struct Timer(Option<Pin<Box<Sleep>>>);
+
+/// How long the rest of a refused body is still read, so that its client gets to read the response.
+pub(crate) const LINGER: Duration = Duration::from_secs(30);
+/// The largest headers of a request. Anyone can send them, and actix-web would buffer 128 KiB.
+pub(crate) const MAX_HEADER_BYTES: usize = 32 * 1024;
+/// The most input that is passed on at a time: a whole small upload.
+const READ_BUDGET: u64 = 2048;
+/// The same while a body is being read, which should be fast.
+const BODY_READ_BUDGET: u64 = 16 * 1024;
+/// How actix-web's own responses begin, and the problems that replace them.
+const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
+    (b"HTTP/1.1 400 ", Code::BadRequest, NOT_VALID),
+    (b"HTTP/1.1 408 ", Code::TooSlow, "the headers of the request did not arrive in time"),
+    (b"HTTP/1.1 431 ", Code::HeadersTooLarge, HEADERS_TOO_LARGE),
+];
+/// curl, for one, sends the query of a URL as it was typed.
+const NOT_VALID: &str = "this is not a valid HTTP/1.1 request: does the URL have characters that \
+                         must be percent-encoded?";
+const HEADERS_TOO_LARGE: &str = "the headers of the request are too large";
+/// A bare response has this header; those of this server have a body.
+const ZERO_LENGTH_HEADER: &[u8] = b"\r\ncontent-length: 0\r\n";
+/// No bare response is longer, in bytes.
+const MAX_BARE_RESPONSE: usize = 256;
+
+impl Connection {
+    pub(crate) fn new(io: MaybeTlsStream, permit: ConnectionPermit) -> Self {
+        let limits = &permit.shared.config.limits;
+        let requests = RequestTracker {
+            in_flight: Cell::new(0),
+            deadline: Cell::new(None),
+            refused: Cell::new(false),
+            header_bytes: Cell::new(0),
+            is_watch: Cell::new(false),
+            has_ended: Cell::new(false),
+            fresh: Cell::new(true),
+            wanted: Cell::new(0),
+            blocked_reader: Cell::new(None),
+            header_timeout: limits.header_timeout,
+            idle_timeout: limits.keep_alive + limits.silence + limits.header_timeout,
+        };
+        Self {
+            io,
+            requests: Rc::new(requests),
+            reading: Timer::default(),
+            writing: Timer::default(),
+            forwarded_bytes: 0,
+            held: Bytes::new(),
+            blocked: None,
+            pace: ReadPace::new(limits),
+            system_timeout: limits.silence,
+            arriving: Arriving::default(),
+            replacement: Bytes::new(),
+            refusal_format: Problem::to_raw_response,
+            _permit: permit,
+        }
+    }
+
+    /// Records that `bytes` were written.
+    fn on_written(&mut self, bytes: usize) {
+        let waited = self.unblock();
+        let timeout = self.pace.on_written(bytes, waited);
+        if mem::replace(&mut self.system_timeout, timeout) != timeout {
+            let socket = match &self.io {
+                Either::Left(socket) => socket,
+                Either::Right(tls) => tls.get_ref().0,
+            };
+            // If that fails, the connection has ended.
+            let _ = limit_unacknowledged(&socket2::SockRef::from(socket), timeout);
+        }
+        self.requests.on_written();
+    }
+
+    /// Records that writing is possible again. Returns how long it was blocked.
+    fn unblock(&mut self) -> Duration {
+        let Some(since) = self.blocked.take() else { return Duration::ZERO };
+        self.requests.wake_reader();
+        since.elapsed()
+    }
+
+    /// Records that writing is blocked. Fails when that has lasted too long.
+    fn poll_write_stalled<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let since = *self.blocked.get_or_insert_with(Instant::now);
+        self.writing.poll_expired(self.pace.deadline(since), context).map(|()| Err(too_slow()))
+    }
+
+    /// Reads some input, if it may be passed on now.
+    fn poll_read_limited(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (wanted, forwarded) =
+            (self.requests.wanted.get(), mem::take(&mut self.forwarded_bytes));
+        let is_early = wanted == 0 && self.requests.is_answering();
+        if self.blocked.is_some() || (is_early && !self.held.is_empty()) {
+            self.requests.blocked_reader.set(Some(context.waker().clone()));
+            return Poll::Pending;
+        }
+        let room = match wanted {
+            0 => READ_BUDGET.saturating_sub(forwarded),
+            _ => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
+        };
+        // Lets actix-web process what it has before it reads more.
+        let pause = |context: &Context<'_>| {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        };
+        if room == 0 {
+            return pause(context);
+        }
+        let start = buffer.filled().len();
+        if self.held.is_empty() {
+            // Even if it is early, to notice the end of the input.
+            ready!(
+                Pin::new(&mut AsyncReadExt::take(&mut self.io, room)).poll_read(context, buffer)
+            )?;
+        } else {
+            let length = self.held.len().min(room as usize).min(buffer.remaining());
+            buffer.put_slice(&self.held.split_to(length));
+        }
+        let input = &buffer.filled()[start..];
+        let due = match wanted {
+            // What was forwarded before may be a whole request, which has not begun yet.
+            0 if is_early || forwarded > 0 => 0,
+            0 if !self.requests.refused.get() => before_second_request(input),
+            _ => input.len(),
+        };
+        if due < input.len() {
+            self.held = [&input[due..], &self.held].concat().into();
+            buffer.set_filled(start + due);
+            if due == 0 {
+                return pause(context);
+            }
+        }
+        self.requests.wanted.set(wanted.saturating_sub(due as u64));
+        self.forwarded_bytes = forwarded + due as u64;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Records input. Returns whether it makes the headers of a request too large.
+    fn on_read(&mut self, input: &[u8]) -> bool {
+        if self.requests.header_bytes.get() == 0 {
+            self.arriving =
+                Arriving { is_head: input.starts_with(b"HEAD "), has_first_line: false };
+        }
+        self.requests.on_read(input.len());
+        let header_bytes = self.requests.header_bytes.get();
+        self.arriving.has_first_line |= header_bytes > 0 && input.contains(&b'\n');
+        header_bytes > MAX_HEADER_BYTES
+    }
+
+    fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.replacement.is_empty() {
+            match Pin::new(&mut self.io).poll_write(context, &self.replacement) {
+                Poll::Ready(written) => {
+                    let bytes = written?;
+                    self.replacement.advance(bytes);
+                    self.on_written(bytes);
+                }
+                Poll::Pending => return self.poll_write_stalled(context),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl RequestTracker {
+    /// Counts a request as being answered until the returned value is dropped.
+    pub fn begin(self: Rc<Self>) -> InFlight {
+        self.in_flight.set(self.in_flight.get() + 1);
+        self.deadline.set(None);
+        self.refused.set(false);
+        self.header_bytes.set(0);
+        self.is_watch.set(false);
+        InFlight(self)
+    }
+
+    /// Records that the latest request was refused before its body was read. Most clients send all
+    /// of it before they read the response.
+    pub(crate) fn refuse(&self) {
+        self.refused.set(true);
+    }
+
+    /// Records that the latest request is a watch, which the client ends by closing its side of the
+    /// connection. For any other response, a half-closed connection does not mean that the client
+    /// has gone: it may still be reading.
+    pub fn watch(&self) {
+        self.is_watch.set(true);
+    }
+
+    /// The same as [`watch`](Self::watch), for a while. `None` if the client has closed its side
+    /// already.
+    pub fn wait(self: Rc<Self>) -> Option<Waiting> {
+        self.watch();
+        Some(Waiting(self)).filter(|waiting| !waiting.0.has_ended.get())
+    }
+
+    /// Records that the latest request waits for its body, of which this much is `left`.
+    pub(crate) fn read_body(&self, left: u64) {
+        if self.wanted.get() == 0 {
+            self.wanted.set(left);
+            self.wake_reader();
+        }
+    }
+
+    /// Records that no more than this is `left` of that body: some may have come with the headers.
+    pub(crate) fn limit_body(&self, left: u64) {
+        self.wanted.set(self.wanted.get().min(left));
+    }
+
+    fn is_answering(&self) -> bool {
+        self.in_flight.get() > 0 || self.is_watch.get()
+    }
+
+    fn wake_reader(&self) {
+        if let Some(reader) = self.blocked_reader.take() {
+            reader.wake();
+        }
+    }
+
+    /// Records input. If no request is being answered, it begins a new one, or is the rest of a
+    /// refused body, and a deadline applies.
+    fn on_read(&self, bytes: usize) {
+        if self.in_flight.get() == 0 {
+            self.fresh.set(true);
+            let deadline =
+                Instant::now() + if self.refused.get() { LINGER } else { self.header_timeout };
+            self.deadline
+                .set(Some(self.deadline.get().map_or(deadline, |before| before.min(deadline))));
+            if !self.refused.get() {
+                self.header_bytes.set(self.header_bytes.get() + bytes);
+            }
+        }
+    }
+
+    /// Records output: the response to the last request is still being sent.
+    fn on_written(&self) {
+        self.fresh.set(false);
+        if self.deadline.get().is_some() {
+            self.deadline.set(Some(Instant::now() + self.idle_timeout));
+        }
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let RequestTracker { in_flight, deadline, idle_timeout, wanted, .. } = &*self.0;
+        in_flight.set(in_flight.get() - 1);
+        if in_flight.get() == 0 {
+            deadline.set(Some(Instant::now() + *idle_timeout));
+            wanted.set(0);
+        }
+        self.0.wake_reader();
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.is_watch.set(false);
+    }
+}
+
+impl Timer {
+    /// Is ready at `at` and not before, whatever deadline it was polled with last.
+    fn poll_expired(&mut self, at: Instant, context: &mut Context<'_>) -> Poll<()> {
+        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
+        if at < sleep.deadline() {
+            sleep.as_mut().reset(at);
+        }
+        while sleep.as_mut().poll(context).is_ready() {
+            if sleep.deadline() >= at {
+                return Poll::Ready(());
+            }
+            sleep.as_mut().reset(at);
+        }
+        Poll::Pending
+    }
+}
+
+/// How much of this input certainly completes the headers of no more than one request: all of it,
+/// or up to its first empty line if it has another. It may begin in the middle of one.
+fn before_second_request(input: &[u8]) -> usize {
+    let mut empty_lines = (0..input.len()).filter(|at| {
+        input[*at] == b'\n'
+            && matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r'])
+    });
+    empty_lines.next().filter(|_| empty_lines.next().is_some()).map_or(input.len(), |at| at + 1)
+}
+
+/// The problem to send instead, if this is a bare response of actix-web.
+fn problem_for_bare_response(answer: &[u8]) -> Option<Problem> {
+    let (_, code, detail) =
+        BARE_RESPONSES.iter().find(|(begins, ..)| answer.starts_with(begins))?;
+    let bare = answer.len() <= MAX_BARE_RESPONSE
+        && answer.ends_with(b"\r\n\r\n")
+        && answer.windows(ZERO_LENGTH_HEADER.len()).any(|part| part == ZERO_LENGTH_HEADER);
+    bare.then(|| Problem::new(*code, *detail))
+}
+
+/// Has the system close a connection if the client does not accept sent data for this long.
+#[cfg(target_os = "linux")]
+pub(crate) fn limit_unacknowledged(socket: &socket2::Socket, limit: Duration) -> io::Result<()> {
+    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
+    /// when less than half of this is unsent.
+    const NOTSENT_LOWAT: u32 = 32 * 1024;
+    socket.set_tcp_user_timeout(Some(limit.min(Duration::from_millis(i32::MAX as u64))))?;
+    // Keep the kernel's send buffer small, so that a slow client is noticed.
+    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn limit_unacknowledged(_: &socket2::Socket, _: Duration) -> io::Result<()> {
+    Ok(())
+}
+
+fn too_slow() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client is too slow")
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        let read = this.poll_read_limited(context, buffer);
+        if read.is_ready() {
+            let bytes = buffer.filled().len() - before;
+            if bytes > 0 {
+                if this.on_read(&buffer.filled()[before..]) {
+                    // actix-web takes this for the end of the input: it flushes, and closes the
+                    // connection.
+                    buffer.set_filled(before);
+                    let problem = match this.arriving.has_first_line {
+                        true => Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE),
+                        false => Problem::new(Code::UriTooLong, "the URL is too long"),
+                    };
+                    this.replacement = (this.refusal_format)(&problem, this.arriving.is_head);
+                }
+            } else if this.requests.is_watch.get() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            } else {
+                this.requests.has_ended.set(true);
+            }
+            return read;
+        }
+        // While the client takes a response, its pace alone decides.
+        match this.requests.deadline.get().filter(|_| this.blocked.is_none()) {
+            Some(deadline) => {
+                this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
+            }
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.requests.fresh.get()
+            && this.replacement.is_empty()
+            && let Some(problem) = problem_for_bare_response(buffer)
+        {
+            // actix-web only flushes after this. That sends the replacement.
+            this.replacement = (this.refusal_format)(&problem, this.arriving.is_head);
+            return Poll::Ready(Ok(buffer.len()));
+        }
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_write(context, buffer) {
+            Poll::Ready(written) => {
+                if let Ok(bytes) = written {
+                    this.on_written(bytes);
+                }
+                Poll::Ready(written)
+            }
+            Poll::Pending => this.poll_write_stalled(context),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_flush(context) {
+            Poll::Pending => this.poll_write_stalled(context),
+            flushed => {
+                // No output is pending, and time until the next response must not count as blocked.
+                this.unblock();
+                flushed
+            }
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_replacement(context))?;
+        match Pin::new(&mut this.io).poll_shutdown(context) {
+            Poll::Pending => this.poll_write_stalled(context),
+            shut => shut,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::net::Shutdown;
+
+    use actix_http::{HttpService, Protocol};
+    use actix_service::{Service, ServiceFactory, map_config};
+    use actix_web::dev::AppConfig;
+    use actix_web::{App, HttpRequest, web};
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+    use crate::http::config::Limits;
+    use crate::http::message::body::Body;
+    use crate::http::testing;
+    use jangada_actors::{ClockKind, run};
+
+    /// A connection, and its other end, which has sent these bytes.
+    async fn connected(sent: &[u8]) -> (Connection, std::net::TcpStream) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let socket = TcpStream::connect(address).await.unwrap();
+        let (mut client, _) = listener.accept().unwrap();
+        io::Write::write_all(&mut client, sent).unwrap();
+        let permit =
+            ConnectionPermit::acquire(testing::shared(Limits::default()), address.ip()).unwrap();
+        (Connection::new(MaybeTlsStream::Left(socket), permit), client)
+    }
+
+    /// The number of bytes passed on until the reader has to wait.
+    async fn read_until_pending(stream: &mut Connection) -> u64 {
+        let mut bytes = vec![0; 64 << 10];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        poll_fn(|context| {
+            while Pin::new(&mut *stream).poll_read(context, &mut buffer).is_ready() {}
+            Poll::Ready(())
+        })
+        .await;
+        buffer.filled().len() as u64
+    }
+
+    /// Otherwise thousands of requests of a few bytes each would take many megabytes.
+    #[tokio::test]
+    async fn pipelined_requests_wait_for_earlier_answers() {
+        let (mut stream, _client) = connected(&[b'x'; 32 << 10]).await;
+        // The input has arrived now.
+        stream.read_exact(&mut [0; READ_BUDGET as usize]).await.unwrap();
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        assert!(poll_fn(|it| Poll::Ready(stream.poll_write_stalled::<()>(it).is_pending())).await);
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        stream.flush().await.unwrap();
+        assert_eq!(read_until_pending(&mut stream).await, READ_BUDGET);
+        let in_flight = Rc::clone(&stream.requests).begin();
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        stream.requests.read_body(9000);
+        assert_eq!(read_until_pending(&mut stream).await, 9000, "a body comes fast, and no more");
+        assert_eq!(read_until_pending(&mut stream).await, 0);
+        drop(in_flight);
+        assert!(read_until_pending(&mut stream).await > 0);
+    }
+
+    /// Otherwise each upload that waits for memory would take 128 KiB, which is counted nowhere.
+    #[test]
+    fn a_body_stays_in_the_socket_until_it_is_read() {
+        let answer = run(ClockKind::Real, async {
+            let head = "PUT / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
+            let (stream, client) = connected(format!("{head}1\r\nx\r\n0\r\n\r\n").as_bytes()).await;
+            client.shutdown(Shutdown::Write).unwrap();
+            let answer = |request: HttpRequest, payload: web::Payload| async move {
+                let payload = payload.into_inner();
+                let mut body = Body::new(&request, payload, &Limits::default(), 1).unwrap();
+                let requests = request.conn_data::<Rc<RequestTracker>>().unwrap();
+                let before = requests.wanted.get() > 0;
+                body.chunk(1).await.unwrap();
+                format!("{before}, then {}", requests.wanted.get() > 0)
+            };
+            let app = App::new().default_service(web::to(answer));
+            let http = HttpService::build()
+                .on_connect_ext(|stream: &Connection, data| {
+                    data.insert(Rc::clone(&stream.requests));
+                })
+                .finish(map_config(app, |()| AppConfig::default()));
+            let http = http.new_service(()).await.unwrap();
+            http.call((stream, Protocol::Http1, None)).await.unwrap();
+            io::read_to_string(client).unwrap()
+        });
+        let answer = answer.unwrap();
+        assert!(answer.ends_with("false, then true"), "{answer}");
+    }
+
+    /// Linux counts the time in which a client's buffer is full, too.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_system_is_as_patient_with_a_slow_reader() {
+        let (mut stream, _client) = connected(b"").await;
+        stream.on_written(1 << 20);
+        let Either::Left(socket) = &stream.io else { unreachable!() };
+        let timeout = socket2::SockRef::from(socket).tcp_user_timeout().unwrap().unwrap();
+        let now = Instant::now();
+        assert!(now + timeout >= stream.pace.deadline(now) && timeout > Limits::default().silence);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timer_follows_later_and_earlier_deadlines() {
+        let (start, mut timer) = (Instant::now(), Timer::default());
+        for seconds in [5, 9, 20] {
+            let at = start + Duration::from_secs(seconds);
+            poll_fn(|context| timer.poll_expired(at, context)).await;
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
+        let late = start + Duration::from_secs(100);
+        assert!(poll_fn(|it| Poll::Ready(timer.poll_expired(late, it).is_pending())).await);
+        let soon = start + Duration::from_secs(30);
+        poll_fn(|context| timer.poll_expired(soon, context)).await;
+        assert_eq!(start.elapsed().as_secs(), 30);
+    }
+
+    /// TLS buffers the end of a response until the client reads it. The next response may come much
+    /// later, and the client then has its full credit. So has one that pauses, if it reads enough
+    /// afterwards.
+    #[tokio::test(start_paused = true)]
+    async fn time_without_pending_output_is_not_charged() {
+        let (mut stream, _client) = connected(b"").await;
+        for (flushes, more) in [(true, 0), (false, 16 << 10)] {
+            assert!(
+                poll_fn(|it| Poll::Ready(stream.poll_write_stalled::<()>(it).is_pending())).await
+            );
+            if flushes {
+                stream.flush().await.unwrap();
+            }
+            tokio::time::advance(Duration::from_secs(10)).await;
+            stream.write_all(b"x").await.unwrap();
+            stream.write_all(&vec![7; more]).await.unwrap();
+            let now = Instant::now();
+            assert_eq!(stream.pace.deadline(now) - now, Limits::default().silence, "{more}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Tells a client that reads slowly from one that has stopped reading.
+//!
+//! A server does not see reads. It sees the client's system accept bytes, and that may take
+//! megabytes at once, and then nothing until the program has read a good part of them: Linux waits
+//! until a sixteenth of its buffer is free. So a pause says nothing as long as a slow program could
+//! still be busy with what it was sent.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::http::config::Limits;
+
+/// What a client must read in each `silence`, on average.
+const LEAST_BYTES: f64 = 96.0 * 1024.0;
+/// The most bytes that a client may have to read before its system accepts more.
+const MAX_UNSEEN_BYTES: f64 = 4.0 * 1024.0 * 1024.0;
+
+/// How long one connection may refuse to take more of a response.
+pub(super) struct ReadPace {
+    silence: Duration,
+    min_bytes_per_second: u64,
+    /// How long it may pause whatever it was sent. Pauses use this up, written bytes restore it.
+    credit: Duration,
+    /// When the slowest reader that is allowed has read what was written.
+    read_by: Instant,
+}
+
+impl ReadPace {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let Limits { silence, min_bytes_per_second, .. } = *limits;
+        Self { silence, min_bytes_per_second, credit: silence, read_by: Instant::now() }
+    }
+
+    /// Records that `bytes` were written, after a pause of `waited`. Returns the longest that the
+    /// system should wait for the client to accept them.
+    pub(super) fn on_written(&mut self, bytes: usize, waited: Duration) -> Duration {
+        let (now, bytes) = (Instant::now(), bytes as f64);
+        let earned = Duration::from_secs_f64(bytes / self.min_bytes_per_second.max(1) as f64);
+        self.credit = (self.credit.saturating_sub(waited) + earned).min(self.silence);
+        let longest = self.time_to_read(MAX_UNSEEN_BYTES);
+        let unread = self.read_by.saturating_duration_since(now) + self.time_to_read(bytes);
+        self.read_by = now + unread.min(longest);
+        // One of two values, because each change costs a system call.
+        if unread > self.silence / 2 { longest } else { self.silence }
+    }
+
+    /// When to give up a client that has taken nothing `since`.
+    pub(super) fn deadline(&self, since: Instant) -> Instant {
+        self.read_by.max(since + self.credit)
+    }
+
+    fn time_to_read(&self, bytes: f64) -> Duration {
+        self.silence.mul_f64(bytes / LEAST_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Whether a client is kept whose system takes `first` KiB at once, and then `step` KiB whenever
+    /// the program has read as much, at `rate` KiB in each `silence`.
+    async fn is_kept(first: usize, step: usize, rate: u32) -> bool {
+        let limits = Limits::default();
+        let (mut pace, pause) = (ReadPace::new(&limits), limits.silence * step as u32 / rate);
+        pace.on_written(first << 10, Duration::ZERO);
+        for _ in 0..1000 {
+            let deadline = pace.deadline(Instant::now());
+            advance(pause).await;
+            if Instant::now() > deadline {
+                return false;
+            }
+            pace.on_written(step << 10, pause);
+        }
+        true
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_reader_is_kept_whatever_its_system_buffers() {
+        for (buffer, step) in [(128, 64), (6 << 10, 400), (32 << 10, 2200)] {
+            assert!(is_kept(buffer, step, 96).await, "{buffer}");
+            assert!(!is_kept(buffer, step, 48).await, "{buffer}");
+        }
+        assert!(is_kept(16, 16, 20).await, "a slow link takes little at a time");
+        assert!(!is_kept(16, 1, 10).await);
+    }
+
+    /// Heartbeats of a watch must not make the system wait long for a client that has vanished.
+    #[tokio::test(start_paused = true)]
+    async fn patience_is_limited_and_wears_off() {
+        let limits = Limits::default();
+        let mut pace = ReadPace::new(&limits);
+        let longest = pace.on_written(1 << 30, Duration::ZERO);
+        assert_eq!(longest.as_secs_f64().round(), 640.0);
+        assert_eq!(pace.deadline(Instant::now()), Instant::now() + longest);
+        advance(longest).await;
+        assert_eq!(pace.on_written(30, Duration::ZERO), limits.silence);
+    }
+}

@@ -1,0 +1,294 @@
+//! Request bodies, read chunk by chunk, with limits on size and time.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use actix_web::dev::Payload;
+use actix_web::error::PayloadError;
+use actix_web::http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING,
+};
+use bytes::{Bytes, BytesMut};
+use futures_core::Stream;
+use jangada_files::CHUNK_BYTES;
+use tokio::time::{Instant, timeout};
+
+use crate::http::config::Limits;
+use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
+use crate::http::problem::{Code, Problem};
+
+/// The most memory that an upload takes: chunks in flight, the one being read, and what was
+/// received beyond it.
+const UPLOAD_MEMORY: usize = 20 * CHUNK_BYTES;
+
+/// The body of a request, which fails if it grows too large or arrives too slowly.
+pub struct Body {
+    payload: Payload,
+    /// The announced length, if any.
+    length: Option<u64>,
+    limits: Limits,
+    began: Instant,
+    read: u64,
+    has_ended: bool,
+    /// Received, but not consumed yet.
+    rest: Bytes,
+    /// Those of the connection, if there is one.
+    requests: Option<Rc<RequestTracker>>,
+}
+
+impl Body {
+    /// The body of a request, with at most `limit` bytes. That is the same on all servers, so a retry
+    /// passes wherever the first attempt did.
+    ///
+    /// # Errors
+    /// If the headers announce more bytes, a content encoding, a form, or a partial content.
+    pub fn new(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+        limit: u64,
+    ) -> Result<Self, Problem> {
+        let body = Self::of_any_length(request, payload, limits, limit)?;
+        body.check_length()?;
+        Ok(body)
+    }
+
+    /// Fails if more bytes are announced than its limit allows.
+    pub fn check_length(&self) -> Result<(), Problem> {
+        match self.length {
+            Some(length) if length > self.limits.body => Err(too_large(self.limits.body)),
+            _ => Ok(()),
+        }
+    }
+
+    fn of_any_length(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+        limit: u64,
+    ) -> Result<Self, Problem> {
+        let headers = request.headers();
+        let mut encodings = headers.get_all(CONTENT_ENCODING);
+        if encodings.any(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+            let detail = "bodies are stored as they are: send it without `Content-Encoding`";
+            return Err(Problem::new(Code::BadHeader, detail));
+        }
+        // Not `x-www-form-urlencoded`: curl says that of any data.
+        let is_form = |kind: &[u8]| kind.to_ascii_lowercase().starts_with(b"multipart/form-data");
+        if headers.get_all(CONTENT_TYPE).any(|kind| is_form(kind.as_bytes())) {
+            let detail = "this is a form, whose wrapping would be taken for content: send the \
+                          content alone (with curl, `-T FILE` instead of `-F`)";
+            return Err(Problem::new(Code::FormRefused, detail));
+        }
+        // `curl -C -` resumes an upload this way: the rest would replace the whole file.
+        if headers.contains_key(CONTENT_RANGE) {
+            let detail = "partial uploads (`Content-Range`) are not supported: send the whole \
+                          file, append, or upload it in parts";
+            return Err(Problem::new(Code::BadHeader, detail));
+        }
+        let mut body = Self::raw(request, payload, limits);
+        body.limits.body = limit;
+        Ok(body)
+    }
+
+    /// The body of a request, of any size and whatever its headers say. Only its time is limited.
+    pub fn raw(request: &HttpRequest, payload: Payload, limits: &Limits) -> Self {
+        let length = content_length(request.headers());
+        let limits = Limits { body: u64::MAX, ..limits.clone() };
+        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+        let (began, rest) = (Instant::now(), Bytes::new());
+        Self { payload, length, limits, began, read: 0, has_ended: false, rest, requests }
+    }
+
+    /// The body of a request that writes or appends a content. Its length is
+    /// [yet to be checked](Self::check_length), because the request may be a retry.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new), and if the request has no body at all, not even an empty one: a
+    /// forgotten body, as with `curl -X PUT`, would truncate the file.
+    pub fn content(
+        request: &HttpRequest,
+        payload: Payload,
+        limits: &Limits,
+    ) -> Result<Self, Problem> {
+        let headers = request.headers();
+        if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
+            let detail = "the request has no body: send the content as one (with curl, `-T FILE` \
+                          or `--data-binary @FILE`), or `Content-Length: 0` if it is to be empty";
+            return Err(Problem::new(Code::LengthRequired, detail));
+        }
+        // The replicated limit of a file refuses an announced length at once, and is the same on
+        // all servers. So this one counts only if an operator has lowered it.
+        let is_free = content_length(headers).is_some() && limits.body >= Limits::default().body;
+        Self::of_any_length(request, payload, limits, if is_free { u64::MAX } else { limits.body })
+    }
+
+    /// The memory needed to read it, in bytes.
+    pub fn memory(&self) -> usize {
+        match self.length {
+            Some(length) if length <= CHUNK_BYTES as u64 => length as usize,
+            // A chunk is copied if it arrives in pieces.
+            Some(length) if length < UPLOAD_MEMORY as u64 => {
+                UPLOAD_MEMORY.min(length as usize + CHUNK_BYTES)
+            }
+            _ => UPLOAD_MEMORY,
+        }
+    }
+
+    /// Lets the rest of the body be read, however long it is.
+    pub fn remove_limit(&mut self) {
+        self.limits.body = u64::MAX;
+    }
+
+    /// Returns the length that the request has announced, if any.
+    pub fn length(&self) -> Option<u64> {
+        self.length
+    }
+
+    /// Whether all of it was consumed, as far as the announced length tells.
+    pub fn is_complete(&self) -> bool {
+        self.length == Some(self.consumed())
+    }
+
+    /// Reads the next `most` bytes, or all that are left; none at the end.
+    ///
+    /// # Errors
+    /// If the body is too large, too slow, or incomplete.
+    pub async fn chunk(&mut self, most: usize) -> Result<Bytes, Problem> {
+        let mut whole = BytesMut::new();
+        loop {
+            let room = most - whole.len();
+            if self.rest.len() >= room || self.rest.is_empty() {
+                let part = self.rest.split_to(room.min(self.rest.len()));
+                if whole.is_empty() && part.len() == room {
+                    return Ok(part);
+                }
+                whole.extend_from_slice(&part);
+            } else {
+                let announced = self.length.map_or(0, |length| length - self.consumed());
+                whole.reserve(room.min(self.rest.len() + announced as usize));
+                whole.extend_from_slice(&self.rest);
+                self.rest.clear();
+            }
+            if whole.len() == most {
+                return Ok(whole.freeze());
+            }
+            // What was received is kept, so that the body can still be hashed.
+            let keep = |rest: &Bytes| [&whole[..], rest].concat().into();
+            match self.next_part().await.inspect_err(|_| self.rest = keep(&self.rest))? {
+                Some(part) if whole.is_empty() && self.length == Some(self.read) => {
+                    // Most bodies arrive in one piece, which is not copied.
+                    if part.len() <= most {
+                        return Ok(part);
+                    }
+                    self.rest = part;
+                }
+                Some(part) => self.rest = part,
+                None => return Ok(whole.freeze()),
+            }
+        }
+    }
+
+    /// The number of bytes received and consumed.
+    fn consumed(&self) -> u64 {
+        self.read - self.rest.len() as u64
+    }
+
+    /// Waits for the next piece, of any size; `None` at the end.
+    pub async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
+        // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
+        if self.has_ended || self.read > 0 && self.length == Some(self.read) {
+            return Ok(None);
+        }
+        let silence = self.limits.silence;
+        let (payload, requests) = (&mut self.payload, &self.requests);
+        let left = self.length.map_or(u64::MAX, |length| length - self.read);
+        let next = poll_fn(|context| {
+            let next = Pin::new(&mut *payload).poll_next(context);
+            // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
+            if let (Poll::Pending, Some(requests)) = (&next, requests) {
+                requests.read_body(left);
+            }
+            next
+        });
+        let part = match timeout(silence, next).await {
+            Ok(Some(Ok(part))) => part,
+            Ok(Some(Err(error))) => return Err(payload_problem(&error)),
+            Ok(None) => {
+                self.has_ended = true;
+                return Ok(None);
+            }
+            Err(_) => {
+                let seconds = silence.as_secs_f64();
+                let detail = format!("no part of the body arrived for {seconds} s: send it again");
+                return Err(Problem::new(Code::TooSlow, detail));
+            }
+        };
+        self.read += part.len() as u64;
+        let limit = self.length.unwrap_or(self.limits.body);
+        if self.read > limit {
+            self.rest = part;
+            return Err(too_large(limit));
+        }
+        if let (Some(length), Some(requests)) = (self.length, &self.requests) {
+            requests.limit_body(length - self.read);
+        }
+        let slow = self.began.elapsed().saturating_sub(silence);
+        if too_slow(self.read, slow, self.limits.min_bytes_per_second) {
+            let min_bytes_per_second = self.limits.min_bytes_per_second;
+            let detail =
+                format!("the body arrives at less than {min_bytes_per_second} bytes per second");
+            return Err(Problem::new(Code::TooSlow, detail));
+        }
+        Ok(Some(part))
+    }
+}
+
+/// Whether the body of a request, if nobody reads it, could be taken for headers that are too
+/// large.
+pub(crate) fn is_large(request: &HttpRequest) -> bool {
+    let headers = request.headers();
+    let unknown = headers.contains_key(TRANSFER_ENCODING);
+    unknown || content_length(headers).is_some_and(|length| length > MAX_HEADER_BYTES as u64)
+}
+
+/// The announced length of a body. actix-web has rejected values that are no numbers.
+fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether `bytes` in `time` are below the minimum rate.
+fn too_slow(bytes: u64, time: Duration, min_bytes_per_second: u64) -> bool {
+    u128::from(bytes) * 1000 < u128::from(min_bytes_per_second) * time.as_millis()
+}
+
+fn too_large(limit: u64) -> Problem {
+    let detail = format!("the body has more than {limit} bytes, which is the limit here");
+    Problem::new(Code::TooLarge, detail)
+}
+
+fn payload_problem(error: &PayloadError) -> Problem {
+    let reason = match error {
+        PayloadError::Incomplete(_) => "it ended early".to_owned(),
+        error => error.to_string(),
+    };
+    Problem::new(Code::Incomplete, format!("the body is incomplete: {reason}; send it again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_body_needs_a_minimum_rate() {
+        let seconds = Duration::from_secs;
+        assert!(!too_slow(0, seconds(0), 1024));
+        assert!(too_slow(1023, seconds(1), 1024));
+        assert!(!too_slow(1024, seconds(1), 1024));
+        assert!(too_slow(u64::MAX / 2, seconds(u64::MAX), 1 << 20));
+    }
+}

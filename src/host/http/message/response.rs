@@ -1,0 +1,88 @@
+//! Builds the kinds of response that many routes share: JSON, bodies that count towards the memory
+//! limit until they are sent, and the answer to `HEAD`.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use bytes::Bytes;
+use jangada_files::CHUNK_BYTES;
+use serde::Serialize;
+
+use crate::http::worker::shared::MemoryPermits;
+
+/// The most bytes of a content that a download fetches at a time.
+pub const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
+
+/// A body that is complete in memory.
+pub(crate) struct BufferedBody {
+    /// What is still to be sent.
+    pub(crate) bytes: Bytes,
+    /// The most bytes that are passed on at a time: actix-web copies them.
+    pub(crate) piece: usize,
+    pub(crate) _memory: Option<MemoryPermits>,
+}
+
+/// The size of a body that is not sent.
+pub struct HeadBody(pub BodySize);
+
+/// Completes a response with a JSON body.
+pub fn json(mut response: HttpResponseBuilder, answer: &impl Serialize) -> HttpResponse {
+    response.insert_header((CONTENT_TYPE, "application/json")).body(to_json(answer))
+}
+
+/// Encodes an answer as one line of JSON.
+pub fn to_json(answer: &impl Serialize) -> Vec<u8> {
+    let mut body = serde_json::to_vec(answer).expect("invariant: answers serialize");
+    body.push(b'\n');
+    body
+}
+
+/// The response to `HEAD`: the length of the body, but not the body itself. actix-http omits it,
+/// too, but decides that by the latest request received, which may be a pipelined one after this.
+pub fn without_body(response: HttpResponse) -> HttpResponse {
+    response.map_body(|head, body| match body.size() {
+        BodySize::Sized(length @ 1..) => {
+            head.no_chunking(true);
+            head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
+            BoxBody::new(HeadBody(BodySize::Stream))
+        }
+        _ => body,
+    })
+}
+
+impl MessageBody for BufferedBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        BodySize::Sized(self.bytes.len() as u64)
+    }
+
+    /// Returns the next piece. actix-http polls again once it is sent, and drops this at the end.
+    fn poll_next(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        let Self { bytes, piece, .. } = self.get_mut();
+        let piece = bytes.split_to(bytes.len().min(*piece));
+        Poll::Ready((!piece.is_empty()).then_some(Ok(piece)))
+    }
+}
+
+impl MessageBody for HeadBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        self.0
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        Poll::Ready(None)
+    }
+}

@@ -1,0 +1,291 @@
+//! The API for operators: status, members, leadership, snapshots and health.
+
+use std::error::Error;
+use std::io;
+
+use actix_web::dev::Payload;
+use actix_web::http::StatusCode;
+use actix_web::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
+use jangada_client::HttpConnection;
+use jangada_client::api::NewLevel;
+use jangada_raft::ServerId;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::http::admin::{HealthResult, Leader};
+use crate::http::message::body::Body;
+use crate::http::message::query::{self, parse_json};
+use crate::http::message::response::json;
+use crate::http::problem::{Code, Problem};
+use crate::http::worker::Worker;
+
+/// The target of a leadership transfer.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct HandOver {
+    /// The number of the new leader. Without it, the leader selects the best candidate.
+    #[cfg_attr(feature = "testing", schema(minimum = 1, maximum = 99))]
+    to: Option<u64>,
+}
+
+/// The health of the server.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+pub struct Health {
+    /// Always `ok`. If the server is not healthy, the response is a problem.
+    status: String,
+}
+
+/// The versions of the server.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+pub struct Version {
+    /// The version of jangada.
+    version: String,
+    /// The version of this API.
+    api: String,
+}
+
+/// Parameters of `why`.
+#[derive(Debug, Deserialize)]
+pub struct Why {
+    q: String,
+}
+
+/// Parameters of changes to the cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AdminParameters {
+    redirect: bool,
+}
+
+impl Worker {
+    pub(super) async fn status(&self) -> Result<HttpResponse, Problem> {
+        let status = self.shared.admin.status().await?;
+        Ok(json(HttpResponse::Ok(), &status))
+    }
+
+    pub(super) async fn members(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = query::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let result = self.shared.admin.change_members(parse_json(&body)?).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn transfer(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = query::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let HandOver { to } =
+            if body.is_empty() { HandOver::default() } else { parse_json(&body)? };
+        let result = self.shared.admin.transfer(to).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn level(&self) -> Result<HttpResponse, Problem> {
+        Ok(json(HttpResponse::Ok(), &self.shared.admin.level().await?))
+    }
+
+    /// Raises the feature level. Only the file server has a route for this.
+    pub async fn upgrade(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let AdminParameters { redirect } = query::from_request(request)?;
+        self.check_redirect(request, redirect)?;
+        let body = self.small_body(request, payload).await?;
+        let NewLevel { level } = parse_json(&body)?;
+        let result = self.shared.admin.raise_level(level).await;
+        self.accepted_or_forwarded(request, body, result).await
+    }
+
+    pub(super) async fn snapshot(&self) -> Result<HttpResponse, Problem> {
+        self.shared.admin.snapshot();
+        Ok(HttpResponse::Accepted().finish())
+    }
+
+    pub(super) async fn why(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        let Why { q } = query::from_request(request)?;
+        let answer = self.shared.admin.why(q).await?;
+        let kind = "text/plain; charset=utf-8";
+        Ok(HttpResponse::Ok().insert_header((CONTENT_TYPE, kind)).body(answer))
+    }
+
+    pub(super) async fn chaos(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let order = self.small_body(request, payload).await?;
+        let order = String::from_utf8(order.into());
+        let order = order.map_err(|_| Problem::new(Code::BadBody, "the order is not UTF-8"))?;
+        self.shared.admin.chaos(order.trim().to_owned()).await?;
+        Ok(HttpResponse::Accepted().finish())
+    }
+
+    pub(super) async fn metrics(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
+        Ok(self.shared.metrics.answer(request, self.shared.admin.metrics()))
+    }
+
+    /// Reads the whole body of a request that carries a short text or a little JSON.
+    pub async fn small_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<Bytes, Problem> {
+        let limits = &self.shared.config.limits;
+        let mut body = Body::new(request, payload, limits, MAX_SMALL_BODY as u64)?;
+        // All of it: more bytes than allowed are an error.
+        body.chunk(MAX_SMALL_BODY + 1).await
+    }
+
+    /// Responds that the operation has begun. If only the leader can do it, forwards the request
+    /// there.
+    async fn accepted_or_forwarded(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        result: Result<(), Problem>,
+    ) -> Result<HttpResponse, Problem> {
+        let Err(problem) = result else { return Ok(HttpResponse::Accepted().finish()) };
+        // If another server forwarded this, it believes that we lead: forwarding could loop.
+        let forwards =
+            problem.code == Code::NotLeader && !request.headers().contains_key(FORWARDED_BY);
+        match problem.leader.clone().filter(|_| forwards) {
+            Some(Leader { id, address: Some(address) }) => {
+                self.forward(request, body, ServerId(id), &address).await
+            }
+            _ => Err(problem),
+        }
+    }
+
+    /// Forwards the request to the leader, and returns its response.
+    async fn forward(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        leader: ServerId,
+        address: &str,
+    ) -> Result<HttpResponse, Problem> {
+        let within = self.shared.config.limits.request_timeout;
+        let connected = timeout(within, self.connect_to(leader, address)).await;
+        let (connection, host) =
+            connected.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+                let detail = format!("the leader, {leader}, does not answer: {error}");
+                Problem::new(Code::Unavailable, detail)
+            })?;
+        let relayed = timeout(within, self.relay(request, body, connection, &host)).await;
+        relayed.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+            let detail = format!("the leader, {leader}, was lost before it answered: {error}");
+            Problem::new(Code::OutcomeUnknown, detail)
+        })
+    }
+
+    /// Connects to another server, and returns its name, too. Over HTTPS that is the name in its
+    /// certificate, whatever its address is.
+    async fn connect_to(
+        &self,
+        server: ServerId,
+        address: &str,
+    ) -> io::Result<(HttpConnection, String)> {
+        let socket = TcpStream::connect(address).await?;
+        let Some(tls) = &self.shared.config.tls else {
+            return Ok((HttpConnection::plain(socket), address.to_owned()));
+        };
+        let (name, config) = tls.client_of(server);
+        Ok((HttpConnection::secure(socket, &name, config).await?, name))
+    }
+
+    /// Sends the request to the same path of another server, and returns its response.
+    async fn relay(
+        &self,
+        request: &HttpRequest,
+        body: Bytes,
+        connection: HttpConnection,
+        host: &str,
+    ) -> Result<HttpResponse, Box<dyn Error>> {
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        let mut forwarded = http::Request::post(target)
+            .header(http::header::HOST, host)
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .header(http::header::CONTENT_LENGTH, body.len())
+            .header(FORWARDED_BY, self.shared.config.server.0);
+        if let Some(token) = request.headers().get(AUTHORIZATION) {
+            forwarded = forwarded.header(http::header::AUTHORIZATION, token.as_bytes());
+        }
+        let (head, mut answer) = connection.send(forwarded.body(body)?).await?.into_parts();
+        let mut body = Vec::new();
+        while let Some(bytes) = answer.next().await? {
+            body.extend_from_slice(&bytes);
+            if body.len() > MAX_SMALL_BODY {
+                return Err(format!("its answer has more than {MAX_SMALL_BODY} bytes").into());
+            }
+        }
+        let mut response = HttpResponse::build(StatusCode::from_u16(head.status.as_u16())?);
+        for name in [CONTENT_TYPE, RETRY_AFTER] {
+            if let Some(value) = head.headers.get(name.as_str()) {
+                response.insert_header((name, value.as_bytes()));
+            }
+        }
+        Ok(response.body(body))
+    }
+}
+
+/// The largest small body, in bytes.
+const MAX_SMALL_BODY: usize = 16 * 1024;
+/// The number of the server that forwarded a request.
+const FORWARDED_BY: &str = "x-jangada-forwarded-by";
+
+/// Answers a probe with the result of a health check.
+pub(super) async fn health(checked: HealthResult) -> Result<HttpResponse, Problem> {
+    checked.map_err(|reasons| Problem::new(Code::NotReady, reasons.join("; ")))?;
+    Ok(json(HttpResponse::Ok(), &Health { status: "ok".to_owned() }))
+}
+
+pub(super) async fn version() -> Result<HttpResponse, Problem> {
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    Ok(json(HttpResponse::Ok(), &Version { version, api: "v1".to_owned() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::http::testing;
+    use jangada_actors::{ClockKind, run};
+
+    /// A client that is told that nothing was changed would retry, and could have it done twice.
+    #[test]
+    fn losing_the_leader_leaves_the_outcome_unknown() {
+        let refused = run(ClockKind::Real, async {
+            let worker = Worker::new(testing::shared(Default::default()));
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let request = TestRequest::post().uri("/v1/cluster/transfer").to_http_request();
+            let leader = async {
+                let (mut asked, _) = listener.accept().await.unwrap();
+                assert!(asked.read(&mut [0; 4096]).await.unwrap() > 0);
+            };
+            let forwarded = worker.forward(&request, Bytes::new(), ServerId(2), &address);
+            tokio::join!(forwarded, leader).0.unwrap_err()
+        });
+        assert_eq!(refused.unwrap().code, Code::OutcomeUnknown);
+    }
+}

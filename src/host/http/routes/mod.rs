@@ -1,0 +1,282 @@
+//! The table of the routes that every server has, whatever its state machine: those that administer
+//! and monitor the cluster. The file server continues the table in its `api/routes.rs`. A new route
+//! is one row and its handler.
+
+pub(crate) mod cluster;
+pub(crate) mod file_paths;
+mod machine;
+pub(crate) mod operation;
+mod pages;
+pub(crate) mod parameters;
+
+use cluster::{health, version};
+use operation::{Call, Hosts, Media, Operation, Reply, Route, choose_by_method};
+use pages::{home, openapi};
+use parameters::{ANY, CONSISTENCY, QUESTION, REDIRECT, REPLACE_STATE};
+
+use super::access::tokens::Role;
+use super::problem::{Code, Problem};
+use super::worker::Worker;
+
+type Handler = for<'a> fn(&'a Worker, Call<'a>) -> Reply<'a>;
+
+/// Errors of operations that the leader alone can carry out.
+pub const LEADING: &[Code] =
+    &[Code::Unavailable, Code::NotLeader, Code::NoLeader, Code::Refused, Code::OutcomeUnknown];
+
+/// The routes that every server has.
+#[rustfmt::skip]
+pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
+    Route {
+        operation: Operation {
+            name: "cluster",
+            method: "GET",
+            path: "/v1/cluster",
+            role: Some(Role::Read),
+            summary: "Returns the state of the server, and of the cluster as it knows it",
+            answers: &[("200", "The state", Some(Media::Json("Status")))],
+            codes: &[Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(worker.status()),
+    },
+    Route {
+        operation: Operation {
+            name: "members",
+            method: "POST",
+            path: "/v1/cluster/members",
+            role: Some(Role::Admin),
+            summary: "Changes the members",
+            parameters: &[REDIRECT],
+            body: Some(Media::Json("ChangeMembers")),
+            answers: &[("202", "The operation has begun", None)],
+            codes: LEADING,
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.members(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "transfer",
+            method: "POST",
+            path: "/v1/cluster/transfer",
+            role: Some(Role::Admin),
+            summary: "Transfers the leadership",
+            parameters: &[REDIRECT],
+            body: Some(Media::Json("HandOver")),
+            is_body_optional: true,
+            answers: &[("202", "The operation has begun", None)],
+            codes: LEADING,
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.transfer(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "snapshot",
+            method: "POST",
+            path: "/v1/cluster/snapshot",
+            role: Some(Role::Admin),
+            summary: "Makes this server take a snapshot",
+            answers: &[("202", "The operation has begun", None)],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(worker.snapshot()),
+    },
+    Route {
+        operation: Operation {
+            name: "level",
+            method: "GET",
+            path: "/v1/cluster/level",
+            role: Some(Role::Read),
+            summary: "Returns the feature level of the cluster, and what its members understand",
+            answers: &[("200", "The level", Some(Media::Json("ClusterLevel")))],
+            codes: &[Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(worker.level()),
+    },
+    Route {
+        operation: Operation {
+            name: "machine",
+            method: "GET",
+            path: "/v1/machine",
+            role: Some(Role::Read),
+            summary: "Returns the version of a node's state machine that is in force, and those \
+                      of the members",
+            answers: &[("200", "The versions", Some(Media::Json("MachineVersions")))],
+            codes: &[Code::Refused, Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(worker.machine_versions()),
+    },
+    Route {
+        operation: Operation {
+            name: "upgrade_machine",
+            method: "POST",
+            path: "/v1/machine/upgrade",
+            role: Some(Role::Admin),
+            summary: "Raises the version of a node's state machine for good, if every member \
+                      knows it",
+            body: Some(Media::Json("NewVersion")),
+            answers: &[("204", "The version is in force", None)],
+            codes: &[Code::Refused, Code::OutcomeUnknown],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.raise_machine(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "backup_machine",
+            method: "GET",
+            path: "/v1/machine/backup",
+            role: Some(Role::Read),
+            summary: "Returns a backup of a node's state machine",
+            parameters: &[CONSISTENCY],
+            answers: &[("200", "The backup", Some(Media::Bytes))],
+            codes: &[Code::Refused, Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.backup_machine(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "restore_machine",
+            method: "POST",
+            path: "/v1/machine/restore",
+            role: Some(Role::Admin),
+            summary: "Makes a backup the state of a node's state machine, at one place in the \
+                      log",
+            parameters: &[REPLACE_STATE],
+            body: Some(Media::Bytes),
+            answers: &[("200", "The backup has taken effect", Some(Media::Json("Restored")))],
+            codes: &[Code::Refused, Code::OutcomeUnknown],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.restore_machine(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "why",
+            method: "GET",
+            path: "/v1/cluster/why",
+            role: Some(Role::Read),
+            summary: "Explains a state of the cluster",
+            parameters: &[QUESTION.required()],
+            answers: &[("200", "The explanation", Some(Media::Text))],
+            codes: &[Code::Refused, Code::Unavailable],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.why(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "chaos",
+            method: "POST",
+            path: "/v1/chaos",
+            role: Some(Role::Chaos),
+            summary: "Injects a fault, if the server was started with `chaos`: a command of the \
+                      console, as text",
+            body: Some(Media::Text),
+            answers: &[("202", "The fault was injected", None)],
+            codes: &[Code::Refused, Code::OutcomeUnknown],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.chaos(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
+            name: "livez",
+            method: "GET",
+            path: "/livez",
+            role: None,
+            is_monitoring: true,
+            hosts: Hosts::Any,
+            summary: "Whether the process is healthy",
+            answers: &[("200", "The process is healthy", Some(Media::Json("Health")))],
+            codes: &[Code::NotReady],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(health(worker.shared.admin.live())),
+    },
+    Route {
+        operation: Operation {
+            name: "readyz",
+            method: "GET",
+            path: "/readyz",
+            role: None,
+            is_monitoring: true,
+            hosts: Hosts::Any,
+            summary: "Whether the server is ready for clients",
+            answers: &[("200", "The server is ready", Some(Media::Json("Health")))],
+            codes: &[Code::NotReady],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, _| Box::pin(health(worker.shared.admin.ready())),
+    },
+    Route {
+        operation: Operation {
+            name: "metrics",
+            method: "GET",
+            path: "/metrics",
+            role: Some(Role::Metrics),
+            is_monitoring: true,
+            hosts: Hosts::AnyWithToken,
+            summary: "Returns the metrics, as OpenMetrics or in the text format of Prometheus",
+            answers: &[("200", "The metrics", Some(Media::Metrics))],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.metrics(call.request)),
+    },
+    Route {
+        operation: Operation {
+            name: "version",
+            method: "GET",
+            path: "/version",
+            role: None,
+            is_monitoring: true,
+            summary: "Returns the version",
+            answers: &[("200", "The version", Some(Media::Json("Version")))],
+            ..Operation::DEFAULT
+        },
+        handler: |_, _| Box::pin(version()),
+    },
+    Route {
+        operation: Operation {
+            name: "openapi",
+            method: "GET",
+            path: "/openapi.json",
+            role: None,
+            summary: "Returns this document",
+            parameters: &[ANY],
+            answers: &[("200", "The document", Some(Media::OpenApi))],
+            ..Operation::DEFAULT
+        },
+        handler: |_, _| Box::pin(async { Ok(openapi()) }),
+    },
+    Route {
+        operation: Operation {
+            name: "home",
+            method: "GET",
+            path: "/",
+            role: None,
+            summary: "Returns a page that tells a person what this server is",
+            parameters: &[ANY],
+            ..Operation::DEFAULT
+        },
+        handler: |_, _| Box::pin(async { Ok(home()) }),
+    },
+];
+
+/// Finds the route of a request in [`CLUSTER_ROUTES`].
+///
+/// # Errors
+/// If no route has this path, or none of those that have it takes this method.
+pub fn find_cluster_route(method: &str, path: &str) -> Result<&'static Route<Handler>, Problem> {
+    let routes: Vec<_> = CLUSTER_ROUTES.iter().filter(|it| it.operation.path == path).collect();
+    if routes.is_empty() {
+        let detail = "there is nothing at this path; /openapi.json lists the paths";
+        return Err(Problem::new(Code::NoSuchRoute, detail));
+    }
+    choose_by_method(&routes, method).map_err(|allowed| Problem::method_not_allowed(&allowed))
+}

@@ -1,0 +1,166 @@
+//! Defines a row of the route table. The router, the checks that precede a handler, the metrics and
+//! the OpenAPI document all take what they know about a route from its row.
+
+use actix_web::dev::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+
+use super::parameters::{ANY, Location, Parameter};
+use crate::http::access::auth::AuthContext;
+use crate::http::access::tokens::{Role, Token};
+use crate::http::message::query::{check_encoding, percent_decode};
+use crate::http::problem::{Code, Problem};
+use crate::http::server::LocalFuture;
+
+/// A row of the route table.
+pub struct Route<H> {
+    /// What the route accepts and answers.
+    pub operation: Operation,
+    /// The function that answers a request once it has passed the checks of `operation`.
+    pub handler: H,
+}
+
+/// The description of a route.
+pub struct Operation {
+    /// Its name in the metrics and in the OpenAPI document.
+    pub name: &'static str,
+    /// Its method. A route for `GET` answers `HEAD`, too.
+    pub method: &'static str,
+    /// Its path, with placeholders in braces.
+    pub path: &'static str,
+    /// The role that a token needs for it; `None` if anyone may use it.
+    pub role: Option<Role>,
+    /// Whether it is exempt from the limits on requests, so that it works under overload.
+    pub is_monitoring: bool,
+    /// The host names under which it is served.
+    pub hosts: Hosts,
+    /// What it does, in one line.
+    pub summary: &'static str,
+    /// Its parameters. A request with any other in its query is refused.
+    pub parameters: &'static [Parameter],
+    /// The type of the request's body, if it takes one.
+    pub body: Option<Media>,
+    /// Whether a request may leave that body out.
+    pub is_body_optional: bool,
+    /// The status, description and body of each successful response.
+    pub answers: &'static [(&'static str, &'static str, Option<Media>)],
+    /// Its errors, besides those that follow from its role, parameters and body.
+    pub codes: &'static [Code],
+}
+
+/// The host names under which a route is served. Monitors use names that nobody foresees. A page
+/// that comes by DNS rebinding learns nothing from a probe, and has no token.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Hosts {
+    /// Only the names of the server.
+    Own,
+    /// Any name, if the request has a valid token.
+    AnyWithToken,
+    /// Any name.
+    Any,
+}
+
+/// The type of a body.
+#[derive(Clone, Copy)]
+pub enum Media {
+    /// The bytes of a file or a backup.
+    Bytes,
+    /// Plain text.
+    Text,
+    /// Metrics, in the text formats of OpenMetrics and Prometheus.
+    Metrics,
+    /// Changes, as server-sent events.
+    Events,
+    /// This schema, in JSON.
+    Json(&'static str),
+    /// An OpenAPI document.
+    OpenApi,
+}
+
+/// A request that has passed the checks of its route.
+pub struct Call<'a> {
+    /// The request line and the headers.
+    pub request: &'a HttpRequest,
+    /// The body, of which nothing has been read yet.
+    pub payload: Payload,
+    /// The sender.
+    pub auth: &'a AuthContext,
+}
+
+/// What the handler of a route returns.
+pub type Reply<'a> = LocalFuture<'a, Result<HttpResponse, Problem>>;
+
+impl<'a> Call<'a> {
+    /// Returns the sender's token, if the server has tokens.
+    pub fn token(&self) -> Option<&'a Token> {
+        self.auth.token.as_deref()
+    }
+}
+
+impl Operation {
+    /// The values of the fields that a row leaves out. A row that forgets its role is not public.
+    pub const DEFAULT: Self = Self {
+        name: "",
+        method: "GET",
+        path: "",
+        role: Some(Role::Admin),
+        is_monitoring: false,
+        hosts: Hosts::Own,
+        summary: "",
+        parameters: &[],
+        body: None,
+        is_body_optional: false,
+        answers: &[],
+        codes: &[],
+    };
+
+    /// Whether the route lists this parameter.
+    pub fn takes(&self, parameter: &Parameter) -> bool {
+        self.parameters.iter().any(|own| own.name == parameter.name)
+    }
+
+    /// Checks that the route lists every parameter in a query. The handler parses their values.
+    ///
+    /// # Errors
+    /// If a parameter is unknown: a typo must not change what a request does.
+    pub fn check_query(&self, query: &str) -> Result<(), Problem> {
+        if query.is_empty() || self.takes(&ANY) {
+            return Ok(());
+        }
+        check_encoding(query)?;
+        let known = || self.parameters.iter().filter(|it| it.location == Location::Query);
+        for part in query.split('&').filter(|part| !part.is_empty()) {
+            let name = part.split_once('=').map_or(part, |(name, _)| name);
+            let name = percent_decode(name).unwrap_or_default();
+            if known().any(|it| it.matches(&name)) {
+                continue;
+            }
+            let names: Vec<_> = known().filter(|it| it.is_listed).map(|it| it.name).collect();
+            let expected = match names[..] {
+                [] => "there are no fields".to_owned(),
+                [only] => format!("expected `{only}`"),
+                _ => format!("expected one of `{}`", names.join("`, `")),
+            };
+            let detail = format!("the parameter `{part}`: unknown field `{name}`, {expected}");
+            return Err(Problem::new(Code::BadParameter, detail));
+        }
+        Ok(())
+    }
+}
+
+/// Chooses among the routes of one path.
+///
+/// # Errors
+/// If none has this method, returns the methods that they have, as the header `Allow` lists them.
+pub fn choose_by_method<'a, H>(
+    routes: &[&'a Route<H>],
+    method: &str,
+) -> Result<&'a Route<H>, String> {
+    let find = |method: &str| {
+        let method = if method == "HEAD" { "GET" } else { method };
+        routes.iter().copied().find(|route| route.operation.method == method)
+    };
+    find(method).ok_or_else(|| {
+        let all = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
+        all.filter(|method| find(method).is_some()).collect::<Vec<_>>().join(", ")
+    })
+}

@@ -1,0 +1,46 @@
+//! The page at the root, for a person who has put the server's address into a browser.
+
+use actix_web::HttpResponse;
+use actix_web::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use bytes::Bytes;
+
+use crate::http::message::response::BufferedBody;
+
+/// It needs no token, so it says nothing about the cluster. Its links are relative, and so hold
+/// behind a proxy that adds a prefix.
+pub(crate) fn home() -> HttpResponse {
+    HttpResponse::Ok()
+        .insert_header((CONTENT_TYPE, "text/html; charset=utf-8"))
+        .insert_header((CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'"))
+        .body(include_str!("home.html"))
+}
+
+/// How much of the document is passed on at a time: a client needs no token for it, and need not
+/// read it.
+const PIECE_BYTES: usize = 16 * 1024;
+
+pub(super) fn openapi() -> HttpResponse {
+    let bytes = Bytes::from_static(include_bytes!("openapi.json"));
+    let body = BufferedBody { bytes, piece: PIECE_BYTES, _memory: None };
+    HttpResponse::Ok().insert_header((CONTENT_TYPE, "application/json")).body(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::pin::Pin;
+
+    use actix_web::body::MessageBody;
+
+    /// Otherwise a thousand clients that do not read it would take 100 MB.
+    #[tokio::test]
+    async fn document_is_passed_on_in_pieces() {
+        let (mut body, mut whole) = (super::openapi().into_body(), Vec::new());
+        while let Some(piece) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await {
+            let piece = piece.unwrap();
+            assert!(piece.len() <= super::PIECE_BYTES);
+            whole.extend_from_slice(&piece);
+        }
+        assert!(whole == include_bytes!("../../../../docs/openapi.json"));
+    }
+}

@@ -1,0 +1,126 @@
+//! Describes the parameters that a row of the route table can list. Those of the cluster's routes
+//! are defined here, and the file server defines more.
+
+/// A value that a request carries in its path, its query or a header.
+#[derive(Clone, Copy)]
+pub struct Parameter {
+    /// The part of the request that has it.
+    pub location: Location,
+    /// Its name. A `*` at the end stands for any text.
+    pub name: &'static str,
+    /// What the OpenAPI document says about it.
+    pub description: &'static str,
+    /// The values that it can have.
+    pub kind: Kind,
+    /// Whether the handler refuses a request without it.
+    pub is_required: bool,
+    /// Whether the OpenAPI document lists it.
+    pub is_listed: bool,
+}
+
+/// The part of a request that has a parameter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Location {
+    /// A placeholder in the path.
+    Path,
+    /// The query, behind the `?`.
+    Query,
+    /// A header.
+    Header,
+}
+
+/// The values that a parameter can have.
+#[derive(Clone, Copy)]
+pub enum Kind {
+    /// Any text.
+    Text,
+    /// Text that is not empty, with at most this many characters.
+    Short(usize),
+    /// A whole number that is not negative.
+    Number,
+    /// A number from 1 to this.
+    Count(usize),
+    /// `true` or `false`.
+    Flag,
+    /// One of these words.
+    OneOf(&'static [&'static str]),
+}
+
+/// Describes an optional parameter of the query.
+pub const fn in_query(name: &'static str, description: &'static str, kind: Kind) -> Parameter {
+    Parameter {
+        location: Location::Query,
+        name,
+        description,
+        kind,
+        is_required: false,
+        is_listed: true,
+    }
+}
+
+/// Describes an optional header.
+pub const fn in_header(name: &'static str, description: &'static str, kind: Kind) -> Parameter {
+    Parameter { location: Location::Header, ..in_query(name, description, kind) }
+}
+
+/// Describes a placeholder in the path.
+pub const fn in_path(name: &'static str, description: &'static str, kind: Kind) -> Parameter {
+    Parameter { location: Location::Path, ..in_query(name, description, kind) }.required()
+}
+
+impl Parameter {
+    /// Marks the parameter as one that a request must have.
+    pub const fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    /// Leaves the parameter out of the OpenAPI document.
+    pub const fn unlisted(self) -> Self {
+        Self { is_listed: false, ..self }
+    }
+
+    pub(super) fn matches(&self, name: &str) -> bool {
+        self.name.strip_suffix('*').map_or(self.name == name, |front| name.starts_with(front))
+    }
+}
+
+pub(super) const ANY: Parameter = in_query("*", "The query is ignored.", Kind::Text).unlisted();
+
+pub(crate) const QUESTION: Parameter =
+    in_query("q", "The question, as at the console, such as `why no-leader`.", Kind::Text);
+
+pub(crate) const REPLACE_STATE: Parameter = in_query(
+    "replace",
+    "Whether a machine that has been given commands is replaced; false by default.",
+    Kind::Flag,
+);
+
+/// Asks a follower for a redirection to the leader.
+pub const REDIRECT: Parameter = in_query(
+    "redirect",
+    "Whether a server that does not lead redirects to the leader (307), instead of \
+     forwarding the request.",
+    Kind::Flag,
+);
+
+/// Chooses how current the answer to a read must be.
+pub const CONSISTENCY: Parameter = in_query(
+    "consistency",
+    "What the answer may miss: nothing (`linearizable`); nothing as long as clocks \
+     are steady (`lease`); what this server has not applied yet (`stale`).",
+    Kind::OneOf(&["linearizable", "lease", "stale"]),
+);
+
+/// A route that lists this header evaluates conditional requests in its handler.
+pub const IF_MATCH: Parameter = in_header(
+    "If-Match",
+    "Only if the file is one of these versions (ETags), or exists at all (`*`).",
+    Kind::Text,
+);
+
+/// A route that does not list this header refuses it.
+pub const IF_LOCK: Parameter = in_header(
+    "If-Lock",
+    "The token of a lock, which must be held. A change of a file needs `fenced=true`, too.",
+    Kind::Text,
+);

@@ -1,0 +1,126 @@
+//! Shared by the tests of this module: a worker without sockets.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use jangada_client::api::{ChangeMembers, ClusterLevel, Status};
+use jangada_files::FeatureLevel;
+use jangada_raft::ServerId;
+
+use super::admin::{Admin, AdminFuture, HealthResult, Leader};
+use super::config::{HttpConfig, Limits};
+use super::problem::{Code, Problem};
+use super::worker::shared::Shared;
+
+/// Refuses all operations. It is ready until a test says otherwise.
+#[derive(Default)]
+pub struct StubAdmin {
+    unready: AtomicBool,
+    stopping: AtomicBool,
+    /// The feature level that the server has heard of, if it says.
+    level: Option<FeatureLevel>,
+}
+
+impl StubAdmin {
+    /// Returns the stub of a server that has heard of this feature level.
+    pub fn at_level(level: FeatureLevel) -> Self {
+        Self { level: Some(level), ..Self::default() }
+    }
+
+    /// Decides whether the server reports that it is ready.
+    pub fn set_ready(&self, ready: bool) {
+        self.unready.store(!ready, Relaxed);
+    }
+
+    /// Makes the server report that it is shutting down.
+    pub fn stop(&self) {
+        self.stopping.store(true, Relaxed);
+    }
+}
+
+/// The state that workers share, with these limits.
+pub fn shared(limits: Limits) -> Arc<Shared> {
+    shared_with(limits, Arc::default())
+}
+
+/// Returns the state that workers share, with these limits and this stub.
+pub fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
+    let config = HttpConfig {
+        server: ServerId(1),
+        machine: None,
+        tls: None,
+        hosts: Vec::new(),
+        origins: Vec::new(),
+        tokens: None,
+        s3_tls: None,
+        workers: 1,
+        limits,
+    };
+    Arc::new(Shared::new(config, admin))
+}
+
+fn ended<T: Send + 'static>() -> AdminFuture<'static, T> {
+    Box::pin(async { Err(Problem::new(Code::Unavailable, "there is no server")) })
+}
+
+impl Admin for StubAdmin {
+    fn status(&self) -> AdminFuture<'_, Status> {
+        ended()
+    }
+
+    fn change_members(&self, _: ChangeMembers) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn transfer(&self, _: Option<u64>) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn level(&self) -> AdminFuture<'_, ClusterLevel> {
+        let Some(level) = self.level.map(FeatureLevel::get) else { return ended() };
+        Box::pin(async move { Ok(ClusterLevel::new(level, level, Vec::new())) })
+    }
+
+    fn raise_level(&self, _: u32) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn lack_of_room(&self, _: u64, _: bool) -> AdminFuture<'_, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn snapshot(&self) {}
+
+    fn chaos(&self, _: String) -> AdminFuture<'_, ()> {
+        ended()
+    }
+
+    fn why(&self, _: String) -> AdminFuture<'_, String> {
+        ended()
+    }
+
+    fn leader(&self) -> Option<Leader> {
+        None
+    }
+
+    fn live(&self) -> HealthResult {
+        Ok(())
+    }
+
+    fn ready(&self) -> HealthResult {
+        match (self.is_stopping(), self.unready.load(Relaxed)) {
+            (true, _) => Err(vec!["shutting down".to_owned()]),
+            (_, true) => Err(vec!["no leader".to_owned()]),
+            _ => Ok(()),
+        }
+    }
+
+    fn metrics(&self) -> String {
+        String::new()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stopping.load(Relaxed)
+    }
+}

@@ -1,0 +1,52 @@
+//! What begins and ends every request, on either port.
+
+use std::rc::Rc;
+
+use actix_web::http::ConnectionType;
+use actix_web::http::header::TRANSFER_ENCODING;
+use actix_web::{HttpRequest, HttpResponse};
+
+use super::shared::Shared;
+use crate::http::connection::{InFlight, RequestTracker};
+use crate::http::message::body;
+
+/// Counts a request as in flight, at the server and on its connection, until it is dropped.
+pub struct Exchange<'a> {
+    shared: &'a Shared,
+    _connection: Option<InFlight>,
+}
+
+impl Shared {
+    /// Counts a request as in flight until the result is dropped.
+    pub fn begin(&self, request: &HttpRequest) -> Exchange<'_> {
+        self.metrics.in_flight.inc();
+        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+        Exchange { shared: self, _connection: requests.map(RequestTracker::begin) }
+    }
+
+    /// Decides what becomes of the connection after this response.
+    pub fn conclude(&self, request: &HttpRequest, response: &mut HttpResponse) {
+        // After the response to an `Upgrade` request, actix-web closes the connection. Without this
+        // header, the client would try to use it again.
+        if request.head().upgrade() || self.is_crowded() {
+            response.head_mut().set_connection_type(ConnectionType::Close);
+        }
+        if !response.status().is_success()
+            && body::is_large(request)
+            && let Some(requests) = request.conn_data::<Rc<RequestTracker>>()
+        {
+            requests.refuse();
+            if request.headers().contains_key(TRANSFER_ENCODING) {
+                // actix-web would go on with the request behind the body, whose headers are not
+                // limited.
+                response.head_mut().set_connection_type(ConnectionType::Close);
+            }
+        }
+    }
+}
+
+impl Drop for Exchange<'_> {
+    fn drop(&mut self) {
+        self.shared.metrics.in_flight.dec();
+    }
+}

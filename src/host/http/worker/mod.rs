@@ -1,0 +1,161 @@
+//! A worker of the HTTP server, which takes a request from its arrival to its route and back.
+
+pub(crate) mod exchange;
+mod redirect;
+pub(crate) mod shared;
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_web::dev::Payload;
+use actix_web::http::Method;
+use actix_web::http::header::{
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, HeaderMap,
+    HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use actix_web::{HttpRequest, HttpResponse};
+use shared::Shared;
+use tokio::time::Instant;
+
+use super::access::auth::AuthContext;
+use super::message::etags::is_not_modified;
+use super::message::response::without_body;
+use super::problem::{Code, Problem};
+use super::routes::file_paths::file_operation;
+use super::routes::find_cluster_route;
+use super::routes::operation::{Call, Operation};
+use super::routes::parameters::{IF_LOCK, IF_MATCH};
+use super::server::{LocalFuture, Responder};
+
+/// One worker, which stays on its thread.
+pub struct Worker {
+    /// The limits and the state that it shares with the other workers.
+    pub shared: Arc<Shared>,
+    /// The id of the cluster's founding, once the server knows it. It never changes.
+    founding: OnceCell<HeaderValue>,
+}
+
+const FOUNDING: HeaderName = HeaderName::from_static("x-jangada-founding");
+
+impl Worker {
+    /// Creates a worker on the thread that will use it.
+    pub fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, founding: OnceCell::new() }
+    }
+
+    /// Answers a request that no route of the hosted machine has claimed.
+    pub async fn answer_for_cluster(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> HttpResponse {
+        let (method, path) = (request.method().as_str(), request.uri().path());
+        if let Some(machine) = self.shared.config.machine
+            && let Some(operation) = file_operation(method, path)
+        {
+            let refuse = async |_: &AuthContext| Err(Problem::other_machine(machine.as_str()));
+            return self.respond(request, Some(&operation), refuse).await;
+        }
+        let route = find_cluster_route(method, path);
+        let operation = route.as_ref().ok().map(|route| &route.operation);
+        let handle = async |auth: &AuthContext| {
+            (route?.handler)(self, Call { request, payload, auth }).await
+        };
+        self.respond(request, operation, handle).await
+    }
+
+    /// Checks a request against its `operation`, lets `handle` answer it, and adds what every
+    /// response has. If routing has failed, there is no operation, and `handle` must return why.
+    pub async fn respond(
+        &self,
+        request: &HttpRequest,
+        operation: Option<&Operation>,
+        handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
+    ) -> HttpResponse {
+        let began = Instant::now();
+        // If the client disconnects, this future is dropped.
+        let _in_flight = self.shared.begin(request);
+        let label = operation.map_or("none", |operation| operation.name);
+        let auth = AuthContext::from_request(request, operation, &self.shared);
+        let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
+        let answer = match auth {
+            Ok(auth) if auth.is_preflight(request) => Ok(auth.preflight()),
+            Ok(auth) => self.check_and_handle(request, operation, &auth, handle).await,
+            Err(refused) => Err(refused),
+        };
+        let mut response = match answer {
+            Ok(response) => response,
+            Err(problem) => self.with_known_leader(problem).response(),
+        };
+        insert_common_headers(response.headers_mut(), origin);
+        if let Some(founding) = self.founding_header() {
+            response.headers_mut().insert(FOUNDING, founding);
+        }
+        self.shared.conclude(request, &mut response);
+        self.shared.metrics.record(label, response.status().as_u16(), began.elapsed());
+        match *request.method() {
+            Method::HEAD => without_body(response),
+            _ => response,
+        }
+    }
+
+    async fn check_and_handle(
+        &self,
+        request: &HttpRequest,
+        operation: Option<&Operation>,
+        auth: &AuthContext,
+        handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
+    ) -> Result<HttpResponse, Problem> {
+        let Some(operation) = operation else { return handle(auth).await };
+        auth.authorize(operation, &self.shared)?;
+        let _permit;
+        if !operation.is_monitoring {
+            auth.check_rate(&self.shared)?;
+            _permit = self.shared.acquire_request()?;
+            if !operation.takes(&IF_MATCH) && is_not_modified(request)? {
+                return Ok(HttpResponse::NotModified().finish());
+            }
+            if !operation.takes(&IF_LOCK) && request.headers().contains_key(IF_LOCK.name) {
+                let detail = "`If-Lock` is only for locks and for changes of files";
+                return Err(Problem::new(Code::BadHeader, detail));
+            }
+        }
+        operation.check_query(request.query_string())?;
+        handle(auth).await
+    }
+
+    fn founding_header(&self) -> Option<HeaderValue> {
+        let id = self.shared.admin.founding()?;
+        let header = || id.to_string().try_into().expect("invariant: a uuid is visible ASCII");
+        Some(self.founding.get_or_init(header).clone())
+    }
+}
+
+impl Responder for Worker {
+    fn answer(
+        self: Rc<Self>,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> LocalFuture<'static, HttpResponse> {
+        Box::pin(async move { self.answer_for_cluster(&request, payload).await })
+    }
+}
+
+/// Adds the headers that every response has, and those for a page of another `origin`.
+fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if !headers.contains_key(CACHE_CONTROL) {
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    }
+    if let Some(origin) = origin {
+        // Lets cross-origin pages read these headers, and caches keep responses apart by origin.
+        const EXPOSED: &str = "accept-ranges, content-range, etag, location, retry-after, \
+                               x-jangada-revision, x-jangada-index, x-jangada-hash, \
+                               x-jangada-body-hash, x-jangada-modified, x-jangada-mode, \
+                               x-jangada-parts, x-jangada-founding";
+        headers.append(VARY, HeaderValue::from_static("origin"));
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+    }
+}

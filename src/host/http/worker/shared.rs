@@ -1,0 +1,313 @@
+//! What all workers share: above all, the limits on requests, watches and memory for bodies.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use actix_web::{HttpResponse, HttpResponseBuilder};
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::http::access::tokens::{MAX_BODY_MEMORY, MAX_WATCHES, RateLimiter, Token};
+use crate::http::admin::Admin;
+use crate::http::config::{HttpConfig, Limits};
+use crate::http::message::response::{BufferedBody, PAGE_BYTES};
+use crate::http::metrics::HttpMetrics;
+use crate::http::problem::{Code, Problem};
+
+/// The state that all workers share.
+pub struct Shared {
+    /// The configuration of the HTTP server.
+    pub config: HttpConfig,
+    /// The way to the server's actors.
+    pub admin: Arc<dyn Admin>,
+    /// The metrics of the HTTP server.
+    pub metrics: HttpMetrics,
+    pub(crate) connections_by_host: Mutex<BTreeMap<IpAddr, usize>>,
+    /// Limits the rate of all requests without a token together.
+    pub(crate) anonymous_limiter: RateLimiter,
+    requests: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    /// For each kind of [`Wait`].
+    waits: [Arc<Semaphore>; 2],
+    /// In units of [`MEMORY_UNIT`] bytes.
+    memory: Arc<Semaphore>,
+    /// The shares of it for request bodies and for response bodies, three quarters each. Otherwise
+    /// a client that may only read, and does not read its responses, could block all writes.
+    request_memory: Arc<Semaphore>,
+    response_memory: Arc<Semaphore>,
+}
+
+/// Memory for a body: from the total, from the share of requests or responses, and from that of its
+/// token.
+pub type MemoryPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+/// Counts a watch towards the total, and towards those of its token.
+pub type WatchPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+/// What a request waits for.
+#[derive(Clone, Copy)]
+pub enum Wait {
+    /// It waits to take a lock.
+    Lock,
+    /// It waits for a lock to get another holder.
+    Change,
+}
+
+/// The bytes that one permit for memory stands for.
+pub(crate) const MEMORY_UNIT: usize = 1024;
+/// Responses up to this size are not counted: actix-web has as large a buffer per connection.
+const UNCOUNTED: usize = 32 * 1024;
+/// With more requests in flight than this, each fetches only [`UNCOUNTED`] bytes at first.
+const MANY_REQUESTS: u64 = 512;
+
+impl Shared {
+    pub(crate) fn new(config: HttpConfig, admin: Arc<dyn Admin>) -> Self {
+        let limits = &config.limits;
+        let semaphore =
+            |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        Self {
+            requests: semaphore(limits.requests),
+            watches: semaphore(limits.watches),
+            waits: [(); 2].map(|()| semaphore(max_waits(limits))),
+            memory: semaphore(limits.body_memory / MEMORY_UNIT),
+            request_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
+            response_memory: semaphore(limits.body_memory / MEMORY_UNIT / 4 * 3),
+            metrics: HttpMetrics::new(),
+            connections_by_host: Mutex::default(),
+            anonymous_limiter: RateLimiter::default(),
+            config,
+            admin,
+        }
+    }
+
+    /// Reserves memory for the body of a request until the permits are dropped. Waits for its turn,
+    /// but no longer than a request may take: a client that is refused and tries again later would
+    /// be overtaken by others.
+    ///
+    /// # Errors
+    /// If bodies, or those of this token, take too much memory all the time.
+    pub async fn reserve_for_request(
+        &self,
+        token: Option<&Token>,
+        bytes: usize,
+    ) -> Result<MemoryPermits, Problem> {
+        let problem = match self.reserve(&self.request_memory, token, bytes) {
+            Err(problem) => problem,
+            reserved => return reserved,
+        };
+        let units = bytes.div_ceil(MEMORY_UNIT) as u32;
+        let take = |from: &Arc<Semaphore>| Arc::clone(from).acquire_many_owned(units);
+        let turn = async {
+            let own = match token {
+                Some(token) => Some(take(&token.body_memory).await.ok()?),
+                None => None,
+            };
+            let part = take(&self.request_memory).await.ok()?;
+            Some((take(&self.memory).await.ok()?, part, own))
+        };
+        let turn = tokio::time::timeout(self.config.limits.request_timeout, turn).await;
+        turn.ok().flatten().ok_or(problem)
+    }
+
+    /// Reserves memory for the body of a response until the permits are dropped.
+    ///
+    /// # Errors
+    /// If bodies, or those of this token, take too much memory already.
+    pub fn reserve_for_response(
+        &self,
+        token: Option<&Token>,
+        bytes: usize,
+    ) -> Result<MemoryPermits, Problem> {
+        self.reserve(&self.response_memory, token, bytes)
+    }
+
+    fn reserve(
+        &self,
+        kind: &Arc<Semaphore>,
+        token: Option<&Token>,
+        bytes: usize,
+    ) -> Result<MemoryPermits, Problem> {
+        let units = bytes.div_ceil(MEMORY_UNIT) as u32;
+        let take = |from: &Arc<Semaphore>, limit: usize, whose: &str| {
+            Arc::clone(from).try_acquire_many_owned(units).map_err(|_| {
+                let detail =
+                    format!("bodies{whose} in transit already use their {limit} bytes of memory");
+                Problem::new(Code::Overloaded, detail)
+            })
+        };
+        let own = token.map(|token| take(&token.body_memory, MAX_BODY_MEMORY, " of this token"));
+        let own = own.transpose()?;
+        let limit = self.config.limits.body_memory;
+        let part = take(kind, limit, "")?;
+        Ok((take(&self.memory, limit, "")?, part, own))
+    }
+
+    /// The most content that a request may fetch before it reserves memory, which it can do only
+    /// when it knows the size.
+    pub fn first_page_bytes(&self) -> u64 {
+        match self.metrics.in_flight.get() {
+            0..=MANY_REQUESTS => PAGE_BYTES,
+            _ => UNCOUNTED as u64,
+        }
+    }
+
+    /// Completes a response with this body, and reserves memory for it until it is sent.
+    ///
+    /// # Errors
+    /// If bodies, or those of this token, take too much memory already.
+    pub fn buffered_response(
+        &self,
+        token: Option<&Token>,
+        mut response: HttpResponseBuilder,
+        bytes: Bytes,
+    ) -> Result<HttpResponse, Problem> {
+        if bytes.len() <= UNCOUNTED {
+            return Ok(response.body(bytes));
+        }
+        let memory = self.reserve_for_response(token, bytes.len())?;
+        Ok(response.body(BufferedBody { piece: bytes.len(), bytes, _memory: Some(memory) }))
+    }
+
+    /// Counts a new watch until the permits are dropped.
+    ///
+    /// # Errors
+    /// If the limit for all watches, or for those of this token, is reached.
+    pub fn acquire_watch(&self, token: Option<&Token>) -> Result<WatchPermits, Problem> {
+        let acquire = |permits: &Arc<Semaphore>, limit: usize, whose: &str| {
+            Arc::clone(permits).try_acquire_owned().map_err(|_| {
+                let detail = format!("{limit} watches{whose} are open, which is the limit");
+                Problem::new(Code::Overloaded, detail)
+            })
+        };
+        let own = token.map(|token| acquire(&token.watches, MAX_WATCHES, " of this token"));
+        let own = own.transpose()?;
+        Ok((acquire(&self.watches, self.config.limits.watches, "")?, own))
+    }
+
+    /// Counts a request that waits until the permit is dropped.
+    ///
+    /// # Errors
+    /// If too many wait for the same kind of thing.
+    pub fn acquire_wait(&self, wait: Wait) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.waits[wait as usize]).try_acquire_owned().map_err(|_| {
+            let limit = max_waits(&self.config.limits);
+            let what = match wait {
+                Wait::Lock => "a lock",
+                Wait::Change => "another holder",
+            };
+            let detail = format!("{limit} requests wait for {what}, which is the limit");
+            Problem::new(Code::Overloaded, detail)
+        })
+    }
+
+    /// Whether so many connections are open that keep-alive is off. Otherwise idle connections,
+    /// which need no token, could lock everybody out.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let most = self.config.limits.connections as u64;
+        self.metrics.connections.get() > most * 3 / 4
+    }
+
+    /// Counts a request until the permit is dropped, or refuses it if there are too many.
+    pub fn acquire_request(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.requests).try_acquire_owned().map_err(|_| {
+            let limit = self.config.limits.requests;
+            let detail = format!("{limit} requests are being answered, which is the limit");
+            Problem::new(Code::Overloaded, detail)
+        })
+    }
+}
+
+/// The most requests of one kind of [`Wait`]. They must leave room for renewals and releases.
+fn max_waits(limits: &Limits) -> usize {
+    limits.requests.min(limits.connections) / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::body::to_bytes;
+    use jangada_actors::{ClockKind, run};
+
+    use super::*;
+    use crate::http::access::tokens::{Tokens, hash_token};
+    use crate::http::testing;
+
+    #[tokio::test]
+    async fn large_answers_reserve_memory_until_sent() {
+        let shared = testing::shared(Limits { body_memory: 200 << 10, ..Limits::default() });
+        let answer = |size: usize| {
+            shared.buffered_response(None, HttpResponse::Ok(), vec![7_u8; size].into())
+        };
+        let first = answer(150 << 10).unwrap();
+        let refused = answer(100 << 10).err().map(|problem| problem.code);
+        assert_eq!(refused, Some(Code::Overloaded));
+        assert!(answer(UNCOUNTED).is_ok());
+        let sent = to_bytes(first.into_body()).await.unwrap();
+        assert_eq!(sent.len(), 150 << 10);
+        assert!(answer(100 << 10).is_ok());
+    }
+
+    #[test]
+    fn downloads_leave_memory_for_uploads() {
+        let shared = testing::shared(Limits { body_memory: 400 << 10, ..Limits::default() });
+        let answer = || {
+            let body = vec![7_u8; 100 << 10].into();
+            shared.buffered_response(None, HttpResponse::Ok(), body).ok()
+        };
+        let answers: Vec<_> = std::iter::from_fn(answer).collect();
+        assert_eq!(answers.len(), 3);
+        assert!(shared.reserve(&shared.request_memory, None, 100 << 10).is_ok());
+    }
+
+    /// Hundreds of uploads at once are slower, but none is refused.
+    #[test]
+    fn uploads_wait_for_memory() {
+        let limits = Limits { body_memory: 400 << 10, ..Limits::default() };
+        let timeout = limits.request_timeout;
+        let shared = testing::shared(limits);
+        let waited = run(ClockKind::Virtual, async {
+            let reserve = async || shared.reserve_for_request(None, 200 << 10).await.ok();
+            let first = reserve().await;
+            let began = tokio::time::Instant::now();
+            let release = async {
+                tokio::time::sleep(timeout / 2).await;
+                drop(first);
+            };
+            let (second, ()) = tokio::join!(reserve(), release);
+            assert!(second.is_some() && began.elapsed() == timeout / 2);
+            assert!(reserve().await.is_none());
+            began.elapsed()
+        });
+        assert_eq!(waited.unwrap(), timeout / 2 + timeout);
+    }
+
+    fn two_tokens() -> Tokens {
+        let lines = ["one", "other"].map(|name| format!("{name} read {}", hash_token(name)));
+        Tokens::parse(&lines.join("\n")).unwrap()
+    }
+
+    /// Otherwise, slow uploads or unread downloads of one client could block those of all others.
+    #[test]
+    fn one_token_cannot_take_all_memory_for_bodies() {
+        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let upload = |token| {
+            shared.reserve(&shared.request_memory, tokens.find(token).as_deref(), 1 << 20).ok()
+        };
+        let download =
+            |token| shared.reserve_for_response(tokens.find(token).as_deref(), 1 << 20).ok();
+        let uploads: Vec<_> = std::iter::from_fn(|| upload("one")).collect();
+        assert_eq!(uploads.len(), MAX_BODY_MEMORY >> 20);
+        assert!(download("one").is_none(), "uploads and downloads count together");
+        assert!(upload("other").is_some() && download("other").is_some());
+    }
+
+    /// Otherwise a backup, which also watches, could fail.
+    #[test]
+    fn one_token_cannot_take_every_watch() {
+        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let watch = |token| shared.acquire_watch(tokens.find(token).as_deref()).ok();
+        let open: Vec<_> = std::iter::from_fn(|| watch("one")).collect();
+        assert_eq!(open.len(), MAX_WATCHES);
+        assert!(watch("other").is_some());
+    }
+}

@@ -1,0 +1,127 @@
+//! Keeps the addresses of the other servers in the data directory.
+//!
+//! The log says who is a member, and the connections spread where each one is. A program that has
+//! added a member does not change its settings for that, so its servers remember. The file is only
+//! a head start: without it, a server learns the addresses from the first other one that it meets.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_net::{Peers, lock};
+use jangada_raft::ServerId;
+
+use crate::config::peers::{parse_address, server_id};
+
+type Addresses = BTreeMap<ServerId, String>;
+
+const FILE: &str = "addresses";
+const NEW_FILE: &str = "addresses.new";
+/// The first line. Each further one has the number of a server and its address.
+const FORMAT: &str = "format 1";
+const MAX_FILE_BYTES: u64 = 64 << 10;
+/// The time between two checks.
+const EVERY: Duration = Duration::from_millis(500);
+
+/// Writes down what the connections of a server know. Clones write the same file.
+#[derive(Clone)]
+pub(crate) struct AddressBook {
+    data: PathBuf,
+    peers: Peers,
+    /// What was last written, or failed to be. Locked while the file is written.
+    written: Arc<Mutex<Addresses>>,
+}
+
+impl AddressBook {
+    /// Gives the connections the addresses in this data directory, except of those servers for
+    /// which they have one: the settings are how an operator corrects an address.
+    pub(crate) fn open(data: &Path, peers: Peers) -> Self {
+        let path = data.join(FILE);
+        let text = path.exists().then(|| jangada_text::read(&path, MAX_FILE_BYTES));
+        let read = text.map(|text| decode(&text.map_err(|error| error.to_string())?));
+        let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
+            log::warn!("the addresses in {} are ignored: {why}", path.display());
+            Addresses::new()
+        });
+        for (id, address) in stored.iter().filter(|(id, _)| peers.address(**id).is_none()) {
+            peers.set_address(*id, address.as_str());
+        }
+        Self { data: data.to_owned(), peers, written: Arc::new(Mutex::new(stored)) }
+    }
+
+    /// Saves every change. Runs until it is dropped.
+    pub(crate) async fn follow(self) {
+        loop {
+            tokio::time::sleep(EVERY).await;
+            self.save().await;
+        }
+    }
+
+    /// Returns when the addresses that are known now are durable, or that has failed.
+    #[expect(clippy::disallowed_methods, reason = "no heartbeat may wait for the disk")]
+    pub(crate) async fn save(&self) {
+        let this = self.clone();
+        // Fails if the server is ending.
+        let _ = tokio::task::spawn_blocking(move || this.write_changes()).await;
+    }
+
+    fn write_changes(&self) {
+        let mut written = lock(&self.written);
+        let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
+        let known: Addresses = self.peers.known().into_iter().filter_map(of).collect();
+        if known != *written {
+            if let Err(error) = write(&self.data, &encode(&known)) {
+                log::warn!("cannot write {}: {error}", self.data.join(FILE).display());
+            }
+            *written = known;
+        }
+    }
+}
+
+fn write(data: &Path, text: &str) -> io::Result<()> {
+    let new = data.join(NEW_FILE);
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(new, data.join(FILE))?;
+    File::open(data)?.sync_all()
+}
+
+fn encode(addresses: &Addresses) -> String {
+    let lines = addresses.iter().map(|(id, address)| format!("{} {address}\n", id.0));
+    format!("{FORMAT}\n{}", lines.collect::<String>())
+}
+
+fn decode(text: &str) -> Result<Addresses, String> {
+    let mut lines = text.lines();
+    if lines.next() != Some(FORMAT) {
+        return Err(format!("the first line is not `{FORMAT}`"));
+    }
+    let entry = |line: &str| {
+        let (id, at) = line.split_once(' ').ok_or("expected a number and an address")?;
+        Ok((server_id(id)?, parse_address(at)?))
+    };
+    lines.map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_stays_as_it_is() {
+        let text = "format 1\n2 db-2.example.org:4000\n13 [::1]:4013\n";
+        let addresses = [(2, "db-2.example.org:4000"), (13, "[::1]:4013")];
+        let addresses = addresses.map(|(id, at)| (ServerId(id), at.to_owned())).into();
+        assert_eq!(encode(&addresses), text);
+        assert_eq!(decode(text), Ok(addresses));
+        for bad in ["", "format 2\n", "format 1\n2\n", "format 1\n0 a:1\n", "format 1\n2 a\n"] {
+            assert!(decode(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Changes of the members and of the leader that return when they are complete.
+//!
+//! A leader only begins such a change, and may fall before its end. So the server asks whoever
+//! leads how things are, and orders what is still missing, until nothing is.
+
+use std::time::Duration;
+
+use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
+use tokio::time::{Instant, sleep};
+
+use super::relay::{Declined, Order, Relay, Report};
+
+/// What is to become true of a cluster. It may be so already.
+#[derive(Clone, Debug)]
+pub enum Goal {
+    /// This server, which is at this address, votes.
+    Voter(ServerId, String),
+    /// This server is not a member.
+    Gone(ServerId),
+    /// This server leads.
+    Leader(ServerId),
+}
+
+/// Why a [`Goal`] was not reached.
+#[derive(Clone, Debug)]
+pub enum Missed {
+    /// Nothing was changed.
+    Refused(String),
+    /// The change has begun, or may have.
+    Unfinished(String),
+}
+
+/// How long a change may make no progress.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long it waits for a server that refuses its connections, and for its own server to learn
+/// what the leader has reported.
+const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Goal {
+    /// Whether it is so under this leader, if this configuration is committed.
+    fn holds(&self, leader: Option<ServerId>, members: &Configuration) -> bool {
+        match self {
+            Self::Voter(id, _) => {
+                members.is_voter(*id) && members.outgoing().is_empty() && self.is_planned(members)
+            }
+            Self::Gone(id) => !members.is_member(*id),
+            Self::Leader(id) => leader == Some(*id),
+        }
+    }
+
+    /// Whether this configuration leads to it without further orders.
+    fn is_planned(&self, members: &Configuration) -> bool {
+        let future = members.future_voters();
+        match self {
+            Self::Voter(id, _) => future.contains(id),
+            Self::Gone(id) => !future.contains(id) && !members.learners().contains(id),
+            Self::Leader(_) => false,
+        }
+    }
+
+    fn order(&self) -> Order {
+        let request = |change| ChangeRequest { change, expected: None };
+        match self {
+            Self::Voter(id, at) => {
+                Order::Change(request(Change::Add(*id)), Some((*id, at.clone())))
+            }
+            Self::Gone(id) => Order::Change(request(Change::Remove(*id)), None),
+            Self::Leader(id) => Order::HandOver(Some(*id)),
+        }
+    }
+}
+
+impl Relay {
+    pub(crate) async fn reach(&self, goal: &Goal) -> Result<(), Missed> {
+        if let Goal::Voter(id, address) = goal {
+            self.meet(*id, address).await.map_err(Missed::Refused)?;
+        }
+        let report = self.pursue(goal).await?;
+        // So that the caller finds its own server up to date. Only members are told.
+        let deadline = Instant::now() + SHORT_PATIENCE;
+        while report.configuration.is_member(self.handle.id())
+            && let Some(seen) = self.handle.observe().await
+            && !goal.holds(seen.raft.leader, &seen.raft.configuration)
+            && Instant::now() < deadline
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Connects to a server, which then learns where the others are, and tells them where it is.
+    /// One that cannot be reached would hold up all further changes.
+    async fn meet(&self, id: ServerId, address: &str) -> Result<(), String> {
+        let peers = &self.peers;
+        let before = peers.address(id).map(|(address, _)| address);
+        if let Some(known) = before.as_ref().filter(|known| *known != address)
+            && peers.is_connected(id)
+            && self.handle.cluster_view().members.contains(&id)
+        {
+            return Err(format!("{id} is a member already, and runs at {known}"));
+        }
+        peers.set_address(id, address);
+        let began = Instant::now();
+        while id != self.handle.id() && !peers.is_connected(id) {
+            let why = match peers.refusal(id) {
+                Some(why) if began.elapsed() > SHORT_PATIENCE => why,
+                None if began.elapsed() > PATIENCE => "nothing answers there; start it".to_owned(),
+                _ => {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+            };
+            match before {
+                Some(before) => peers.set_address(id, before),
+                None => peers.remove(id),
+            }
+            return Err(format!("there is no connection to {id} at {address}: {why}"));
+        }
+        self.book.save().await;
+        Ok(())
+    }
+
+    async fn pursue(&self, goal: &Goal) -> Result<Report, Missed> {
+        let mut deadline = Instant::now() + PATIENCE;
+        let (mut has_begun, mut was_committed) = (false, false);
+        let why = loop {
+            let no_leader = || "no leader can be reached: a majority must run".to_owned();
+            let why = match self.find_leader().await {
+                None => no_leader(),
+                Some(it) if it.is_committed && goal.holds(Some(it.leader), &it.configuration) => {
+                    return Ok(it);
+                }
+                Some(it) if goal.is_planned(&it.configuration) => {
+                    (has_begun, was_committed) = (true, was_committed || it.is_committed);
+                    // A large state takes its time.
+                    if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &it)) {
+                        deadline = Instant::now() + PATIENCE;
+                    }
+                    format!("the change to {} waits for servers that are down", it.configuration)
+                }
+                Some(_) if was_committed => {
+                    return Err(Missed::Refused("another change has undone it".to_owned()));
+                }
+                Some(it) => match self.ask(it.leader, goal.order()).await {
+                    Ok(_) | Err(Declined::Unknown) => {
+                        has_begun = true;
+                        format!("{} has begun, and not succeeded", it.leader)
+                    }
+                    Err(Declined::NoLeader) => no_leader(),
+                    Err(Declined::NotNow(why)) => why,
+                    Err(Declined::Impossible(why)) => break why,
+                },
+            };
+            if Instant::now() >= deadline {
+                break why;
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        Err(if has_begun { Missed::Unfinished(why) } else { Missed::Refused(why) })
+    }
+
+    fn is_catching_up(&self, id: ServerId, report: &Report) -> bool {
+        let runs = |id: &ServerId| *id == self.handle.id() || self.peers.is_connected(*id);
+        let members = &report.configuration;
+        // New voters begin together.
+        let mut new = members.future_voters().iter().filter(|id| !members.is_voter(**id));
+        !members.is_voter(id) && new.all(runs)
+    }
+}

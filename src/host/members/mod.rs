@@ -1,0 +1,10 @@
+//! Raft's log says which servers are members, but neither where they are nor who should be one.
+//! These modules remember and forget the addresses of other servers, and carry changes of the
+//! membership through to their end.
+
+pub(crate) mod address_book;
+pub(crate) mod goal;
+pub(crate) mod grace_period;
+pub(crate) mod relay;
+pub(crate) mod replicas;
+pub(crate) mod stale_peers;

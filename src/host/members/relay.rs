@@ -1,0 +1,177 @@
+//! Takes the orders of operators to the leader, over the connections between servers.
+//!
+//! A file server forwards them by HTTP, with the token of its client. But a program has no token,
+//! and the HTTP ports of its servers may listen on loopback only. So here an order is a call that
+//! begins with [`MARK`], which no command of a client does. It is taken from servers alone, and
+//! never reaches the log or the state machine.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_actors::{OrderError, ReplicaHandle};
+use jangada_net::{CallError, Caller, Delivery, Peers, Request, Response, Role};
+use jangada_raft::{ChangeRefusal, ChangeRequest, Configuration, HandoverRefusal, Index, ServerId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use super::address_book::AddressBook;
+
+/// What precedes the JSON of an [`Order`].
+const MARK: &[u8] = b"\xff\xffjangada order 1\n";
+/// The most orders of other servers that wait.
+const MAX_WAITING: usize = 64;
+/// How long a server may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a leader is asked for. Once that has begun, it answers with its [`Report`] from before.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Order {
+    Report,
+    /// With the address of a new member, if that is known.
+    Change(ChangeRequest, Option<(ServerId, String)>),
+    HandOver(Option<ServerId>),
+}
+
+/// What a leader knows.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) leader: ServerId,
+    /// The latest one.
+    pub(crate) configuration: Configuration,
+    pub(crate) is_committed: bool,
+}
+
+/// Why an order has not begun, or is not known to have.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Declined {
+    NoLeader,
+    /// It may be possible in a moment.
+    NotNow(String),
+    Impossible(String),
+    Unknown,
+}
+
+/// An order of another server, still encoded.
+pub(crate) type RelayedCall = (Caller, Bytes);
+
+/// Sends orders to the leader, and carries them out if that is this server.
+#[derive(Clone)]
+pub(crate) struct Relay {
+    pub(crate) handle: ReplicaHandle,
+    pub(crate) peers: Peers,
+    pub(crate) book: AddressBook,
+}
+
+/// Returns what passes deliveries on to `server`, and the orders that it takes out, if `is_on`.
+pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
+    is_on: bool,
+    server: F,
+) -> (impl Fn(Delivery) + Send + Sync + use<F>, mpsc::Receiver<RelayedCall>) {
+    let (orders, received) = mpsc::channel(MAX_WAITING);
+    let deliver = move |delivery| match delivery {
+        Delivery::Call { caller, request: Request::Write(bytes) }
+            if is_on && bytes.starts_with(MARK) && matches!(caller.from(), Role::Server(_)) =>
+        {
+            match orders.try_reserve() {
+                Ok(place) => place.send((caller, bytes.slice(MARK.len()..))),
+                Err(_) => caller.answer(Err(CallError::Unreachable)),
+            }
+        }
+        delivery => server(delivery),
+    };
+    (deliver, received)
+}
+
+impl Relay {
+    /// Answers the orders of other servers. Runs until it is dropped.
+    pub(crate) async fn serve(self, mut calls: mpsc::Receiver<RelayedCall>) {
+        while let Some((caller, order)) = calls.recv().await {
+            let answer = match serde_json::from_slice(&order) {
+                Ok(order) => self.carry_out(order).await,
+                Err(_) => Err(Declined::Impossible(format!(
+                    "{} does not know this order: update it",
+                    self.handle.id()
+                ))),
+            };
+            caller.answer(Ok(Response { index: Index(0), answer: encode(&[], &answer) }));
+        }
+    }
+
+    /// Has the leader carry out an order.
+    pub(crate) async fn at_leader(&self, order: Order) -> Result<Report, Declined> {
+        self.ask(self.find_leader().await.ok_or(Declined::NoLeader)?.leader, order).await
+    }
+
+    /// Asks all servers if need be: one that is not a member is not told who leads.
+    pub(crate) async fn find_leader(&self) -> Option<Report> {
+        let likely = self.handle.cluster_view().leader;
+        let others = self.peers.known().into_iter().filter(|id| Some(*id) != likely);
+        for id in likely.into_iter().chain(others) {
+            if let Ok(report) = self.ask(id, Order::Report).await {
+                return Some(report);
+            }
+        }
+        None
+    }
+
+    pub(crate) async fn ask(&self, server: ServerId, order: Order) -> Result<Report, Declined> {
+        if server == self.handle.id() {
+            return self.carry_out(order).await;
+        }
+        let proposer = self.handle.proposer(server);
+        match tokio::time::timeout(TIMEOUT, proposer.propose(encode(MARK, &order))).await {
+            Ok(Ok(done)) => serde_json::from_slice(&done.answer).unwrap_or(Err(Declined::Unknown)),
+            Ok(Err(CallError::Unreachable | CallError::Refused(_))) => Err(Declined::NoLeader),
+            Ok(Err(CallError::Unknown)) | Err(_) => Err(Declined::Unknown),
+        }
+    }
+
+    async fn carry_out(&self, order: Order) -> Result<Report, Declined> {
+        let own = self.handle.id();
+        if self.handle.cluster_view().leader != Some(own) {
+            return Err(Declined::NoLeader);
+        }
+        let raft = self.handle.observe().await.ok_or(Declined::NoLeader)?.raft;
+        match order {
+            Order::Report => {}
+            Order::Change(request, address) => {
+                if let Some((id, address)) = address {
+                    if !self.peers.is_connected(id) {
+                        self.peers.set_address(id, address);
+                    }
+                    // Before the log can name the member.
+                    self.book.save().await;
+                }
+                self.handle.change(request).await?;
+            }
+            Order::HandOver(to) => self.handle.hand_over(to).await?,
+        }
+        let is_committed = raft.configured_at <= raft.commit_index;
+        Ok(Report { leader: own, configuration: raft.configuration, is_committed })
+    }
+}
+
+fn encode(mark: &[u8], value: &impl Serialize) -> Bytes {
+    let json = serde_json::to_vec(value).expect("invariant: no map has keys that are not text");
+    [mark, &json].concat().into()
+}
+
+impl From<OrderError> for Declined {
+    fn from(error: OrderError) -> Self {
+        use ChangeRefusal::{NoVoters, NobodyLeads, TooMany};
+        use HandoverRefusal::{NeverLeads, NotVoter};
+        match error {
+            OrderError::Change(ChangeRefusal::NotLeader(_))
+            | OrderError::Handover(HandoverRefusal::NotLeader(_)) => Self::NoLeader,
+            OrderError::Change(why @ (NoVoters | NobodyLeads | TooMany(_))) => {
+                Self::Impossible(why.to_string())
+            }
+            OrderError::Handover(why @ (NeverLeads(_) | NotVoter(_))) => {
+                Self::Impossible(why.to_string())
+            }
+            OrderError::Change(why) => Self::NotNow(why.to_string()),
+            OrderError::Handover(why) => Self::NotNow(why.to_string()),
+            _ => Self::Unknown,
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Keeps the voters in step with the replicas that a platform runs, such as the pods of a
+//! StatefulSet.
+//!
+//! The file with their number reaches each server at another time, on Kubernetes a minute late. So
+//! it only ever confirms that a server is gone: one that runs is added and kept, whatever the file
+//! says, and leaders with different files do not undo each other's changes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use jangada_actors::ReplicaHandle;
+use jangada_net::Peers;
+use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
+
+use crate::config::pod::read_replicas;
+
+/// The time between two checks.
+const EVERY: Duration = Duration::from_millis(500);
+
+/// Changes the voters while this server leads, if there is a file. Runs until it is dropped.
+pub(crate) async fn follow(file: Option<&Path>, handle: ReplicaHandle, peers: &Peers) {
+    let Some(file) = file else { return std::future::pending().await };
+    let mut last_problem = None;
+    loop {
+        tokio::time::sleep(EVERY).await;
+        if handle.cluster_view().leader != Some(handle.id()) {
+            continue;
+        }
+        let problem = adjust(file, &handle, peers).await.err();
+        if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+            log::warn!("the voters do not follow the replicas yet: {why}");
+        }
+        last_problem = problem;
+    }
+}
+
+async fn adjust(file: &Path, handle: &ReplicaHandle, peers: &Peers) -> Result<(), String> {
+    let Some(seen) = handle.observe().await else { return Ok(()) };
+    let replicas = read_replicas(file).map_err(|error| error.to_string())?;
+    let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
+    let running = connected.chain([handle.id()]).collect();
+    let voters = wanted_voters(&seen.raft.configuration, &running, replicas);
+    if voters == seen.raft.configuration.future_voters() {
+        return Ok(());
+    }
+    let wanted = Configuration::new(voters.iter().copied());
+    let expected = Some(seen.raft.configured_at);
+    let change = handle.change(ChangeRequest { change: Change::Voters(voters), expected });
+    change.await.map_err(|error| error.to_string())?;
+    log::info!(replicas; "the voters follow the replicas, and become {wanted}");
+    Ok(())
+}
+
+/// The voters with the servers that run and are no members, and without those beyond `replicas`
+/// that have ended. An operator's learners stay what they are.
+fn wanted_voters(
+    now: &Configuration,
+    running: &BTreeSet<ServerId>,
+    replicas: u64,
+) -> Vec<ServerId> {
+    let kept = now.future_voters().iter().filter(|id| id.0 <= replicas || running.contains(id));
+    let new = running.iter().filter(|id| !now.is_member(**id));
+    kept.chain(new).copied().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_servers_are_added_and_only_surplus_ones_that_ended_are_removed() {
+        let wanted = |voters: &[u64], learners: &[u64], running: &[u64], replicas| {
+            let ids = |numbers: &[u64]| numbers.iter().copied().map(ServerId).collect::<Vec<_>>();
+            let now = Configuration::joint([], ids(voters), ids(learners));
+            let wanted = wanted_voters(&now, &ids(running).into_iter().collect(), replicas);
+            wanted.iter().map(|id| id.0).collect::<Vec<_>>()
+        };
+        // One that does not run would only make the majority larger.
+        assert_eq!(wanted(&[1, 2, 3], &[], &[1, 2, 5], 5), [1, 2, 3, 5]);
+        assert_eq!(wanted(&[1, 2, 3], &[], &[1, 2, 3, 4], 3), [1, 2, 3, 4]);
+        assert_eq!(wanted(&[1, 2, 3, 4, 5], &[], &[1, 2, 4], 3), [1, 2, 3, 4]);
+        assert_eq!(wanted(&[1, 2, 3], &[4], &[1, 2, 3, 4], 4), [1, 2, 3]);
+    }
+}

@@ -1,0 +1,61 @@
+//! Forgets servers that were removed from the cluster and are unreachable.
+//!
+//! `net/peers` learns addresses from connections, but the log says who is a member. Without this, a
+//! server would try for ever to reach one that was removed and has ended, and could meet another
+//! process at its address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jangada_actors::ReplicaHandle;
+use jangada_net::Peers;
+use jangada_raft::ServerId;
+use tokio::time::Instant;
+
+use super::grace_period::expired;
+
+/// How long a server that is not a member may be unreachable before it is forgotten. It becomes
+/// known again when it connects.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// How long the address of a member may be unknown before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+/// The time between two checks.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Forgets servers that are neither members nor reachable. Runs until it is dropped.
+pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
+    let (mut absent, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+    let mut warned = BTreeSet::new();
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let members = handle.cluster_view().members;
+        if members.is_empty() {
+            // This server does not know the members yet.
+            if peers.known().is_empty() && warned.insert(handle.id()) {
+                log::warn!(
+                    "this server joins a cluster, but knows no other server: add some to `peers`. \
+                     If the cluster had no other servers, its data is lost: create a new cluster, \
+                     and restore a backup"
+                );
+            }
+            continue;
+        }
+        let now = Instant::now();
+        let known = peers.known();
+        let removed = known.iter().filter(|id| !members.contains(id) && !peers.is_connected(**id));
+        for id in expired(&mut absent, FORGET_AFTER, removed.copied(), now) {
+            peers.remove(id);
+            log::info!(peer:% = id; "removed a peer that is not a member and cannot be reached");
+        }
+        let lost = |id: &&ServerId| **id != handle.id() && peers.address(**id).is_none();
+        for id in expired(&mut unknown, WARN_AFTER, members.iter().filter(lost).copied(), now) {
+            if warned.insert(id) {
+                log::warn!(
+                    peer:% = id;
+                    "the address of a member is not known: add it to `peers`, or check that the \
+                     member runs and knows the address of this server"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Samples the state of the server for metrics and health checks, which must not wait for it.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_actors::{Observation, ReplicaHandle};
+use jangada_net::{Peers, lock};
+use jangada_raft::{Configuration, ServerId, Status};
+use jangada_storage::{DataDir, DiskUsage};
+use tokio::time::Instant;
+
+/// The latest sample, shared between the server's thread and those that read it.
+#[derive(Clone, Default)]
+pub(crate) struct HealthMonitor(Arc<Mutex<Option<HealthSample>>>);
+
+/// The state of the server at some time.
+#[derive(Clone)]
+pub(crate) struct HealthSample {
+    pub(crate) at: Instant,
+    pub(crate) seen: Observation,
+    pub(crate) sizes: DiskUsage,
+    /// The disk is full, and writes wait for space.
+    pub(crate) full: bool,
+}
+
+/// The time between two samples.
+const EVERY: Duration = Duration::from_millis(200);
+
+impl HealthMonitor {
+    /// The latest sample; `None` before the first.
+    pub(crate) fn latest(&self) -> Option<HealthSample> {
+        lock(&self.0).clone()
+    }
+
+    /// Takes samples until the server has ended, and calls `on_sample` after each.
+    pub(crate) async fn run(
+        self,
+        handle: ReplicaHandle,
+        peers: &Peers,
+        directory: &DataDir,
+        on_sample: impl Fn(),
+    ) {
+        let mut turns = tokio::time::interval(EVERY);
+        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut disk_full, mut no_leader) = (Notice::disk_full(), Notice::no_leader());
+        loop {
+            turns.tick().await;
+            let Some(seen) = handle.observe().await else { return };
+            let (sizes, full) = (directory.sizes(), directory.is_full());
+            if let Some(full) = disk_full.update(full, Instant::now()) {
+                log_disk_full(full, directory.path());
+            }
+            if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
+                log_no_leader(lacking, &seen.raft, peers);
+            }
+            *lock(&self.0) = Some(HealthSample { at: Instant::now(), seen, sizes, full });
+            on_sample();
+        }
+    }
+}
+
+/// Decides when to log a problem, and that it is over.
+struct Notice {
+    /// How long the problem must last before it is logged, and then how long it must be over.
+    delays: (Duration, Duration),
+    /// Whether the problem was logged last, and not its end.
+    logged: bool,
+    /// Since when that has not been the case any more.
+    since: Option<Instant>,
+}
+
+/// How long the disk must have space before that is logged: a nearly full one is logged once.
+const DISK_RECOVERY_TIME: Duration = Duration::from_secs(2);
+/// How long there must be no leader before that is logged. Elections take less, unless the
+/// configured timeouts are very long.
+const NO_LEADER_DELAY: Duration = Duration::from_secs(10);
+
+impl Notice {
+    fn disk_full() -> Self {
+        Self { delays: (Duration::ZERO, DISK_RECOVERY_TIME), logged: false, since: None }
+    }
+
+    fn no_leader() -> Self {
+        Self { delays: (NO_LEADER_DELAY, Duration::ZERO), logged: false, since: None }
+    }
+
+    /// Returns whether there is the problem, if that is to be logged now.
+    fn update(&mut self, problem: bool, now: Instant) -> Option<bool> {
+        if problem == self.logged {
+            self.since = None;
+            return None;
+        }
+        let delay = if problem { self.delays.0 } else { self.delays.1 };
+        if now - *self.since.get_or_insert(now) < delay {
+            return None;
+        }
+        (self.logged, self.since) = (problem, None);
+        Some(problem)
+    }
+}
+
+fn log_disk_full(full: bool, data: &Path) {
+    let data = data.display();
+    match full {
+        true => log::warn!(
+            "the disk of {data} is full: writes wait for space. Reads are answered, and files can \
+             be deleted. While this server leads, other writes are refused, and it hands over to a \
+             server that has space. Free some disk space, or delete files; no restart is needed"
+        ),
+        false => log::info!("the disk of {data} has space again: writes continue"),
+    }
+}
+
+/// Whether a server knows no leader, although it is a member, or knows no members yet.
+fn lacks_leader(raft: &Status) -> bool {
+    let known = &raft.configuration;
+    raft.leader.is_none() && (known.is_member(raft.id) || known.members().is_empty())
+}
+
+fn log_no_leader(lacking: bool, raft: &Status, peers: &Peers) {
+    let server = raft.id;
+    let is_connected = |id: ServerId| id == server || peers.is_connected(id);
+    match lacking {
+        true => log::warn!(
+            server = server.0;
+            "no leader for {} s: {}",
+            NO_LEADER_DELAY.as_secs(),
+            explain_no_leader(server, &raft.configuration, is_connected)
+        ),
+        false => log::info!(server = server.0; "there is a leader again"),
+    }
+}
+
+/// Explains why a server with this configuration may know no leader.
+fn explain_no_leader(
+    server: ServerId,
+    voters: &Configuration,
+    is_connected: impl Fn(ServerId) -> bool,
+) -> String {
+    if voters.members().is_empty() {
+        let id = server.0;
+        return format!(
+            "none has contacted this server since it joined. If it is new, add it to the members: \
+             `jangada member add {id}`"
+        );
+    }
+    match voters.reached_by_quorum(is_connected) {
+        // A server that was down when it was removed is not notified. One that lost its disk does
+        // not vote.
+        true => format!(
+            "this server is connected to a majority of {voters}. It may have been removed from the \
+             members while it was down: `jangada member list` asks the others. Or a majority has \
+             lost its disks, and cannot recover without a leader: then `jangada salvage` makes a \
+             new cluster of one server that has the data"
+        ),
+        false => format!(
+            "writes are refused, and only `stale` reads are answered. A majority of these must \
+             run, and reach each other: {voters}"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_a_missing_leader_once_and_no_election() {
+        let (began, mut notice) = (Instant::now(), Notice::no_leader());
+        let mut news = |after, lacking| notice.update(lacking, began + Duration::from_secs(after));
+        assert_eq!([news(0, true), news(9, true), news(10, false)], [None; 3]);
+        assert_eq!([news(20, true), news(29, true)], [None; 2]);
+        assert_eq!([news(30, true), news(99, true)], [Some(true), None]);
+        assert_eq!([news(100, false), news(101, false)], [Some(false), None]);
+    }
+
+    #[test]
+    fn leaderless_server_with_quorum_says_why_nobody_may_lead() {
+        let voters = Configuration::new([1, 2, 3].map(ServerId));
+        let causes = |connected: u64| {
+            let why = explain_no_leader(ServerId(1), &voters, |id| id.0 <= connected);
+            ["removed", "lost its disks"].map(|cause| why.contains(cause))
+        };
+        assert_eq!([1, 2, 3].map(causes), [[false; 2], [true; 2], [true; 2]]);
+    }
+
+    /// It waits for this last step forever.
+    #[test]
+    fn server_that_joined_says_that_it_must_be_added() {
+        let advice = explain_no_leader(ServerId(4), &Configuration::default(), |_| true);
+        assert!(advice.contains("`jangada member add 4`"), "{advice}");
+    }
+
+    #[test]
+    fn logs_a_nearly_full_disk_once() {
+        let (began, mut notice) = (Instant::now(), Notice::disk_full());
+        let mut news = |after, full| notice.update(full, began + Duration::from_millis(after));
+        assert_eq!(news(0, false), None);
+        assert_eq!(news(200, true), Some(true));
+        for after in (400..10_000).step_by(400) {
+            assert_eq!((news(after, false), news(after + 200, true)), (None, None));
+        }
+        assert_eq!([news(10_000, false), news(11_800, false)], [None; 2]);
+        assert_eq!(news(12_000, false), Some(false));
+        assert_eq!((news(12_200, false), news(12_400, true)), (None, Some(true)));
+    }
+}

@@ -1,0 +1,208 @@
+//! The log on standard error: text for people, or JSON for programs.
+
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+
+use env_logger::Logger;
+use env_logger::fmt::Formatter;
+use jangada_actors::{Event, EventKind, Recorder};
+use jangada_net::lock;
+use jangada_raft::{RoleKind, Term};
+use log::kv::{self, Key, Value, VisitSource};
+use log::{Level, LevelFilter, Log, Metadata, Record};
+use serde_json::{Map, json};
+
+use crate::config::LogFormat;
+
+/// Begins to log what `filter` selects: a level, or one for each module, as in `RUST_LOG`.
+pub fn start_logging(filter: &str, format: LogFormat) {
+    // If the program has set another logger already, that one stays.
+    if log::set_logger(&ReloadableLogger).is_ok() {
+        log::leave_pairs_to_the_logger();
+        replace(builder(filter, format).build());
+    }
+}
+
+/// Changes the filter, if [`start_logging`] began to log.
+pub(crate) fn set_filter(filter: &str, format: LogFormat) {
+    if current_logger().is_none() {
+        return;
+    }
+    replace(builder(filter, format).build());
+    // Log this whatever the new filter selects.
+    builder("info", format).build().log(
+        &Record::builder()
+            .level(Level::Info)
+            .target(log::target!())
+            .args(format_args!("log filter reloaded"))
+            .key_values(&[("filter", filter)])
+            .build(),
+    );
+}
+
+/// The current logger behind [`ReloadableLogger`].
+static LOGGER: Mutex<Option<Arc<Logger>>> = Mutex::new(None);
+
+fn replace(logger: Logger) {
+    log::set_max_level(logger.filter());
+    *lock(&LOGGER) = Some(Arc::new(logger));
+}
+
+/// Clones the logger, so that the lock is not held while it logs: formatting a value may log, too.
+fn current_logger() -> Option<Arc<Logger>> {
+    lock(&LOGGER).clone()
+}
+
+/// The logger of the process, whose filter can be changed while it runs.
+struct ReloadableLogger;
+
+impl Log for ReloadableLogger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        current_logger().is_some_and(|logger| logger.enabled(metadata))
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if let Some(logger) = current_logger() {
+            logger.log(record);
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
+    let mut builder = env_logger::Builder::new();
+    // It logs each malformed request as an error, so anyone could fill the disk with them.
+    builder.filter_module("actix_http", LevelFilter::Off).parse_filters(filter);
+    builder.format(match format {
+        LogFormat::Text => text,
+        LogFormat::Json => json_line,
+    });
+    builder
+}
+
+fn text(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
+    let style = out.default_level_style(record.level());
+    let (time, level) = (out.timestamp_millis(), record.level());
+    writeln!(
+        out,
+        "{time} {style}{level:<5}{style:#} {}{}",
+        record.args(),
+        log::pairs_as_text(record)
+    )
+}
+
+fn json_line(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
+    let mut line = Map::new();
+    line.insert("time".to_owned(), json!(out.timestamp_micros().to_string()));
+    line.insert("level".to_owned(), json!(record.level().as_str().to_lowercase()));
+    line.insert("target".to_owned(), json!(record.target()));
+    line.insert("message".to_owned(), json!(record.args().to_string()));
+    let _ = record.key_values().visit(&mut Members(&mut line));
+    writeln!(out, "{}", serde_json::Value::Object(line))
+}
+
+/// Adds the key-value pairs of a record as JSON members. Numbers and booleans keep their type.
+struct Members<'a>(&'a mut Map<String, serde_json::Value>);
+
+impl<'kvs> VisitSource<'kvs> for Members<'_> {
+    fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
+        let value = match (value.to_u64(), value.to_f64(), value.to_bool()) {
+            (Some(number), ..) => json!(number),
+            (_, Some(number), _) => json!(number),
+            (.., Some(truth)) => json!(truth),
+            _ => json!(value.to_string()),
+        };
+        self.0.insert(key.as_str().to_owned(), value);
+        Ok(())
+    }
+}
+
+/// Logs all further events of a server.
+pub(crate) fn log_events(recorder: &Recorder) {
+    let mut last_pre_vote = None;
+    recorder.watch(move |event| match repeats_pre_vote(&event.kind, &mut last_pre_vote) {
+        true => log::debug!("{}", event.kind),
+        false => log_event(event),
+    });
+}
+
+/// Whether a server repeats its pre-vote: without a quorum it does so twice a second.
+/// `last_pre_vote` is the term of the last one, if nothing else happened since.
+fn repeats_pre_vote(kind: &EventKind, last_pre_vote: &mut Option<Term>) -> bool {
+    let EventKind::Became { role, term, .. } = kind else { return false };
+    let pre_vote = (*role == RoleKind::PreCandidate).then_some(*term);
+    let before = std::mem::replace(last_pre_vote, pre_vote);
+    pre_vote.is_some() && pre_vote == before
+}
+
+fn log_event(Event { kind, .. }: &Event) {
+    match kind {
+        EventKind::Failed { server, .. } | EventKind::Diverged { server, .. } => {
+            log::error!(server = server.0; "{kind}");
+        }
+        EventKind::Violated(_) => log::error!("{kind}"),
+        EventKind::Torn { server, .. }
+        | EventKind::HandoverAborted { server, .. }
+        | EventKind::Repaired { server, .. }
+        | EventKind::Replaced { server, .. }
+        | EventKind::RolledBack { server, .. } => {
+            log::warn!(server = server.0; "{kind}");
+        }
+        EventKind::Became { server, role, term, leader, .. } => {
+            let leader = leader.map_or(0, |leader| leader.0);
+            log::info!(server = server.0, role:% = role, term = term.0, leader; "{kind}");
+        }
+        EventKind::Started(server) | EventKind::Ended { server, .. } => {
+            log::info!(server = server.0; "{kind}");
+        }
+        EventKind::Configured { server, at, .. } => {
+            log::info!(server = server.0, index = at.0; "{kind}");
+        }
+        EventKind::Snapshotted { server, last_included }
+        | EventKind::Installed { server, last_included, .. } => {
+            log::info!(server = server.0, index = last_included.index.0; "{kind}");
+        }
+        EventKind::Applied { .. } => log::debug!("{kind}"),
+        _ => log::info!("{kind}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jangada_raft::{RoleChangeReason, ServerId};
+
+    /// Anyone can send any number of them.
+    #[test]
+    fn malformed_requests_are_not_logged_by_default() {
+        let logs = |filter| {
+            let from = "actix_http::h1::dispatcher";
+            let error = Metadata::builder().level(Level::Error).target(from).build();
+            builder(filter, LogFormat::Text).build().enabled(&error)
+        };
+        assert!(!logs("warn,jangada=info") && !logs("debug"));
+        assert!(logs("info,actix_http=error"));
+    }
+
+    #[test]
+    fn values_do_not_control_the_terminal() {
+        let pairs = [("address", "\u{1b}[2J")];
+        let record = log::Record::builder().key_values(&pairs).build();
+        assert_eq!(log::pairs_as_text(&record), " address=\"\\u{1b}[2J\"");
+    }
+
+    #[test]
+    fn a_server_without_a_quorum_does_not_fill_the_log() {
+        let mut last_pre_vote = None;
+        let mut again = |role, term| {
+            let (server, term, why) = (ServerId(1), Term(term), RoleChangeReason::ElectionTimeout);
+            let kind = EventKind::Became { server, role, term, leader: None, why };
+            repeats_pre_vote(&kind, &mut last_pre_vote)
+        };
+        assert!(!again(RoleKind::PreCandidate, 3));
+        assert!(again(RoleKind::PreCandidate, 3) && again(RoleKind::PreCandidate, 3));
+        assert!(!again(RoleKind::Follower, 3) && !again(RoleKind::PreCandidate, 3));
+        assert!(!again(RoleKind::PreCandidate, 4) && !again(RoleKind::Candidate, 5));
+    }
+}

@@ -1,0 +1,303 @@
+//! The metrics of a server, as OpenMetrics text. `docs/operations.md` says which to watch.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use jangada_actors::{EventKind, MetricsSink, Recorder};
+use jangada_files::Capacity;
+use jangada_invariants::blackbox::RecordingMetrics;
+use jangada_net::{NEWEST_LEVEL, PeerStats, Peers};
+use jangada_raft::{Refusal, RoleKind, ServerId};
+use jangada_storage::DiskMetrics;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Metric, Registry};
+
+use super::health::{HealthMonitor, HealthSample};
+
+/// The metrics that a server updates while it works. Clones share their values.
+#[derive(Clone, Debug)]
+pub(crate) struct Metrics {
+    apply: Histogram,
+    applied: Counter,
+    files: Gauge,
+    bytes: Gauge,
+    max_files: Gauge,
+    max_bytes: Gauge,
+    refusals: Family<Reason, Counter>,
+    elections: Counter,
+    terms_led: Counter,
+    snapshots: Counter,
+    installed: Counter,
+    repaired: Counter,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Reason {
+    reason: &'static str,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Peer {
+    peer: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Version {
+    version: &'static str,
+}
+
+impl Metrics {
+    /// Registers these metrics, and those of the disk and of the recording, if there is one.
+    pub(crate) fn new(
+        registry: &mut Registry,
+        disk: DiskMetrics,
+        recording: Option<RecordingMetrics>,
+        has_files: bool,
+    ) -> Self {
+        let help = "How long batches of writes took, with their sync";
+        registry.register("disk_sync_seconds", help, disk.sync_seconds);
+        registry.register("disk_written_bytes", "Bytes written to the disk", disk.written_bytes);
+        if let Some(RecordingMetrics { lost_records, bytes }) = recording {
+            registry.register("blackbox_bytes", "Bytes of the recording's files", bytes);
+            let help = "Records that were left out, because the disk did not take them in time";
+            registry.register("blackbox_lost_records", help, lost_records);
+        }
+        // From 10 µs to 1.3 s.
+        let apply = Histogram::new(exponential_buckets(1e-5, 2.0, 18));
+        let help = "How long applying a batch of entries took";
+        registry.register("apply_seconds", help, apply.clone());
+        let repaired_help = "Chunks that the disk had lost, received from other servers";
+        let applied = register(registry, "applied_entries", "Entries applied to the state");
+        let mut of_store = |name: &str, help: &str| match has_files {
+            true => register(registry, name, help),
+            false => Gauge::default(),
+        };
+        Self {
+            apply,
+            applied,
+            files: of_store("store_files", "Files in the store"),
+            bytes: of_store("store_bytes", "Bytes of all files, and of uploads in progress"),
+            max_files: of_store("store_max_files", "The maximum number of files in the store"),
+            max_bytes: of_store("store_max_bytes", "The maximum size of the store in bytes"),
+            refusals: register(registry, "refusals", "Refused calls, by reason"),
+            elections: register(registry, "elections", "Elections that the server started"),
+            terms_led: register(registry, "terms_led", "Elections that the server won"),
+            snapshots: register(registry, "snapshots", "Snapshots that the server took"),
+            installed: register(
+                registry,
+                "snapshots_installed",
+                "Snapshots received from a leader",
+            ),
+            repaired: register(registry, "chunks_repaired", repaired_help),
+        }
+    }
+
+    /// Counts all further events of a server.
+    pub(crate) fn count_events(&self, recorder: &Recorder) {
+        let counts = self.clone();
+        recorder.watch(move |event| {
+            let counter = match &event.kind {
+                EventKind::Became { role: RoleKind::Candidate, .. } => &counts.elections,
+                EventKind::Became { role: RoleKind::Leader, .. } => &counts.terms_led,
+                EventKind::Snapshotted { .. } => &counts.snapshots,
+                EventKind::Installed { .. } => &counts.installed,
+                EventKind::Repaired { .. } | EventKind::Replaced { .. } => &counts.repaired,
+                _ => return,
+            };
+            counter.inc();
+        });
+    }
+}
+
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+impl MetricsSink for Metrics {
+    fn record_applied(&self, entries: usize, took: Duration) {
+        self.apply.observe(took.as_secs_f64());
+        self.applied.inc_by(entries as u64);
+    }
+
+    fn record_size(&self, files: u64, bytes: u64) {
+        self.files.set(files as i64);
+        self.bytes.set(bytes as i64);
+    }
+
+    fn record_capacity(&self, capacity: Capacity) {
+        self.max_files.set(capacity.files as i64);
+        self.max_bytes.set(capacity.store_bytes as i64);
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn record_refusal(&self, refusal: Refusal) {
+        let reason = match refusal {
+            Refusal::NotLeader(_) => "not_leader",
+            Refusal::ElectionRunning => "election_running",
+            Refusal::NoQuorum { .. } => "no_quorum",
+            Refusal::Busy => "busy",
+            Refusal::HandingOver(_) => "handing_over",
+            Refusal::DiskFull => "disk_full",
+            Refusal::TooLarge => "too_large",
+            _ => unreachable!("invariant: the lint finds a variant that is not listed"),
+        };
+        self.refusals.get_or_create(&Reason { reason }).inc();
+    }
+}
+
+/// Encodes the metrics as text, without the final `# EOF`.
+pub(crate) fn encode(registry: &Registry) -> String {
+    let mut out = String::new();
+    // Writing to memory does not fail.
+    let _ = text::encode_registry(&mut out, registry);
+    out
+}
+
+/// Collects metrics from the latest health sample, the connections and the certificate.
+pub(crate) struct StateCollector {
+    pub(crate) health: HealthMonitor,
+    pub(crate) peers: Peers,
+    /// Returns when the first certificate of the server expires, in seconds of Unix time.
+    pub(crate) valid_until: Box<dyn Fn() -> Option<i64> + Send + Sync>,
+}
+
+jangada_actors::impl_debug!(StateCollector);
+
+impl Collector for StateCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let version = Version { version: env!("CARGO_PKG_VERSION") };
+        let help = "The version that runs";
+        let mut info = encoder.encode_descriptor("build", help, None, MetricType::Info)?;
+        info.encode_info(&version)?;
+        let help = "The feature level of the cluster";
+        encode_gauge(&mut encoder, "feature_level", help, self.peers.levels().current())?;
+        let help = "The newest feature level that the server understands";
+        encode_gauge(&mut encoder, "feature_level_supported", help, NEWEST_LEVEL)?;
+        let mut others = BTreeSet::from_iter(self.peers.known());
+        if let Some(sample) = self.health.latest() {
+            // Addresses are forgotten at a restart, so a member that is down may be unknown.
+            let raft = &sample.seen.raft;
+            others.extend(raft.configuration.members().into_iter().filter(|id| *id != raft.id));
+            encode_sample(&mut encoder, &sample)?;
+            encode_lag(&mut encoder, &sample)?;
+        }
+        if let Some(until) = (self.valid_until)() {
+            let help = "When the first certificate of the server's chains expires, in Unix time";
+            encode_gauge(&mut encoder, "certificate_valid_until_seconds", help, until)?;
+        }
+        encode_peers(&mut encoder, &self.peers, others)
+    }
+}
+
+fn encode_gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: impl TryInto<i64>,
+) -> fmt::Result {
+    let value = value.try_into().unwrap_or(i64::MAX);
+    encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
+}
+
+fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt::Result {
+    let raft = &sample.seen.raft;
+    let leads = u64::from(raft.role == RoleKind::Leader);
+    let gauges = [
+        ("raft_term", "The current term", raft.term.0),
+        ("raft_is_leader", "1 if the server leads, else 0", leads),
+        (
+            "raft_leader",
+            "The leader that the server knows, 0 if none",
+            raft.leader.map_or(0, |it| it.0),
+        ),
+        ("raft_commit_index", "The last entry known to be committed", raft.commit_index.0),
+        ("raft_applied_index", "The last entry applied to the state", sample.seen.applied.0),
+        ("raft_last_log_index", "The last entry of the log", raft.last_log.index.0),
+        ("raft_durable_index", "The last entry on the server's own disk", raft.durable_index.0),
+        ("raft_snapshot_index", "The last entry that the snapshot covers", raft.snapshot.0),
+        ("raft_voters", "Members that vote", raft.configuration.voters().len() as u64),
+        (
+            "raft_recovering",
+            "1 if a quorum has not recovered the server yet",
+            raft.recovering.into(),
+        ),
+        ("disk_full", "1 if writes wait for disk space", sample.full.into()),
+        ("log_bytes", "Bytes of the log's files", sample.sizes.log_bytes),
+        ("snapshot_bytes", "Bytes of the snapshots' chunks", sample.sizes.chunk_bytes),
+    ];
+    for (name, help, value) in gauges {
+        encode_gauge(encoder, name, help, value)?;
+    }
+    Ok(())
+}
+
+/// Encodes how far the peers lag behind, if this server leads.
+fn encode_lag(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt::Result {
+    let raft = &sample.seen.raft;
+    if raft.peers.is_empty() {
+        return Ok(());
+    }
+    let help = "Entries that a peer lacks on its disk, as far as the leader knows";
+    let mut lag = encoder.encode_descriptor("peer_lag_entries", help, None, MetricType::Gauge)?;
+    for peer in &raft.peers {
+        let entries = (raft.last_log.index - peer.match_index) as i64;
+        lag.encode_family(&Peer { peer: peer.id.0 })?.encode_gauge(&entries)?;
+    }
+    Ok(())
+}
+
+/// The name, the help text and the value of a metric of a peer.
+type Measure<T> = (&'static str, &'static str, fn(&PeerStats) -> T);
+
+fn encode_peers(
+    encoder: &mut DescriptorEncoder<'_>,
+    peers: &Peers,
+    ids: BTreeSet<ServerId>,
+) -> fmt::Result {
+    let peers: Vec<_> =
+        ids.into_iter().map(|id| (id, peers.stats(id).unwrap_or_default())).collect();
+    let gauges: [Measure<Option<f64>>; 3] = [
+        ("peer_connected", "1 with a connection to the peer, else 0", |stats| {
+            Some(f64::from(u8::from(stats.connected.is_some())))
+        }),
+        ("peer_round_trip_seconds", "The latest round trip to the peer", |stats| {
+            stats.round_trip.map(|it| it.as_secs_f64())
+        }),
+        ("peer_queue_bytes", "Bytes that wait to be written to the peer", |stats| {
+            Some(stats.queued_bytes as f64)
+        }),
+    ];
+    for (name, help, value) in gauges {
+        let mut gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (id, stats) in &peers {
+            if let Some(value) = value(stats) {
+                gauge.encode_family(&Peer { peer: id.0 })?.encode_gauge(&value)?;
+            }
+        }
+    }
+    let counters: [Measure<u64>; 4] = [
+        ("peer_received_bytes", "Bytes from the peer", |stats| stats.bytes_in),
+        ("peer_sent_bytes", "Bytes to the peer", |stats| stats.bytes_out),
+        ("peer_lost_messages", "Messages to the peer that this server dropped", |it| it.dropped),
+        ("peer_connections", "Connections made with the peer", |stats| stats.connections),
+    ];
+    for (name, help, value) in counters {
+        let mut counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (id, stats) in &peers {
+            let labels = Peer { peer: id.0 };
+            counter
+                .encode_family(&labels)?
+                .encode_counter::<NoLabelSet, _, u64>(&value(stats), None)?;
+        }
+    }
+    Ok(())
+}

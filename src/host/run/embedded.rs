@@ -1,0 +1,71 @@
+//! Runs a server on a thread of another program, which keeps its signals and decides when to exit.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread::{Builder, JoinHandle};
+
+use jangada_actors::EventKind;
+use jangada_invariants::panic_message;
+use jangada_raft::{RoleKind, ServerId, Term};
+use tokio::sync::oneshot;
+
+use super::run_in_system;
+use crate::admin::control::Control;
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::hosted::Hosted;
+use crate::serve::Process;
+
+/// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
+/// `on_role` whenever its role or leader changes, `on_start` once the server serves, and `on_end`
+/// when its addresses and its data directory are free again.
+///
+/// # Errors
+/// If the system refuses the thread.
+pub fn spawn<T: Send + 'static>(
+    config: Config,
+    machine: Hosted,
+    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
+    on_start: impl FnOnce(Control) + Send + 'static,
+    on_end: impl FnOnce(Result<(), ServerError>) -> T + Send + 'static,
+) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
+    let (stop, stopped) = oneshot::channel();
+    let server = move || run_in_system(run_server(config, machine, on_role, on_start, stopped));
+    let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
+        on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
+            Err(ServerError::Assertion(panic_message(&*panic).unwrap_or_default().to_owned()))
+        }))
+    });
+    Ok((stop, thread.map_err(|error| ServerError::System { what: "a thread", error })?))
+}
+
+async fn run_server(
+    config: Config,
+    machine: Hosted,
+    on_role: impl Fn(RoleKind, Term, Option<ServerId>) + 'static,
+    on_start: impl FnOnce(Control),
+    mut stopped: oneshot::Receiver<()>,
+) -> Result<(), ServerError> {
+    let (process, receivers) = tokio::select! {
+        biased;
+        started = Process::start(config, machine) => started?,
+        // It may wait minutes for a name.
+        _ = &mut stopped => return Ok(()),
+    };
+    if let Some(seen) = process.server.handle().observe().await {
+        on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
+    }
+    process.server.events().watch(move |event| {
+        if let EventKind::Became { role, term, leader, .. } = event.kind {
+            on_role(role, term, leader);
+        }
+    });
+    on_start(Control::new(process.admin.clone()));
+    tokio::select! {
+        biased;
+        failure = process.run_until_failure(receivers, || {}) => {
+            process.abandon().await;
+            Err(failure)
+        }
+        _ = stopped => process.stop().await,
+    }
+}

@@ -1,0 +1,68 @@
+//! Starts, runs and stops a server process.
+
+use super::run_in_system;
+use super::signals::Signals;
+use super::system::{exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_limit};
+use crate::config::{Config, ConfigError};
+use crate::error::ServerError;
+use crate::hosted::Hosted;
+use crate::serve::{DISK_RESERVE, Process, SHUTDOWN_RESERVE};
+
+/// Runs a server on this thread until a signal stops it. It calls `read` on SIGHUP, to get the
+/// current settings.
+///
+/// # Errors
+/// Why the server could not start, or failed.
+pub fn run_in_foreground(
+    config: Config,
+    machine: Hosted,
+    read: impl Fn() -> Result<Config, ConfigError> + 'static,
+) -> Result<(), ServerError> {
+    run_in_system(run_server(config, machine, read))
+}
+
+async fn run_server(
+    config: Config,
+    machine: Hosted,
+    read: impl Fn() -> Result<Config, ConfigError>,
+) -> Result<(), ServerError> {
+    raise_file_limit();
+    let starting = exit_on_signal();
+    // Before certificates and tokens are read: a SIGHUP after that says that they have changed.
+    let mut signals = Signals::new()?;
+    let (process, receivers) = Process::start(config, machine).await?;
+    drop(starting);
+    process.announce();
+    notify("READY=1");
+    let watched = is_watched();
+    let on_sample = || {
+        if watched {
+            notify("WATCHDOG=1");
+        }
+    };
+    let signal = tokio::select! {
+        biased;
+        failure = process.run_until_failure(receivers, on_sample) => {
+            let why = failure.to_string();
+            let waiting = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());
+            process.abandon().await;
+            drop(waiting);
+            return Err(failure);
+        }
+        signal = signals.wait_for_stop(|| process.reload(&read)) => signal,
+    };
+    log::info!(signal; "stopping: received a signal");
+    notify("STOPPING=1");
+    let patience = process.settings.shutdown_timeout + DISK_RESERVE;
+    let waiting = exit_if_disk_hangs(patience, "it received a signal to stop".to_owned(), 5);
+    let stopped = tokio::select! {
+        biased;
+        result = process.stop() => result,
+        again = signals.wait_for_stop(|| {}) => {
+            log::warn!(signal = again; "ending at once: received a second signal");
+            std::process::exit(128 + i32::from(again));
+        }
+    };
+    drop(waiting);
+    stopped
+}

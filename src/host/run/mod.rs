@@ -1,0 +1,25 @@
+//! A server runs on a real machine in one of two ways: in the `foreground`, where it owns the
+//! process and handles its signals, or `embedded` on a thread of another program. Both create a
+//! runtime and start a [`Process`](crate::serve::Process) in it.
+
+pub(crate) mod embedded;
+pub(crate) mod foreground;
+mod signals;
+mod system;
+
+use jangada_actors::{ClockKind, run};
+
+use crate::error::{ServerError, unexpected_end};
+
+/// Runs a server in an actor system on the current thread, which is torn down afterwards.
+pub(crate) fn run_in_system(
+    server: impl Future<Output = Result<(), ServerError>> + 'static,
+) -> Result<(), ServerError> {
+    // In its own task, because the runtime polls the main future whenever it wakes up.
+    let main = run(ClockKind::Real, async { actix_rt::spawn(server).await });
+    let result = main.map_err(|error| ServerError::System { what: "a runtime", error })?;
+    result.unwrap_or_else(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(_) => Err(unexpected_end()),
+    })
+}

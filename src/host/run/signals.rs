@@ -1,0 +1,40 @@
+//! Signals.
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::error::ServerError;
+
+pub(super) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    hang_up: Signal,
+}
+
+impl Signals {
+    /// Begins to handle the signals.
+    pub(super) fn new() -> Result<Self, ServerError> {
+        let handled = |kind| {
+            signal(kind).map_err(|error| ServerError::System { what: "to mind signals", error })
+        };
+        // By default, a write beyond the limit for the size of files (`ulimit -f`) ends the process
+        // without a word. If the signal is handled, the write fails instead, and the server reports
+        // that.
+        drop(handled(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
+        Ok(Self {
+            terminate: handled(SignalKind::terminate())?,
+            interrupt: handled(SignalKind::interrupt())?,
+            hang_up: handled(SignalKind::hangup())?,
+        })
+    }
+
+    /// Waits for a signal to stop, and returns its number. Calls `reload` on each SIGHUP.
+    pub(super) async fn wait_for_stop(&mut self, reload: impl Fn()) -> u8 {
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return 15,
+                _ = self.interrupt.recv() => return 2,
+                _ = self.hang_up.recv() => reload(),
+            }
+        }
+    }
+}

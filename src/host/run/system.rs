@@ -1,0 +1,85 @@
+//! What a server asks of the operating system: limits, systemd, and an exit that nothing delays.
+
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt;
+
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+use std::{env, io};
+
+use jangada_actors::{ClockKind, run};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::oneshot;
+
+use super::signals::Signals;
+
+/// Exits the process at once on a signal, until the returned value is dropped. Reading the disk may
+/// block the main thread for minutes.
+#[expect(clippy::disallowed_methods, reason = "the main thread handles no signals meanwhile")]
+pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
+    let (done, waits) = oneshot::channel();
+    std::thread::spawn(move || {
+        run(ClockKind::Real, async {
+            let Ok(mut signals) = Signals::new() else { return };
+            tokio::select! {
+                biased;
+                _ = waits => {}
+                signal = signals.wait_for_stop(|| {}) => {
+                    log::warn!(signal; "ending at once: received a signal before it served");
+                    std::process::exit(128 + i32::from(signal));
+                }
+            }
+        })
+    });
+    done
+}
+
+/// Exits the process after this time, unless the returned value is dropped before. A disk that
+/// hangs blocks the main thread. Exiting is safe: data that was not written was never acknowledged.
+#[expect(clippy::disallowed_methods, reason = "the main thread may be the one that waits")]
+pub(super) fn exit_if_disk_hangs(patience: Duration, why: String, code: u8) -> Sender<()> {
+    let (done, waits) = channel();
+    std::thread::spawn(move || {
+        if waits.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            log::error!("ending although the disk has not finished its writes: {why}");
+            std::process::exit(code.into());
+        }
+    });
+    done
+}
+
+/// Raises the limit of open files to its maximum. Connections and contents being read take file
+/// descriptors, and the default limit is often 1,024.
+pub(super) fn raise_file_limit() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    // On macOS, the maximum is usually infinite, but no process may open that many. All may open
+    // this many.
+    let current = maximum.or(Some(10_240));
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
+        log::warn!("cannot raise the limit of open files: {error}");
+    }
+}
+
+/// Tells systemd of a state, if it has started the process: see sd_notify(3).
+pub(super) fn notify(state: &str) {
+    let Some(name) = env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty()) else { return };
+    let send = || -> io::Result<usize> {
+        let address = match name.as_encoded_bytes() {
+            #[cfg(target_os = "linux")]
+            [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+            _ => SocketAddr::from_pathname(&name)?,
+        };
+        UnixDatagram::unbound()?.send_to_addr(format!("{state}\n").as_bytes(), &address)
+    };
+    if let Err(error) = send() {
+        log::warn!("cannot notify systemd: {error}");
+    }
+}
+
+/// Whether systemd expects signs of life from this process: see sd_watchdog_enabled(3).
+pub(super) fn is_watched() -> bool {
+    let number = |name| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    number("WATCHDOG_USEC").is_some_and(|period| period > 0)
+        && number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()))
+}

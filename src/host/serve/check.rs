@@ -1,0 +1,45 @@
+//! Checks the settings of a server, for `jangada serve --check`.
+
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+
+use super::credentials::Credentials;
+use super::listeners::check_listeners;
+use super::replica::warn_if_shared;
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::founding::cluster_of;
+use crate::hosted::Hosted;
+
+impl Config {
+    /// Checks whether a server of this machine could start, and logs its warnings.
+    ///
+    /// # Errors
+    /// Why the server would not start.
+    pub fn check(&self, machine: &Hosted) -> Result<(), ServerError> {
+        let settings = &self.settings;
+        let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
+        let cluster = match DataDir::identify(&settings.data, expected) {
+            Ok(identity) => {
+                DataDir::expect_machine(&settings.data, machine.name())?;
+                Some(identity.cluster)
+            }
+            Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
+                Some(cluster_of(settings)?)
+            }
+            // No error, because settings are often checked before, and on another machine.
+            Err(error @ DataDirError::NotFound { .. }) => {
+                log::warn!("the server cannot start yet: {error}");
+                settings.cluster
+            }
+            Err(error) => return Err(error.into()),
+        };
+        warn_if_shared(&settings.data);
+        let cluster = match (cluster, &settings.tls) {
+            (None, Some(files)) => files.cluster()?,
+            _ => cluster,
+        };
+        let credentials = Credentials::load(self, cluster.unwrap_or_default())?;
+        let services = (machine.load_services)(self, credentials.s3.clone())?;
+        check_listeners(self, &credentials, &*services)
+    }
+}

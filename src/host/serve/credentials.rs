@@ -1,0 +1,83 @@
+//! The certificates and tokens of a server, and what an operator should know about them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use jangada_net::Role;
+use jangada_net::tls::{Https, Tls};
+use uuid::Uuid;
+
+use super::addresses::Surroundings;
+use crate::config::{Config, ConfigError, Settings, read_text};
+use crate::error::ServerError;
+use crate::hosted::Services;
+use crate::http::access::tokens::Tokens;
+
+/// What proves who a server is, and who its clients are. Clones share what is reloaded.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) https: Option<Arc<Https>>,
+    pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The certificate of the S3 port, which is that for HTTPS unless it has its own.
+    pub(crate) s3: Option<Arc<Https>>,
+}
+
+impl Credentials {
+    pub(crate) fn load(config: &Config, cluster: Uuid) -> Result<Self, ServerError> {
+        let Settings { id, tls, tokens, http_settings, .. } = &config.settings;
+        let load = |files| Tls::load_quietly(files, cluster, Role::Server(*id));
+        let tls = tls.clone().map(load).transpose()?;
+        let https =
+            Https::load(tls.clone().filter(|_| config.serves_https()), config.https.clone())?;
+        if http_settings.secure && https.is_none() {
+            return Err(ConfigError::https_without_certificate().into());
+        }
+        let tokens = tokens.as_deref().map(read_tokens).transpose()?.map(Arc::new);
+        let s3 = match &config.s3 {
+            Some(s3) => Https::load(None, s3.certificate.clone())?.or(https.clone()),
+            None => None,
+        };
+        Ok(Self { tls, https, tokens, s3 })
+    }
+
+    /// When the first certificate that this server depends on expires, in seconds of Unix time.
+    pub(crate) fn valid_until(&self) -> Option<i64> {
+        let of_https = self.https.iter().chain(&self.s3).filter_map(|it| it.valid_until());
+        self.tls.as_deref().and_then(Tls::valid_until).into_iter().chain(of_https).min()
+    }
+
+    /// Everything that would make a peer or a client refuse this server or fail to reach it, now or
+    /// soon. `advertised` is its address for HTTP clients. May wait for name servers.
+    pub(crate) fn warnings(
+        &self,
+        settings: &Settings,
+        advertised: &str,
+        services: &dyn Services,
+    ) -> Vec<String> {
+        let around = Surroundings::of(settings);
+        let mut warnings = around.warnings();
+        warnings.extend(self.tls.iter().flat_map(|tls| tls.warnings()));
+        let hosts = around.client_hosts(advertised);
+        warnings.extend(self.https.iter().flat_map(|https| https.warnings(&hosts)));
+        for warning in services.warnings() {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        if let (Some(tokens), Some(path)) = (&self.tokens, &settings.tokens)
+            && tokens.is_empty()
+        {
+            warnings.push(format!(
+                "{} has no tokens, so every HTTP client is refused: add one with `jangada token`",
+                jangada_text::name(path)
+            ));
+        }
+        warnings
+    }
+}
+
+pub(crate) fn read_tokens(path: &Path) -> Result<Tokens, ConfigError> {
+    let tokens = Tokens::parse(&read_text(path, Tokens::MAX_FILE_BYTES)?);
+    tokens.map_err(|error| ConfigError::in_file(path, error))
+}

@@ -1,0 +1,180 @@
+//! Where a server listens for other servers and for HTTP clients, and whom it admits.
+
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use jangada_net::{PeersConfig, Role, Security, TokenCheck};
+use jangada_storage::DataDir;
+use rustix::process::{Resource, getrlimit};
+
+use super::addresses::{host, is_named, resolve, unusable_for_s3};
+use super::credentials::Credentials;
+use crate::admin::AdminService;
+use crate::config::{Config, ConfigError, HttpSettings, Settings};
+use crate::error::ServerError;
+use crate::hosted::Services;
+use crate::http::config::HttpConfig;
+use crate::http::server::{self, Http, Listeners};
+
+/// The configuration of the connections to other servers, without the HTTP address.
+pub(super) fn peers_config(
+    settings: &Settings,
+    directory: &DataDir,
+    credentials: &Credentials,
+) -> PeersConfig {
+    let Credentials { tls, tokens, .. } = credentials.clone();
+    let security = tls.map_or(Security::Insecure, Security::Tls);
+    let (cluster, role) = (directory.identity().cluster, Role::Server(settings.id));
+    let mut config = PeersConfig::new(cluster, role, security);
+    config.listen = Some(settings.listen.clone());
+    config.advertise.peers = settings.advertise.clone();
+    config.peers = settings.peers.0.clone();
+    config.founders = directory.founders();
+    config.token_check = tokens.map(|tokens| -> Arc<TokenCheck> {
+        Arc::new(move |presented: &str| tokens.admits(presented))
+    });
+    config
+}
+
+pub(super) fn start_http(
+    settings: &Settings,
+    listeners: [Listeners; 2],
+    credentials: &Credentials,
+    control: Arc<AdminService>,
+    services: Arc<dyn Services>,
+) -> io::Result<Http> {
+    let Credentials { https: tls, tokens, s3: s3_tls, .. } = credentials.clone();
+    let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
+    let files = getrlimit(Resource::Nofile).current;
+    limits.connections = limit_connections(limits.connections, files);
+    let handle = control.handle.clone();
+    let own = settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
+    // Other servers forward requests to one of these.
+    let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
+    let config = HttpConfig {
+        server: settings.id,
+        machine: control.machine,
+        tls,
+        hosts: hosts.into_iter().chain(own).chain(certified).collect(),
+        origins,
+        tokens,
+        s3_tls,
+        workers,
+        limits,
+    };
+    let responder = move |port, worker| services.responder(port, worker, &handle);
+    server::start(config, listeners, responder, control, settings.shutdown_timeout)
+}
+
+/// Limits the HTTP connections to half of the `files` that the process may open. The rest is needed
+/// elsewhere: a disk that cannot open a file counts as failed, and the server stops.
+fn limit_connections(connections: usize, files: Option<u64>) -> usize {
+    let most = files.map_or(usize::MAX, |files| files as usize / 2).max(1);
+    if most < connections {
+        log::warn!(
+            "HTTP accepts {most} connections instead of {connections}, which is half the limit of \
+             open files. Raise that with `ulimit -n` or LimitNOFILE="
+        );
+    }
+    connections.min(most)
+}
+
+/// The address at which HTTP clients reach this server, if it listens on this one. A name in `http`
+/// stays a name, unless the certificate has only the address.
+pub(super) fn advertised_http(
+    settings: &Settings,
+    credentials: &Credentials,
+    own: SocketAddr,
+) -> String {
+    let name = host(&settings.http);
+    let only_by_address = credentials.https.as_ref().is_some_and(|https| {
+        !https.is_valid_for(name) && https.is_valid_for(&own.ip().to_string())
+    });
+    match &settings.advertise_http {
+        Some(advertised) => advertised.clone(),
+        None if is_named(&settings.http) && !only_by_address => format!("{name}:{}", own.port()),
+        None => own.to_string(),
+    }
+}
+
+pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerError {
+    ServerError::Http { address: address.to_string(), error }
+}
+
+/// Listens for HTTP clients at these addresses, of which there is at least one.
+pub(super) fn listen_for_http(
+    settings: &Settings,
+    addresses: Vec<SocketAddr>,
+) -> Result<Listeners, ServerError> {
+    check_access(settings, &addresses)?;
+    listen(settings, addresses, listen_error)
+}
+
+/// Listens for S3 clients at these addresses, if any. They need no guard: nothing is anonymous.
+pub(super) fn listen_for_s3(
+    settings: &Settings,
+    addresses: Vec<SocketAddr>,
+) -> Result<Listeners, ServerError> {
+    listen(settings, addresses, |at, error| ServerError::S3 { address: at.to_string(), error })
+}
+
+fn listen(
+    settings: &Settings,
+    mut addresses: Vec<SocketAddr>,
+    failure: fn(SocketAddr, io::Error) -> ServerError,
+) -> Result<Listeners, ServerError> {
+    if addresses.first().is_some_and(|first| first.port() == 0) {
+        // It would be a different port for each address.
+        addresses.truncate(1);
+    }
+    let listen = |address| {
+        let listener = server::listen(address, settings.http_settings.limits.silence);
+        listener.map_err(|error| failure(address, error))
+    };
+    addresses.into_iter().map(listen).collect()
+}
+
+/// Fails if anyone who reaches one of these addresses would have full access.
+fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), ConfigError> {
+    let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
+    match addresses.iter().find(|address| !is_guarded && !address.ip().is_loopback()) {
+        None => Ok(()),
+        Some(address) => Err(ConfigError(format!(
+            "anyone who reaches {address} could read and change everything: give --tokens FILE, \
+             set --http to a loopback address, or use --http-open if a proxy in front controls \
+             access"
+        ))),
+    }
+}
+
+/// Checks that HTTP would not be open to everyone, and logs the warnings of a server that starts.
+pub(crate) fn check_listeners(
+    Config { settings, s3, .. }: &Config,
+    credentials: &Credentials,
+    services: &dyn Services,
+) -> Result<(), ServerError> {
+    let addresses = resolve(&settings.http)
+        .map_err(|error| ServerError::Name { address: settings.http.clone(), error })?;
+    check_access(settings, &addresses)?;
+    let advertised = advertised_http(settings, credentials, addresses[0]);
+    let mut warnings = credentials.warnings(settings, &advertised, services);
+    warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(settings, &s3.address)));
+    warnings.iter().for_each(|it| log::warn!("{it}"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise anyone could use up the descriptors by opening connections.
+    #[test]
+    fn http_connections_leave_file_descriptors_to_storage() {
+        assert_eq!(limit_connections(4096, None), 4096);
+        assert_eq!(limit_connections(4096, Some(65_536)), 4096);
+        assert_eq!(limit_connections(4096, Some(4096)), 2048);
+        assert_eq!(limit_connections(4096, Some(1)), 1);
+    }
+}

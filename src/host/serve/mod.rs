@@ -1,0 +1,308 @@
+//! A running server with its disk, its connections and its HTTP API: started, reloaded and stopped.
+
+mod addresses;
+pub(crate) mod check;
+pub(crate) mod credentials;
+mod listeners;
+mod reload;
+mod replica;
+mod sole_founder;
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use addresses::to_listen_at;
+use credentials::Credentials;
+use jangada_actors::Replica;
+use jangada_net::Peers;
+use jangada_storage::DataDir;
+use listeners::{
+    advertised_http, listen_error, listen_for_http, listen_for_s3, peers_config, start_http,
+};
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use reload::{Files, Reloader};
+use replica::{open_directory, start_server, watch_failures};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::admin::jobs::{self, Job, run_jobs};
+use crate::admin::why::initial_members;
+use crate::admin::{AdminService, Links};
+use crate::config::{Config, ConfigError, Settings};
+use crate::error::{ServerError, unexpected_end};
+use crate::founding::{self, Unanimity, level};
+use crate::hosted::{Hosted, Services};
+use crate::http::server::Http;
+use crate::members::address_book::AddressBook;
+use crate::members::relay::{self, Relay};
+use crate::members::{replicas, stale_peers};
+use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::logging;
+use crate::monitoring::metrics::StateCollector;
+
+/// A running server, with everything that belongs to it.
+pub(crate) struct Process {
+    pub(crate) settings: Settings,
+    directory: DataDir,
+    pub(crate) server: Replica,
+    pub(crate) admin: Arc<AdminService>,
+    http: Http,
+    services: Arc<dyn Services>,
+    /// What it was started with.
+    config: Config,
+    reloader: Reloader,
+    health: HealthMonitor,
+    stopping: watch::Sender<bool>,
+}
+
+/// The channels to the server's thread.
+pub(crate) struct Receivers {
+    /// Receives the error with which the server fails.
+    failed: oneshot::Receiver<ServerError>,
+    jobs: mpsc::Receiver<Job>,
+}
+
+/// The part of the shutdown timeout that is reserved for the steps after the leadership transfer.
+pub(crate) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
+/// The part of that which is reserved for the disk.
+pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
+
+impl Process {
+    /// Starts the server, its connections and the HTTP API.
+    pub(crate) async fn start(
+        mut config: Config,
+        machine: Hosted,
+    ) -> Result<(Self, Receivers), ServerError> {
+        let settings = config.settings.clone();
+        let began = Instant::now();
+        let seed = Uuid::new_v4().as_u64_pair().0;
+        let (own_machine, machine_admin) = (machine.own_name(), machine.admin.clone());
+        if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
+            let why = format!("`s3` serves files, which `{name}` does not have: remove it");
+            return Err(ConfigError(why).into());
+        }
+        if let Some(name) = own_machine
+            && sole_founder::is_called(&config, name).await?
+        {
+            config.founders.clear();
+        }
+        founding::create_if_missing(&config)?;
+        let directory = open_directory(&settings, machine.name(), seed)?;
+        let cluster = directory.identity().cluster;
+        let files = Files::of(&config);
+        let credentials = Credentials::load(&config, cluster)?;
+        let services = (machine.load_services)(&config, credentials.s3.clone())?;
+        to_listen_at(&settings.listen).await?;
+        let http_addresses = to_listen_at(&settings.http).await?;
+        let s3_addresses = match &config.s3 {
+            Some(s3) => to_listen_at(&s3.address).await?,
+            None => Vec::new(),
+        };
+        let mut registry = Registry::with_prefix("jangada");
+        let (name, own_founding) = (machine.name(), founding::of_directory(&directory)?);
+        let server = start_server(&settings, &directory, machine, seed, &mut registry)?;
+        let levels = level::track(&server, &directory, own_machine.is_none());
+        let failed = watch_failures(server.events(), &directory);
+        let handle = server.handle();
+        directory.on_progress(move || handle.wake());
+        let initial = server.handle().observe().await;
+
+        let listeners = listen_for_http(&settings, http_addresses)?;
+        let s3_listeners = listen_for_s3(&settings, s3_addresses)?;
+        let own_http = advertised_http(&settings, &credentials, listeners[0].0);
+        let mut of_peers = peers_config(&settings, &directory, &credentials);
+        of_peers.advertise.http = Some(own_http.clone());
+        of_peers.seed = seed;
+        let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
+        let inbound = Unanimity::guard(server.handle(), &directory, &later, timing);
+        let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
+        let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
+        let relay = own_machine.map(|_| {
+            let book = AddressBook::open(directory.path(), peers.clone());
+            actix_rt::spawn(book.clone().follow());
+            let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
+            actix_rt::spawn(relay.clone().serve(orders));
+            relay
+        });
+        if !later.is_empty() {
+            let (handle, peers) = (server.handle(), peers.clone());
+            actix_rt::spawn(founding::ask_whether_empty(later, handle, peers, timing));
+        }
+        server.connect(Arc::new(peers.clone()));
+        let own_peer = peers.local_address().map(|address| address.to_string());
+        let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
+        let links = Links { peers, http: own_http, peer: own_peer };
+
+        let warnings = Gauge::default();
+        let help = "What is wrong with the certificates, tokens and addresses; the log says what";
+        registry.register("setup_warnings", help, warnings.clone());
+        let own = (settings.clone(), links.http.clone());
+        let reloader =
+            Reloader::start(files, credentials.clone(), services.clone(), own, warnings)?;
+        services.register_metrics(&mut registry);
+        let health = HealthMonitor::default();
+        registry.register_collector(Box::new(StateCollector {
+            health: health.clone(),
+            peers: links.peers.clone(),
+            valid_until: {
+                let credentials = credentials.clone();
+                Box::new(move || credentials.valid_until())
+            },
+        }));
+        let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
+        let (stopping, stops) = watch::channel(false);
+        let admin = Arc::new(AdminService {
+            cluster,
+            handle: server.handle(),
+            machine: own_machine,
+            machine_admin,
+            relay,
+            registry,
+            links,
+            health: health.clone(),
+            began,
+            chaos: settings.chaos,
+            jobs: job_sender,
+            initial_members: initial.map(|seen| initial_members(&seen.raft)),
+            stopping: stops,
+        });
+        let http = start_http(
+            &settings,
+            [listeners, s3_listeners],
+            &credentials,
+            admin.clone(),
+            services.clone(),
+        );
+        let http = http.map_err(|error| listen_error(&settings.http, error))?;
+        let process = Self {
+            settings,
+            directory,
+            server,
+            admin,
+            http,
+            services,
+            config,
+            reloader,
+            health,
+            stopping,
+        };
+        Ok((process, Receivers { failed, jobs }))
+    }
+
+    /// Announces that the server is ready, with a line of JSON on standard output.
+    pub(crate) fn announce(&self) {
+        let id = self.settings.id;
+        let (peers, http) = (&self.admin.links.peer, &self.admin.links.http);
+        log::info!(server = id.0, peers, http; "{id} serves");
+        let mut line = serde_json::json!({
+            "event": "serving",
+            "id": id.0,
+            "cluster": self.directory.identity().cluster.to_string(),
+            "peers": self.admin.links.peers.local_address().map(|address| address.to_string()),
+            "http": self.http.addresses().iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "pid": std::process::id(),
+        });
+        if self.config.s3.is_some() {
+            line["s3"] = self.http.s3_addresses().iter().map(ToString::to_string).collect();
+        }
+        // Standard output may be closed.
+        let mut out = io::stdout().lock();
+        let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    }
+
+    /// Runs the background tasks of the server until it fails, and returns the error. Calls
+    /// `on_sample` whenever the server has shown that it is alive.
+    pub(crate) async fn run_until_failure(
+        &self,
+        receivers: Receivers,
+        on_sample: impl Fn(),
+    ) -> ServerError {
+        let Receivers { failed, jobs } = receivers;
+        let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
+        let replicas_file = self.config.replicas_file.as_deref();
+        let failure = tokio::select! {
+            // First, because it has the reason: the others only notice that the actors ended.
+            biased;
+            failure = failed => failure.ok(),
+            () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
+            () = run_jobs(&self.server, jobs) => None,
+            () = self.services.run(handle.clone()) => None,
+            () = replicas::follow(replicas_file, handle.clone(), peers) => None,
+            () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
+        };
+        failure.unwrap_or_else(unexpected_end)
+    }
+
+    /// Reads the log filter, the certificates and the tokens again. Each that cannot be read stays
+    /// as it was.
+    pub(crate) fn reload(&self, read: impl Fn() -> Result<Config, ConfigError>) {
+        match read() {
+            Ok(mut config) => {
+                logging::set_filter(&config.settings.log, self.settings.log_format);
+                config.settings.log.clone_from(&self.settings.log);
+                if config != self.config {
+                    log::warn!("other settings have changed: restart the server to apply them");
+                }
+            }
+            Err(error) => log::error!("the log filter was not changed: {error}"),
+        }
+        self.reloader.reload();
+    }
+
+    /// Stops the server gracefully, within the configured shutdown timeout.
+    pub(crate) async fn stop(self) -> Result<(), ServerError> {
+        // Ends open watches.
+        self.stopping.send_replace(true);
+        let (patience, began) = (self.settings.shutdown_timeout, Instant::now());
+        self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
+        let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
+        if tokio::time::timeout(rest, self.http.stop()).await.is_err() {
+            log::warn!("some HTTP requests were not answered in time");
+        }
+        self.server.end(DISK_RESERVE).await;
+        if let Some(relay) = &self.admin.relay {
+            relay.book.save().await;
+        }
+        drop(self.server);
+        self.directory.close()?;
+        Ok(())
+    }
+
+    /// Drops a server that has failed. Returns when nothing uses its disk any more, which may take
+    /// for ever if that hangs.
+    pub(crate) async fn abandon(self) {
+        self.server.end(Duration::ZERO).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::founding::bootstrap::bootstrap;
+    use crate::run::run_in_system;
+    use jangada_files::FileStore;
+    use jangada_raft::MachineName;
+    use jangada_raft::ServerId;
+    use jangada_storage::{ExpectedIdentity, Identity};
+
+    /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
+    #[test]
+    fn a_failed_server_releases_its_disk_before_the_process_ends() {
+        let folder = tempfile::tempdir().unwrap();
+        let (id, data) = (ServerId(1), folder.path().join("S1"));
+        bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
+        let mut settings = Settings::new(id, &data, None).unwrap();
+        (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+        let ended = run_in_system(async move {
+            let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
+            let (process, _receivers) = Process::start(settings.into(), machine).await?;
+            process.abandon().await;
+            DataDir::open(&data, ExpectedIdentity::default())?;
+            Ok(())
+        });
+        ended.unwrap();
+    }
+}

@@ -1,0 +1,218 @@
+//! Reads certificates and tokens again when their files change, and keeps the warnings current.
+//!
+//! The files are polled. Notifications of the system miss what is common here: a link that is
+//! swapped further up the path, as in a secret of Kubernetes, and network file systems. It has a
+//! thread of its own, because such a file system, or a name server, may keep it waiting.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+use std::{fs, mem, thread};
+
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::credentials::{Credentials, read_tokens};
+use crate::config::{Config, Settings, is_stream};
+use crate::error::ServerError;
+use crate::hosted::Services;
+
+/// The time between two looks at the files.
+const EVERY: Duration = Duration::from_secs(1);
+/// After so many looks, the warnings are found anew although no file has changed.
+const LOOKS_PER_REVIEW: u64 = 60;
+
+/// Watches the files until it is dropped.
+pub(super) struct Reloader(SyncSender<()>);
+
+/// The files of a server, as they were before it read them.
+pub(super) struct Files {
+    tls: Watched,
+    https: Watched,
+    s3: Watched,
+    tokens: Watched,
+}
+
+/// Files that are read together.
+struct Watched {
+    what: &'static str,
+    paths: Vec<PathBuf>,
+    /// How they were when they were last read, and when they were last looked at.
+    read: Vec<Stamp>,
+    seen: Vec<Stamp>,
+    /// Why what they have is not in use.
+    error: Option<String>,
+}
+
+/// What changes when a file is written, replaced or made readable; `None` if there is none.
+type Stamp = Option<(u64, u64, [i64; 4])>;
+
+fn stamp(path: &Path) -> Stamp {
+    let it = fs::metadata(path).ok()?;
+    Some((it.ino(), it.len(), [it.mtime(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()]))
+}
+
+impl Files {
+    pub(super) fn of(Config { settings, https, s3, .. }: &Config) -> Self {
+        let authority = settings.tls.iter().map(|tls| &tls.authority);
+        let own = settings.tls.iter().flat_map(|tls| &tls.identity);
+        let of_tls = authority.chain(own.flat_map(|it| [&it.certificate, &it.key]));
+        let of_https = https.iter().flat_map(|it| [&it.certificate, &it.key]);
+        let of_s3 = s3.iter().flat_map(|s3| &s3.certificate);
+        Self {
+            tls: Watched::new("certificates", of_tls),
+            https: Watched::new("certificates for HTTPS", of_https),
+            s3: Watched::new(
+                "certificates for S3",
+                of_s3.flat_map(|it| [&it.certificate, &it.key]),
+            ),
+            tokens: Watched::new("tokens", &settings.tokens),
+        }
+    }
+
+    /// Reloads what has changed, or everything if `asked`. Returns whether there is news.
+    fn poll(&mut self, credentials: &Credentials, asked: bool) -> bool {
+        let Credentials { tls, https, tokens, s3 } = credentials;
+        let news = [
+            self.tls.poll(asked, |_| tls.iter().try_for_each(|it| it.reload_quietly())),
+            self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
+            self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
+            self.tokens.poll(asked, |path| {
+                read_tokens(path).map(|read| tokens.iter().for_each(|it| it.replace(&read)))
+            }),
+        ];
+        news.contains(&true)
+    }
+
+    fn failures(&self) -> usize {
+        let all = [&self.tls, &self.https, &self.s3, &self.tokens];
+        all.iter().filter(|it| it.error.is_some()).count()
+    }
+}
+
+impl Watched {
+    fn new<'a>(what: &'static str, paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
+        let mut paths: Vec<_> = paths.into_iter().cloned().collect();
+        if paths.iter().any(|path| is_stream(path)) {
+            paths.clear();
+        }
+        let seen: Vec<_> = paths.iter().map(|path| stamp(path)).collect();
+        Self { what, paths, read: seen.clone(), seen, error: None }
+    }
+
+    /// Calls `reload` with the first path if it is `asked` to, or the files have changed and then
+    /// stayed the same for one look: half of a token file may be valid. After a failure it keeps
+    /// trying, because a certificate may become valid without a change.
+    fn poll<E: ToString>(
+        &mut self,
+        asked: bool,
+        reload: impl FnOnce(&Path) -> Result<(), E>,
+    ) -> bool {
+        let Some(first) = self.paths.first() else { return false };
+        let now = self.paths.iter().map(|path| stamp(path)).collect();
+        let has_settled = mem::replace(&mut self.seen, now) == self.seen;
+        let is_due = self.seen != self.read || self.error.is_some();
+        if !(asked || has_settled && is_due) {
+            return false;
+        }
+        self.read = self.seen.clone();
+        let error = reload(first).err().map(|error| error.to_string());
+        let is_news = asked || error.is_none() || error != self.error;
+        match &error {
+            None => log::info!(file:% = first.display(); "{} reloaded", self.what),
+            Some(error) if is_news => log::error!("the {} were not reloaded: {error}", self.what),
+            Some(_) => {}
+        }
+        self.error = error;
+        is_news
+    }
+}
+
+impl Reloader {
+    /// Logs the warnings about a server with this `advertised` HTTP address, and keeps their number
+    /// in `count`, together with that of the files that could not be reloaded.
+    pub(super) fn start(
+        mut files: Files,
+        credentials: Credentials,
+        services: Arc<dyn Services>,
+        (settings, advertised): (Settings, String),
+        count: Gauge,
+    ) -> Result<Self, ServerError> {
+        let (ask, asks) = sync_channel(1);
+        let watch = move || {
+            let (mut logged, mut asked) = (Vec::new(), false);
+            for looks in 0_u64.. {
+                let is_news = files.poll(&credentials, asked);
+                if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
+                    let warnings = credentials.warnings(&settings, &advertised, &*services);
+                    // That of an expiry has the days left, and so is logged daily.
+                    for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
+                        log::warn!("{warning}");
+                    }
+                    count.set((warnings.len() + files.failures()) as i64);
+                    logged = warnings;
+                }
+                let Some(by_signal) = wait(&asks) else { return };
+                asked = by_signal;
+            }
+        };
+        let started = thread::Builder::new().name("jangada-reload".to_owned()).spawn(watch);
+        started.map_err(|error| ServerError::System { what: "a thread", error })?;
+        Ok(Self(ask))
+    }
+
+    /// Reads all files again, whether they have changed or not.
+    pub(super) fn reload(&self) {
+        // Fails if that has been asked for already.
+        let _ = self.0.try_send(());
+    }
+}
+
+/// Waits for the next look, and returns whether it was asked for. `None` if the server has ended.
+fn wait(asks: &Receiver<()>) -> Option<bool> {
+    match asks.recv_timeout(EVERY) {
+        Ok(()) => Some(true),
+        Err(RecvTimeoutError::Timeout) => Some(false),
+        Err(RecvTimeoutError::Disconnected) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_when_it_has_settled_and_until_that_succeeds() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tokens");
+        let write = |text| fs::write(&path, text).unwrap();
+        write("");
+        let mut watched = Watched::new("tokens", [&path]);
+        // Whether it was read, and whether that is news.
+        let mut look = |outcome: Result<(), &str>| {
+            let mut read = false;
+            let is_news = watched.poll(false, |_| {
+                read = true;
+                outcome
+            });
+            (read, is_news)
+        };
+        assert_eq!(look(Ok(())), (false, false));
+        for part in ["h", "half"] {
+            write(part);
+            assert_eq!(look(Ok(())), (false, false));
+        }
+        assert_eq!([look(Err("early")), look(Err("early"))], [(true, true), (true, false)]);
+        assert_eq!([look(Ok(())), look(Ok(()))], [(true, true), (false, false)]);
+    }
+
+    /// It would be empty, and lock out every client.
+    #[test]
+    fn a_pipe_is_not_read_again() {
+        for path in ["-", "/dev/null"] {
+            let mut watched = Watched::new("tokens", [&PathBuf::from(path)]);
+            assert!(!watched.poll(true, |_| Err("it was read")));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Starts the actors of a server from its disk, and watches for their failure.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::rc::Rc;
+
+use jangada_actors::{EventKind, Recorder, Replica, ReplicaOptions, claim_disk};
+use jangada_invariants::blackbox::{self, BlackBox};
+use jangada_raft::{Limits, MachineName, Options};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+use prometheus_client::registry::Registry;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use crate::config::{ConfigError, Settings};
+use crate::error::ServerError;
+use crate::hosted::Hosted;
+use crate::monitoring::logging;
+use crate::monitoring::metrics::Metrics;
+
+pub(super) fn open_directory(
+    settings: &Settings,
+    machine: MachineName,
+    seed: u64,
+) -> Result<DataDir, ServerError> {
+    let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
+    let (id, data) = (settings.id, settings.data.display().to_string());
+    // This may take minutes, in which the server answers nobody.
+    log::info!(server = id.0, data; "{id} reads its disk");
+    let directory = open_for(&settings.data, expected, machine)?;
+    let cluster = directory.identity().cluster;
+    log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
+    if let Some(tail) = directory.torn() {
+        log::warn!(server = id.0; "{id} truncated {tail}");
+    }
+    warn_if_shared(&settings.data);
+    Ok(directory)
+}
+
+/// Warns if others than its owner have access to a data directory. That is no error, because
+/// platforms set the modes of a volume at each mount.
+pub(crate) fn warn_if_shared(data: &Path) {
+    let mode = data.metadata().map_or(0, |it| it.permissions().mode() & 0o777);
+    if mode & 0o077 != 0 {
+        log::warn!(
+            "users other than its owner have access to {data} (mode {mode:03o}). Unless a platform \
+             sets that, run `chmod 700 {data}`",
+            data = data.display()
+        );
+    }
+}
+
+/// Starts the actors, without connections yet.
+pub(super) fn start_server(
+    settings: &Settings,
+    directory: &DataDir,
+    machine: Hosted,
+    seed: u64,
+    registry: &mut Registry,
+) -> Result<Replica, ServerError> {
+    let cluster = directory.identity().cluster;
+    let has_files = machine.own_name().is_none();
+    let black_box = start_recording(settings, cluster, seed);
+    let recording = black_box.as_ref().map(BlackBox::metrics);
+    let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
+    let server = Replica::start(ReplicaOptions {
+        id: settings.id,
+        cluster,
+        seed,
+        raft: Options {
+            timing: settings.timing,
+            leases: settings.leases,
+            limits: Limits { kept_entries: settings.kept_entries, ..Limits::default() },
+            ..Options::default()
+        },
+        snapshots: settings.snapshots,
+        scrub_period: settings.scrub_period,
+        storage: directory.storage(),
+        machine: machine.into_factory(),
+        metrics: Some(Rc::new(counts.clone())),
+        black_box,
+    });
+    let server = server.map_err(|error| ConfigError(error.to_string()))?;
+    if !has_files {
+        // A policy that was chosen is followed.
+        let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
+        server.pace_snapshots(settings.snapshots == usual);
+    }
+    server.keep_machine_in(directory.path().join("machine"));
+    logging::log_events(server.events());
+    counts.count_events(server.events());
+    Ok(server)
+}
+
+/// Begins to record the inputs of the Raft core. If that fails, the server runs all the same.
+fn start_recording(settings: &Settings, cluster: Uuid, seed: u64) -> Option<BlackBox> {
+    let folder = settings.data.join(blackbox::FOLDER);
+    let limit = settings.black_box?.min(largest_recording(&settings.data).unwrap_or(u64::MAX));
+    let opened = BlackBox::open(&folder, cluster, seed, limit);
+    let failed = |error| log::warn!("cannot record in {}: {error}", folder.display());
+    opened.map_err(failed).ok()
+}
+
+/// Returns how many bytes the recording may take, if the disk has less than 1 GiB: a sixteenth of
+/// it. It would otherwise take most of the room for files, even on an idle server.
+fn largest_recording(data: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(data).ok()?;
+    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+    (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
+}
+
+/// Watches the events of a server for those after which it must stop.
+pub(super) fn watch_failures(
+    recorder: &Recorder,
+    directory: &DataDir,
+) -> oneshot::Receiver<ServerError> {
+    let (fail, failed) = oneshot::channel();
+    let mut fail = Some(fail);
+    let (data, identity) = (directory.path().to_owned(), directory.identity());
+    recorder.watch(move |event| {
+        let failure = match &event.kind {
+            EventKind::Failed { error, .. } => {
+                let (data, error) = (data.clone(), Box::new(error.clone()));
+                ServerError::Storage { data, identity, error }
+            }
+            EventKind::Violated(violation) => ServerError::Assertion(violation.text.clone()),
+            _ => return,
+        };
+        if let Some(fail) = fail.take() {
+            // Fails if the server is stopping already.
+            let _ = fail.send(failure);
+        }
+    });
+    failed
+}
+
+/// Opens a directory unless it belongs to another machine. One that says so by name is not touched.
+fn open_for(
+    data: &Path,
+    expected: ExpectedIdentity,
+    machine: MachineName,
+) -> Result<DataDir, DataDirError> {
+    DataDir::expect_machine(data, machine)?;
+    let directory = DataDir::open(data, expected)?;
+    claim_disk(&*directory.storage(), machine)?;
+    Ok(directory)
+}

@@ -1,0 +1,59 @@
+//! A sole founder without data has nobody to ask whether its cluster exists, and has grown. But if
+//! so, the other members keep calling it. So it listens for them before it founds anything.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_net::{Delivery, Peers, PeersConfig, Role, Security};
+use jangada_raft::{MachineName, Message, Position};
+use tokio::sync::Notify;
+
+use super::addresses::to_listen_at;
+use super::credentials::Credentials;
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::founding::bootstrap::existing;
+use crate::founding::cluster_of;
+
+/// For connecting, beside the delay between two attempts and an election timeout.
+const MARGIN: Duration = Duration::from_millis(250);
+
+/// Whether this server would found a cluster alone, although a server of it has entries.
+pub(super) async fn is_called(config: &Config, machine: MachineName) -> Result<bool, ServerError> {
+    let settings = &config.settings;
+    let id = settings.id;
+    // Nobody knows a port that the system has yet to choose.
+    let is_known = !settings.listen.ends_with(":0");
+    if config.founders != [id]
+        || !is_known
+        || existing(&settings.data, id, settings.cluster)?.is_some()
+    {
+        return Ok(false);
+    }
+    let cluster = cluster_of(settings)?;
+    let security =
+        Credentials::load(config, cluster)?.tls.map_or(Security::Insecure, Security::Tls);
+    let mut of_peers = PeersConfig::new(cluster, Role::Server(id), security);
+    to_listen_at(&settings.listen).await?;
+    of_peers.listen = Some(settings.listen.clone());
+    of_peers.advertise.peers.clone_from(&settings.advertise);
+    let patience = of_peers.max_backoff + settings.timing.election_timeout_max + MARGIN;
+
+    let called = Arc::new(Notify::new());
+    let calls = called.clone();
+    let inbound = move |delivery| match delivery {
+        Delivery::Message { message, .. } if shows_entries(&message) => calls.notify_one(),
+        _ => {}
+    };
+    let peers = Peers::start_for(machine, of_peers, inbound).await?;
+    let is_called = tokio::time::timeout(patience, called.notified()).await.is_ok();
+    peers.close().await;
+    Ok(is_called)
+}
+
+fn shows_entries(message: &Message) -> bool {
+    match message {
+        Message::RequestVote(request) => request.last_log > Position::default(),
+        message => matches!(message, Message::AppendEntries(_) | Message::InstallSnapshot(_)),
+    }
+}
