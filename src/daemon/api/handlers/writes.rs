@@ -229,29 +229,27 @@ impl ContentChange {
         }
     }
 
-    /// Uploads a content of several chunks, and makes the change.
-    async fn upload(
+    /// Stages the content, and then makes the change. `onto` is the content that a large append is
+    /// expected to continue.
+    async fn stage_and_commit(
         mut self,
         client: Client,
         mut content: Upload,
+        onto: Option<Uuid>,
         shared: &Shared,
     ) -> Result<ClientResponse, Problem> {
         let length = content.body.length();
-        let onto = match &self.create {
-            Some(_) => None,
-            None => client.append_target(&self.file, self.is_keyed()).await?,
-        };
-        let (upload, size) = match client.stage(length, onto, &mut content, |_| {}).await {
+        let staged = match client.upload_after(onto, length, &mut &mut content).await {
             Ok(staged) => staged,
             Err(error) => {
                 return settle_content(&client, |it| self.key(it), &mut content, error.into())
                     .await;
             }
         };
-        shared.metrics.received.inc_by(size - CHUNK_BYTES as u64);
+        shared.metrics.received.inc_by(staged.size());
         let client = self.client(client, content.hash().await?);
-        let command = self.command(client.new_uuid(), size, Some(upload));
-        let done = client.use_upload(upload, command).await;
+        let command = |size, upload| self.command(client.new_uuid(), size, upload);
+        let done = client.commit(staged, command).await;
         or_earlier_refusal(&client, |it| self.key(it), length, done).await
     }
 }
@@ -390,23 +388,25 @@ impl FileApi {
             }
             Err(problem) => return Err(problem),
         };
-        // Not before, because a client may take long to send it, and others need writers, too.
+        // The writer is taken only after the first chunk has arrived. Otherwise slow senders could
+        // hold all writers.
         let client = with_wait(self.store.writer()?, request);
-        self.shared.metrics.received.inc_by(first.len() as u64);
-        if first.len() < CHUNK_BYTES || body.is_complete() {
-            let client = change.client(client, change.is_keyed().then(|| blake3::hash(&first)));
-            let command = change.command(client.new_uuid(), first.len() as u64, None);
-            let done = client.change(command, &first).await;
-            return or_earlier_refusal(&client, |it| change.key(it), length, done).await;
-        }
-        let (shared, mut content) =
-            (Arc::clone(&self.shared), Upload::new(body, change.is_keyed()));
+        let is_small = first.len() < CHUNK_BYTES || body.is_complete();
+        let mut content = Upload::new(body, change.is_keyed());
         content.first = Some(first);
-        // In its own task, so that it continues if the client disconnects: it must discard the
-        // staged data then.
+        if is_small {
+            return change.stage_and_commit(client, content, None, &self.shared).await;
+        }
+        let onto = match change.create {
+            Some(_) => None,
+            None => client.append_target(&change.file, change.is_keyed()).await?,
+        };
+        // A large upload runs in a task of its own, which outlives a client that disconnects, and
+        // then discards the staged chunks.
+        let shared = Arc::clone(&self.shared);
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
-            change.upload(client, content, &shared).await
+            change.stage_and_commit(client, content, onto, &shared).await
         });
         task.await.unwrap_or_else(|_| Err(unexpected()))
     }
