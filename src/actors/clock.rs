@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use jangada_files::Timestamp;
+pub(crate) use jangada_files::Timestamp;
 use jangada_raft::Time;
 
 /// The time since the sandbox was started. This is tokio's clock, which runs by itself or, if it is

@@ -23,8 +23,8 @@ mod chronicle;
 mod client;
 mod clock;
 mod event;
-mod identity;
-mod level;
+mod files;
+mod machine;
 mod messages;
 mod metrics;
 mod network;
@@ -37,6 +37,7 @@ mod record;
 #[cfg(feature = "tcp")]
 mod replica;
 mod sandbox;
+mod seam;
 mod server;
 mod shared_status;
 mod snapshot_transfer;
@@ -49,12 +50,11 @@ mod traffic;
 pub use call::Proposer;
 #[cfg(feature = "tcp")]
 pub use client::Connection;
-pub use client::{
-    Client, ClientError, ClientResponse, Holder, Lock, Loss, NotDone, RequestError, Source, Staged,
-    StateMachineClient,
-};
+pub use client::{NotDone, RequestError, StateMachineClient};
 pub use clock::{Clock, ClockSkew};
 pub use event::{Event, EventKind};
+pub use files::{Client, ClientError, ClientResponse, Holder, Lock, Loss, Source, Staged};
+pub use machine::{StateMachine, StateMachineFactory, StateRestorer, StateSnapshot};
 pub use messages::Observation;
 pub use metrics::MetricsSink;
 pub use network::InFlight;
@@ -67,9 +67,7 @@ pub use record::Recorder;
 pub use replica::{ClusterView, DisturbError, Replica, ReplicaHandle, ReplicaOptions};
 pub use sandbox::{ClockKind, Sandbox, SandboxOptions, StartError, run};
 pub use server::{Server, SnapshotPolicy};
-pub use state_machine::{
-    StateMachine, StateMachineActor, StateMachineFactory, StateRestorer, StateSnapshot,
-};
+pub use state_machine::StateMachineActor;
 pub use status::{ClusterStatus, Condition, LogLine, Membership, ServerStatus};
 pub use supervisor::Supervisor;
 pub use trace::{ParseTraceError, TraceEvent, TraceKind};
@@ -81,8 +79,7 @@ pub use jangada_net::{CallError, Consistency, Response};
 pub use background::{Background, block_on};
 pub use caller::{check_outside_runtime, has_local_set, is_in_runtime};
 pub use chronicle::Chronicle;
-pub use client::{LockRequest, Renewal, Tenure};
-pub use identity::claim_disk;
+pub use files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
 pub use order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,
     TimerAction,
@@ -90,8 +87,7 @@ pub use order::{
 pub use panic::{Panic, catch_panics, panic_text};
 pub use sandbox::VirtualTime;
 pub use state_machine::{
-    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine, find_damage,
-    recover_files,
+    Checkpoint, ExportedChunks, Gate, MachineControls, MachineOpener, OpenMachine,
 };
 
 /// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is

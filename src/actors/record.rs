@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::Write;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::FileStore;
@@ -218,6 +219,16 @@ impl Recorder {
         {
             self.record.borrow_mut().add_violation(violation);
         }
+    }
+
+    /// Reports the rate of a server's clock to the monitor, which allows for it in times to live.
+    pub(crate) fn report_clock_rate(&self, server: ServerId, rate: f64) {
+        self.report_lock(&LockFact::ClockRate { server, rate });
+    }
+
+    /// Reports to the monitor that a server's clock has jumped forward.
+    pub(crate) fn report_clock_jump(&self, by: Duration) {
+        self.report_lock(&LockFact::ClockJump { by });
     }
 
     /// Reports to the monitor how much a server uses of something that is limited.

@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use jangada_files::FeatureLevel;
 use jangada_raft::{Index, RoleKind, ServerId, Term};
 
-use super::level::RecordedLevel;
+use super::files::KnownLevel;
 use super::server::SnapshotPace;
 use super::state_machine::{Gate, MachineHome};
 
@@ -27,8 +26,7 @@ struct StatusCells {
     applied: Cell<Index>,
     states: RefCell<StateHashes>,
     removals: Cell<Removals>,
-    recorded_level: OnceCell<RecordedLevel>,
-    applied_level: Cell<FeatureLevel>,
+    feature_level: KnownLevel,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
     snapshot_pace: Cell<SnapshotPace>,
@@ -128,23 +126,9 @@ impl SharedStatus {
         self.0.snapshot_pace.set(pace);
     }
 
-    /// The feature level on its disk, if it is a file server that keeps one there.
-    pub(crate) fn recorded_level(&self) -> Option<&RecordedLevel> {
-        self.0.recorded_level.get()
-    }
-
-    pub(super) fn set_recorded_level(&self, level: RecordedLevel) {
-        self.0.recorded_level.set(level).expect("invariant: a server has one disk");
-    }
-
-    /// The feature level that all servers understand, as far as this one knows.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        self.recorded_level().map_or(self.0.applied_level.get(), |recorded| recorded.0())
-    }
-
-    /// Records the feature level of the state, if it is a file store.
-    pub(crate) fn set_applied_level(&self, level: FeatureLevel) {
-        self.0.applied_level.set(level);
+    /// Returns the feature level of a file server, which the two halves of its seam share.
+    pub(crate) fn feature_level(&self) -> &KnownLevel {
+        &self.0.feature_level
     }
 
     pub(crate) fn is_paused(&self) -> bool {

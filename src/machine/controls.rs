@@ -148,7 +148,7 @@ impl Controls {
 }
 
 impl MachineControls for Controls {
-    fn screen(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+    fn rewrite(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         let Some(message) = Message::parse(&entry) else {
             return if backup::is_step(&entry) { entry } else { Bytes::new() };
         };

@@ -17,11 +17,26 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("invariants", PURE),
     ("invariants/blackbox", &["std::net", "std::thread"]),
     ("invariants/blackbox/writer", &["std::net"]),
+    ("actors/server", FILE_STORE),
+    ("actors/state_machine", FILE_STORE),
+    ("actors/supervisor", FILE_STORE),
     ("why", PURE),
     ("lab/diagram", PURE),
     ("lab/explore", PURE),
     ("lab/why", PURE),
     ("lab/sim", &["actix"]),
+];
+
+/// The three actors carry any state machine, and reach the file store only through `actors/seam`.
+const FILE_STORE: &[&str] = &[
+    "jangada_files",
+    "::files",
+    "FileStore",
+    "file_store",
+    "feature_level",
+    "LockFact",
+    "Upload",
+    "upload",
 ];
 
 /// No runtime, files or sockets.
@@ -67,6 +82,11 @@ fn rules_detect_violations() {
     assert_eq!(faults("raft", "if is_on(Bug::A) && late {\n}"), 0);
     assert_eq!(faults("raft", "if late && !is_on(Bug::A) {\n}"), 1);
     assert_eq!(faults("raft", "let index = if is_on(Bug::A) { 0 } else { last };"), 1);
+    assert_eq!(faults("actors/server/calls", "use jangada_files::renews;"), 1);
+    assert_eq!(faults("actors/supervisor/mod", "use super::files::Client;"), 1);
+    assert_eq!(faults("actors/state_machine/actor/mod", "use crate::files::Client;"), 1);
+    assert_eq!(faults("actors/state_machine/actor/mod", "machine.file_store();"), 1);
+    assert_eq!(faults("actors/files/upkeep", "use jangada_files::renews;"), 0);
     assert_eq!(faults("storage/log", "use std::fs;"), 1);
     assert_eq!(faults("storage/directory/folder", "use std::fs;"), 0);
     assert_eq!(faults("files", "#[expect(dead_code)]\nfn f() {}"), 1);

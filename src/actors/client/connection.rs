@@ -8,10 +8,11 @@ use jangada_net::{Delivery, Peers, PeersConfig, PeersError};
 use jangada_raft::{MachineName, ServerId};
 
 use super::{
-    BUSY_WITHIN, Client, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
+    BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, Requester, StateMachineClient,
 };
 use crate::call::{Call, Proposer};
 use crate::clock::Clock;
+use crate::files::Client;
 use crate::pending_calls::PendingCalls;
 use crate::random::{RngStream, seeded_rng};
 
@@ -157,7 +158,7 @@ impl ClientTransport for RemoteTransport {
         self.peers.known()
     }
 
-    fn stranger(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+    fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
         if self.peers.founding().is_stranger(server) {
             return Some(NotDone::OtherCluster { server });
         }

@@ -3,11 +3,8 @@
 
 #[cfg(feature = "tcp")]
 mod connection;
-mod files;
 mod state_machine;
-mod tenure;
 mod transport;
-mod upload_window;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,27 +20,24 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 #[cfg(feature = "tcp")]
 pub use connection::Connection;
-pub use files::{Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Source, Staged};
 pub use state_machine::StateMachineClient;
-pub use tenure::{Loss, Renewal, Tenure};
 pub(crate) use transport::ClientTransport;
 #[cfg(feature = "tcp")]
 pub(crate) use transport::PortableTransport;
-use upload_window::Permit;
-pub(crate) use upload_window::UploadWindow;
 
 use super::call::Call;
 use super::clock::Clock;
+use super::files::{Permit, UploadWindow};
 
 /// Asks one server after the other until one answers. It does not know what requests mean.
 pub(crate) struct Requester {
-    transport: Rc<dyn ClientTransport>,
-    clock: Clock,
-    rng: RefCell<ChaCha8Rng>,
+    pub(crate) transport: Rc<dyn ClientTransport>,
+    pub(crate) clock: Clock,
+    pub(crate) rng: RefCell<ChaCha8Rng>,
     /// The server that answered last, or was named as the leader.
     target: Cell<Option<ServerId>>,
-    timeout: Cell<Duration>,
-    duplicates_requests: Cell<bool>,
+    pub(crate) timeout: Cell<Duration>,
+    pub(crate) duplicates_requests: Cell<bool>,
     /// The state machine that its requests are for, if only the requester knows.
     machine: Option<MachineName>,
     /// For a transport without one.
@@ -52,23 +46,23 @@ pub(crate) struct Requester {
 
 /// Which servers a request is sent to, and when it is given up.
 #[derive(Clone, Copy)]
-struct Attempts {
+pub(crate) struct Attempts {
     /// The only server to ask; without it, the client looks for the leader.
-    pinned: Option<ServerId>,
+    pub(crate) pinned: Option<ServerId>,
     /// Whether to give up, not retry, when a write may have been applied. Each attempt may then
     /// take the whole timeout.
-    at_most_once: bool,
+    pub(crate) at_most_once: bool,
     /// How long to retry a request that is refused, if that is less than the timeout.
-    patience: Duration,
+    pub(crate) patience: Duration,
     /// How long to wait for a server of which nothing is known.
-    per_server: Duration,
+    pub(crate) per_server: Duration,
     /// The timeout, if it is not that of the requester.
-    timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Attempts {
     /// Any server, as often as the timeout allows.
-    const UNLIMITED: Self = Self {
+    pub(crate) const UNLIMITED: Self = Self {
         pinned: None,
         at_most_once: false,
         patience: Duration::MAX,
@@ -87,18 +81,18 @@ struct Attempt<'a> {
 }
 
 /// A time limit that progress can renew.
-struct Timeout {
-    from: Instant,
-    length: Duration,
+pub(crate) struct Timeout {
+    pub(crate) from: Instant,
+    pub(crate) length: Duration,
 }
 
 impl Timeout {
-    fn end(&self) -> Instant {
+    pub(crate) fn end(&self) -> Instant {
         // An instant cannot be arbitrarily far away.
         self.from + self.length.min(Duration::from_secs(1 << 30))
     }
 
-    fn has_expired(&self) -> bool {
+    pub(crate) fn has_expired(&self) -> bool {
         self.from.elapsed() >= self.length
     }
 
@@ -108,10 +102,10 @@ impl Timeout {
 }
 
 /// The outcome of a request.
-struct Outcome {
-    answered: Result<Response, NotDone>,
+pub(crate) struct Outcome {
+    pub(crate) answered: Result<Response, NotDone>,
     /// Whether a server took it and did not answer: it may be applied, whatever other servers say.
-    maybe_applied: bool,
+    pub(crate) maybe_applied: bool,
 }
 
 /// Why a command or a query failed.
@@ -203,14 +197,14 @@ impl NotDone {
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it waits for a server of which it knows nothing, before it asks another. It waits on
 /// for the leader, and while data is moving: a second attempt would only queue behind the first.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A link counts as moving data if it did so this long ago.
 pub(crate) const BUSY_WITHIN: Duration = Duration::from_millis(500);
 /// How long a write that is not to be repeated still waits for a leader that has been replaced. If
 /// that has handed over, it may yet refuse the write, which is better than an unknown outcome.
 const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
-const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
+pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
 
 impl Requester {
     pub(crate) fn new(transport: Rc<dyn ClientTransport>, clock: Clock, rng: ChaCha8Rng) -> Self {
@@ -232,14 +226,14 @@ impl Requester {
     }
 
     /// Returns another one with the same transport and timeout, and random numbers of its own.
-    fn fork(&self) -> Self {
+    pub(crate) fn fork(&self) -> Self {
         let rng = ChaCha8Rng::from_rng(&mut *self.rng.borrow_mut());
         Self { timeout: self.timeout.clone(), ..Self::new(self.transport.clone(), self.clock, rng) }
     }
 
     /// Asks one server after the other, until one answers or the timeout expires. `permit` is for a
     /// chunk of an upload, whose timeout begins anew whenever a chunk before it is confirmed.
-    async fn call<'a>(
+    pub(crate) async fn call<'a>(
         &'a self,
         request: Request,
         attempts: Attempts,
@@ -251,13 +245,13 @@ impl Requester {
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
         // Refusals that say more than the last answer, which may only name the leader.
-        let (mut full, mut last_refusal, mut stranger) = (None, None, None);
+        let (mut full, mut last_refusal, mut mismatch) = (None, None, None);
         let mut known = None;
         let answered = loop {
             let before = std::mem::replace(&mut known, self.known_leader());
             let target = self.target(pinned.or(known.filter(|_| known != before)));
             let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
-            let unsuited = self.transport.stranger(target, self.machine);
+            let unsuited = self.transport.mismatch(target, self.machine);
             let answer = match unsuited {
                 Some(_) => Err(CallError::Unreachable),
                 None => self.call_server(attempt, &request, &mut timeout).await,
@@ -288,8 +282,8 @@ impl Requester {
                     full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
-                    stranger = unsuited.or(stranger);
-                    last_refusal.or(stranger).unwrap_or(NotDone::Down(target))
+                    mismatch = unsuited.or(mismatch);
+                    last_refusal.or(mismatch).unwrap_or(NotDone::Down(target))
                 }
                 Err(CallError::Unknown) => {
                     maybe_applied |= matches!(request, Request::Write(_));
@@ -303,10 +297,10 @@ impl Requester {
             if let Some(hopeless) = self.no_quorum(pinned) {
                 break Err(hopeless);
             }
-            let is_stranger = |id| self.transport.stranger(id, self.machine).is_some();
-            let has_only_strangers =
-                unsuited.is_some() && self.transport.servers().into_iter().all(is_stranger);
-            let last = pinned.is_some() || (at_most_once && maybe_applied) || has_only_strangers;
+            let is_unsuited = |id| self.transport.mismatch(id, self.machine).is_some();
+            let all_are_unsuited =
+                unsuited.is_some() && self.transport.servers().into_iter().all(is_unsuited);
+            let last = pinned.is_some() || (at_most_once && maybe_applied) || all_are_unsuited;
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
             if last || timeout.has_expired() || is_refused && began.elapsed() >= patience {
                 break Err(reason);
@@ -371,7 +365,7 @@ impl Requester {
         Err(CallError::Unknown)
     }
 
-    fn window(&self) -> &UploadWindow {
+    pub(crate) fn window(&self) -> &UploadWindow {
         self.transport.upload_window().unwrap_or(&self.own_window)
     }
 
@@ -390,7 +384,7 @@ impl Requester {
     }
 
     /// The same for a chunk that has not been sent before.
-    async fn admit_new(&self, bytes: usize) -> Result<Permit<'_>, NotDone> {
+    pub(crate) async fn admit_new(&self, bytes: usize) -> Result<Permit<'_>, NotDone> {
         let length = self.timeout.get();
         let permit = self.admit(bytes, &mut Timeout { from: Instant::now(), length }).await;
         permit.ok_or(NotDone::UploadLost)
@@ -431,7 +425,7 @@ impl Requester {
 
 impl Outcome {
     /// Returns the answer as bytes, which only the state machine understands.
-    fn into_raw(self) -> Result<Response, RequestError> {
+    pub(crate) fn into_raw(self) -> Result<Response, RequestError> {
         self.answered.map_err(|reason| match self.maybe_applied {
             true => RequestError::Unknown,
             false => RequestError::NotDone(reason),

@@ -87,8 +87,8 @@ impl StateMachineClient {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, NotDone> {
-        if let Some(stranger) = self.0.transport.stranger(server, self.0.machine) {
-            return Err(stranger);
+        if let Some(mismatch) = self.0.transport.mismatch(server, self.0.machine) {
+            return Err(mismatch);
         }
         let attempts =
             Attempts { pinned: Some(server), per_server: timeout, ..Attempts::UNLIMITED };

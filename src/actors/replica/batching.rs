@@ -17,7 +17,8 @@ use tokio::sync::watch;
 use super::ReplicaHandle;
 use crate::call::{Call, Reply, ReplySender};
 use crate::caller::{has_actor_system, has_local_set};
-use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport, UploadWindow};
+use crate::client::{BUSY_WITHIN, ClientTransport, NotDone, PortableTransport};
+use crate::files::UploadWindow;
 
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
@@ -80,7 +81,7 @@ impl ClientTransport for BatchingTransport {
         if members.is_empty() { vec![self.handle.0.id] } else { members }
     }
 
-    fn stranger(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+    fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
         NotDone::of_machine(server, self.handle.machine(), wanted?)
     }
 

@@ -33,11 +33,11 @@ pub use disturb::DisturbError;
 use super::MetricsSink;
 use super::call::{Call, Proposer, Reply, answer};
 use super::caller::has_local_set;
-use super::client::{Client, Requester, StateMachineClient, UploadWindow};
+use super::client::{Requester, StateMachineClient};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
-use super::identity::{borrow_disk, claim_disk, name_of};
-use super::level::RecordedLevel;
+use super::files::{Client, UploadWindow, borrow_disk, claim_disk, name_of};
+use super::machine::StateMachineFactory;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
     Tend,
@@ -53,7 +53,7 @@ use super::sandbox::StartError;
 use super::server::{
     CallQueue, Launch, RunningServer, Server, SnapshotPace, SnapshotPolicy, deliver_rpc, launch,
 };
-use super::state_machine::{Gate, MachineHome, StateMachineActor, StateMachineFactory};
+use super::state_machine::{Gate, MachineHome, StateMachineActor};
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
@@ -236,7 +236,7 @@ impl Replica {
     /// before the server has had a turn.
     #[doc(hidden)]
     pub fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
-        self.running.shared.set_recorded_level(RecordedLevel(Box::new(recorded)));
+        self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
     /// Says that each snapshot of its machine costs as much as the whole state. It then takes them at

@@ -20,15 +20,16 @@ pub use virtual_time::VirtualTime;
 
 use super::call::Proposer;
 use super::caller::has_local_set;
-use super::client::{Client, Requester, StateMachineClient};
+use super::client::{Requester, StateMachineClient};
 use super::clock::Clock;
+use super::files::Client;
+use super::machine::StateMachine;
 use super::messages::{End, Peek};
 use super::network::{InFlight, Network};
 use super::order::{Intervention, LinkSet, Meant, Order, OrderError, Rate, Servers};
 use super::panic::install_panic_hook;
 use super::random::{RngStream, seeded_rng};
 use super::record::Recorder;
-use super::state_machine::StateMachine;
 use super::status::{ClusterStatus, LogLine};
 use super::supervisor::{
     ExecuteOrder, GetLog, GetStates, GetStatus, Intervene, ServerOptions, Staging, Supervisor,

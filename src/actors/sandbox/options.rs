@@ -7,8 +7,8 @@ use jangada_files::{FeatureLevel, FileStore};
 use jangada_raft::{MAX_MEMBERS, TimingError};
 use jangada_storage::DiskKind;
 
+use crate::machine::{StateMachine, StateMachineFactory};
 use crate::server::SnapshotPolicy;
-use crate::state_machine::{StateMachine, StateMachineFactory};
 
 /// What a [`Sandbox`](super::Sandbox) is started with.
 pub struct SandboxOptions {

@@ -6,7 +6,6 @@
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
-use jangada_files::{FeatureLevel, stamp, timed};
 use jangada_invariants::Fact;
 use jangada_net::{CallError, Consistency, Request, Response};
 use jangada_raft::{Entries, Entry, Index, Input, Payload, Refusal, RoleKind, Ticket};
@@ -45,8 +44,12 @@ impl Server {
             let server = ctx.address();
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
-        self.gather_renewals(&mut calls, ctx);
-        let vetted = self.disk_space.take_vetted(&mut calls);
+        if let Some(delay) =
+            self.admission.begin_batch(&mut calls, self.node.role(), &*self.network)
+        {
+            ctx.notify_later(CallsQueued, delay);
+        }
+        let removals = self.disk_space.prepend_removals(&mut calls);
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
         let accepts_only_cleanup = self.accepts_only_cleanup();
@@ -54,10 +57,7 @@ impl Server {
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         // Any other server names the leader.
         let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
-        let has_times = self.shared.level() >= FeatureLevel::ATTRIBUTES;
         let (mut date, nameless) = (None, self.network.nameless_peers());
-        // Tokens name the founding, because a cluster that is founded again has the same uuid.
-        let cluster = self.stamp.map(|cluster| self.network.founding().unwrap_or(cluster));
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
@@ -80,28 +80,22 @@ impl Server {
                     self.refuse(reply, Refusal::DiskFull);
                 }
                 Request::Write(command)
-                    if accepts_only_cleanup && place >= vetted && self.needs_vetting(&command) =>
+                    if accepts_only_cleanup && place >= removals && self.must_remove(&command) =>
                 {
-                    self.vet(command, reply, ctx);
+                    self.propose_if_it_removes(command, reply, ctx);
                 }
                 Request::Write(command)
-                    if nameless.as_ref().is_some_and(|it| self.is_for_strangers(&command, it)) =>
+                    if nameless
+                        .as_ref()
+                        .is_some_and(|it| self.is_foreign_command(&command, it)) =>
                 {
                     answer(reply, Err(CallError::Unreachable));
                 }
-                Request::Write(mut command) => {
-                    if let Some(level) = self.shared.recorded_level() {
-                        command = level.screen(command);
-                    }
+                Request::Write(command) => {
                     let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
-                    if let Some(controls) = &self.controls {
-                        command = controls.screen(command, &mut now);
-                    }
-                    if has_times {
-                        command = timed(command, now());
-                    }
+                    let command = self.admission.rewrite(command, &mut now);
                     sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
-                    commands.push(cluster.into_iter().fold(command, stamp));
+                    commands.push(command);
                     replies.push(reply);
                 }
                 Request::Read(query, consistency) => self.read(query, consistency, reply, ctx),

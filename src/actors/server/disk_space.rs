@@ -8,24 +8,23 @@
 //!
 //! They also get rid of what was deleted before, or while a majority had space, if it was much.
 //!
-//! Locks are renewed and expire meanwhile. That never ends and frees nothing, so it causes no
-//! snapshots, and renewals leave half of the reserve to the deletions. So do deletions that find
-//! nothing: for the second half, the leader first asks its file store whether a command would remove
-//! something. New sessions, which a client needs to delete, and probes get a small part of it.
+//! Some commands must go on meanwhile although they free nothing, and a deletion may find nothing
+//! to delete. So the second half of the reserve is guarded: each command needs a [`ReserveClaim`]
+//! to it, and the leader may first ask its state machine whether the command would remove anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
-use jangada_files::{close_session, keeps_time, open_session, renews};
 use jangada_net::{Audit, Request};
-use jangada_raft::{Entries, Index, Payload, Refusal, RoleKind, ServerId, Time};
+use jangada_raft::{Entries, Index, Refusal, RoleKind, ServerId, Time};
 use jangada_storage::Reserve;
 
 use super::Server;
 use crate::call::{Call, Reply};
 use crate::messages::{CallsQueued, WouldRemove};
+use crate::seam::ReserveClaim;
 
 /// How often a server reports a full disk.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,8 +33,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 /// How long deletions go on to free space when a full disk has some again: whoever deletes files
 /// has rarely finished by then.
 const CLEARING_TIME: Duration = Duration::from_secs(60);
-/// What a renewal takes on a disk, at most, or a probe or the opening of a session.
-const RENEWAL_BYTES: u64 = 128;
+/// The most that a routine entry, a probe or the opening of a session takes on a disk.
+const SMALL_ENTRY_BYTES: u64 = 128;
 /// The part of the reserve that new sessions may take when half of it is used, and probes, too.
 const LATE_PART: u64 = 32;
 
@@ -51,17 +50,22 @@ pub(super) struct DiskSpace {
     reserve_until: Index,
     /// The first such entry since all disks had space.
     reserve_from: Option<Index>,
-    /// The entries after this one only keep the time of locks.
-    timekeeping_after: Option<Index>,
+    /// The entries after this one are all [routine](crate::seam::Admission::routine_tail).
+    routine_after: Option<Index>,
     /// Snapshots must not contain what was deleted up to this entry.
     cleared: Index,
     /// When the disk was last full, or its reserve not whole.
     full_at: Option<Time>,
-    /// New sessions and probes that came when half of the reserve was used, since all disks had
-    /// space.
-    late: [u64; 2],
+    late: LateCommands,
     /// Writes that were found to remove something, until they are proposed.
-    vetted: Vec<Call>,
+    removals: Vec<Call>,
+}
+
+/// Counts the commands that came when half of the reserve was used, since all disks had space.
+#[derive(Default)]
+struct LateCommands {
+    sessions: u64,
+    probes: u64,
 }
 
 impl DiskSpace {
@@ -72,11 +76,11 @@ impl DiskSpace {
             reported_at: None,
             reserve_until: Index(0),
             reserve_from: None,
-            timekeeping_after: None,
+            routine_after: None,
             cleared: Index(0),
             full_at: None,
-            late: [0; 2],
-            vetted: Vec::new(),
+            late: LateCommands::default(),
+            removals: Vec::new(),
         }
     }
 
@@ -86,11 +90,11 @@ impl DiskSpace {
         self.reserve_from.get_or_insert(index);
     }
 
-    /// Puts the writes that were [vetted](Server::vet) before these calls. Returns their number.
-    pub(super) fn take_vetted(&mut self, calls: &mut Vec<Call>) -> usize {
-        let count = self.vetted.len();
+    /// Puts the writes that were found to remove something before these calls, and counts them.
+    pub(super) fn prepend_removals(&mut self, calls: &mut Vec<Call>) -> usize {
+        let count = self.removals.len();
         if count > 0 {
-            calls.splice(..0, self.vetted.drain(..));
+            calls.splice(..0, self.removals.drain(..));
         }
         count
     }
@@ -146,34 +150,42 @@ impl Server {
 
     /// Whether a full disk accepts this command nevertheless.
     pub(super) fn makes_room(&self, command: &Bytes) -> bool {
-        let is_renewal = self.stamp.is_some() && renews(command);
         self.storage.reserve() != Reserve::None
             && (self.disk_space.makes_room)(command)
-            && (!is_renewal || self.has_half_of_reserve())
+            && (self.has_half_of_reserve()
+                || self.admission.reserve_claim(command) != ReserveClaim::Never)
     }
 
     /// Whether a command that makes room gets some of the reserve only if it removes something.
-    /// Counts the sessions and probes that need not.
-    pub(super) fn needs_vetting(&mut self, command: &Bytes) -> bool {
-        if self.stamp.is_none() || self.has_half_of_reserve() {
+    /// New sessions and probes are counted, and need not until they have used up their share.
+    pub(super) fn must_remove(&mut self, command: &Bytes) -> bool {
+        if self.has_half_of_reserve() {
             return false;
         }
-        let whole = self.storage.reserve_bytes().map_or(0, |(_, whole)| whole);
-        let mut kinds =
-            [open_session(), close_session(0)].into_iter().zip(&mut self.disk_space.late);
-        let Some((_, count)) = kinds.find(|(kind, _)| kind == command) else { return true };
+        let count = match self.admission.reserve_claim(command) {
+            ReserveClaim::Always => return false,
+            ReserveClaim::Never | ReserveClaim::IfItRemoves => return true,
+            ReserveClaim::Session => &mut self.disk_space.late.sessions,
+            ReserveClaim::Probe => &mut self.disk_space.late.probes,
+        };
         *count += 1;
-        *count * RENEWAL_BYTES > whole / LATE_PART
+        let whole = self.storage.reserve_bytes().map_or(0, |(_, whole)| whole);
+        *count * SMALL_ENTRY_BYTES > whole / LATE_PART
     }
 
-    /// Proposes a command if it would remove something from the file store, and refuses it otherwise.
-    pub(super) fn vet(&mut self, command: Bytes, reply: Reply, ctx: &mut Context<Self>) {
+    /// Proposes a command if it would remove something from the state, and refuses it otherwise.
+    pub(super) fn propose_if_it_removes(
+        &mut self,
+        command: Bytes,
+        reply: Reply,
+        ctx: &mut Context<Self>,
+    ) {
         let asked = self.machine.send(WouldRemove(command.clone())).into_actor(self);
         ctx.spawn(asked.map(|removes, this, ctx| {
             if !removes.unwrap_or(false) {
                 return this.refuse(reply, Refusal::DiskFull);
             }
-            this.disk_space.vetted.push(Call { request: Request::Write(command), reply });
+            this.disk_space.removals.push(Call { request: Request::Write(command), reply });
             ctx.notify(CallsQueued);
         }));
     }
@@ -183,19 +195,20 @@ impl Server {
         let last = self.node.last_log().index.0;
         let entries = self.disk_space.reserve_from.map_or(0, |from| last.saturating_sub(from.0));
         let reserve = self.storage.reserve_bytes();
-        reserve.is_none_or(|(left, whole)| left > whole / 2 && entries * RENEWAL_BYTES < whole / 2)
+        reserve
+            .is_none_or(|(left, whole)| left > whole / 2 && entries * SMALL_ENTRY_BYTES < whole / 2)
     }
 
-    /// Records whether the log ends with entries that only keep the time of locks.
-    pub(super) fn note_timekeeping(&mut self, first: Index, entries: &Entries) {
-        let after = &mut self.disk_space.timekeeping_after;
-        for (before, entry) in (first.0 - 1..).map(Index).zip(entries.iter()) {
-            *after = match &entry.payload {
-                Payload::Command(command) if self.stamp.is_some() && keeps_time(command) => {
-                    Some(after.map_or(before, |after| after.min(before)))
-                }
-                _ => None,
-            };
+    /// Records where the routine entries begin with which the log ends, if it ends with any.
+    pub(super) fn note_routine_tail(&mut self, first: Index, entries: &Entries) {
+        let after = &mut self.disk_space.routine_after;
+        let (tail, count) = (self.admission.routine_tail(entries), entries.len());
+        if tail < count {
+            *after = None;
+        }
+        if tail > 0 {
+            let before = Index(first.previous().0 + (count - tail) as u64);
+            *after = Some(after.map_or(before, |after| after.min(before)));
         }
     }
 
@@ -205,14 +218,13 @@ impl Server {
         let (full, reserve) = (self.storage.is_full(), self.storage.reserve());
         let has_space = reserve == Reserve::Whole && !full;
         if has_space && self.disk_space.full_peers.is_empty() {
-            (self.disk_space.reserve_from, self.disk_space.late) = (None, [0; 2]);
+            (self.disk_space.reserve_from, self.disk_space.late) = (None, LateCommands::default());
         }
-        let DiskSpace { reserve_until, timekeeping_after, cleared, full_at, .. } =
-            &mut self.disk_space;
+        let DiskSpace { reserve_until, routine_after, cleared, full_at, .. } = &mut self.disk_space;
         if reserve == Reserve::None || (has_space && full_at.is_none()) {
             return;
         }
-        let deleted = timekeeping_after.map_or(*reserve_until, |after| after.min(*reserve_until));
+        let deleted = routine_after.map_or(*reserve_until, |after| after.min(*reserve_until));
         *cleared = (*cleared).max(deleted).max(self.shared.last_removal());
         if has_space {
             full_at.take_if(|full_at| now.since(*full_at) >= CLEARING_TIME);

@@ -126,7 +126,7 @@ impl Server {
 
     fn append(&mut self, first: Index, entries: Entries) {
         self.needs_sync = true;
-        self.note_timekeeping(first, &entries);
+        self.note_routine_tail(first, &entries);
         self.room
             .note_appended(self.node.bytes_between(first.previous(), self.node.last_log().index));
         if !self.recorder.has_monitor() {

@@ -17,14 +17,16 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, CallQueue, DiskSpace, Links, OwnRoom, Reclaim, Renewals, Repairs, Scratch,
-    Scrub, Server, SnapshotPolicy, Snapshots,
+    AdminCalls, Auditor, CallQueue, DiskSpace, Links, OwnRoom, Reclaim, Repairs, Scratch, Scrub,
+    Server, SnapshotPolicy, Snapshots,
 };
 use crate::clock::{Clock, LocalClock};
 use crate::event::EventKind;
+use crate::machine::StateMachine;
 use crate::record::Recorder;
+use crate::seam::Seam;
 use crate::shared_status::SharedStatus;
-use crate::state_machine::{Owner, StateMachine, StateMachineActor};
+use crate::state_machine::{Owner, StateMachineActor};
 
 /// What a server is started with.
 pub(crate) struct Launch {
@@ -89,20 +91,22 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     if let Some(gate) = launch.machine.opener().and_then(|opener| opener.gate()) {
         shared.set_gate(gate);
     }
-    let stamp = launch.machine.file_store().map(|_| launch.cluster);
-    let machine = StateMachineActor::new(
+    let owner = Owner {
         id,
+        cluster: launch.cluster,
+        applied: ctx.address().recipient(),
+        snapshots: ctx.address().recipient(),
+        end: ctx.address().recipient(),
+        calls: call_queue.clone(),
+        clock,
+        local: local.clone(),
+    };
+    let Seam { admission, upkeep } = Seam::choose(&*launch.machine, &owner, &shared, &recorder);
+    let machine = StateMachineActor::new(
         launch.machine,
+        upkeep,
         &*storage,
-        Owner {
-            cluster: launch.cluster,
-            applied: ctx.address().recipient(),
-            snapshots: ctx.address().recipient(),
-            end: ctx.address().recipient(),
-            calls: call_queue.clone(),
-            clock,
-            local: local.clone(),
-        },
+        owner,
         shared.clone(),
         recorder.clone(),
         launch.apply_delay,
@@ -121,11 +125,10 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         shared: shared.clone(),
         rng,
         machine: machine.clone(),
-        stamp,
+        admission,
         controls,
         call_queue: call_queue.clone(),
         pending: VecDeque::new(),
-        renewals: Renewals::default(),
         reads: BTreeMap::new(),
         next_ticket,
         applying,

@@ -10,15 +10,14 @@ mod disk_space;
 mod effects;
 mod launch;
 mod links;
+mod nameless_peers;
 mod orders;
 mod peers;
 mod reclaim;
-mod renewals;
 mod repair;
 mod room;
 mod scrub;
 mod snapshots;
-mod strangers;
 mod timer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,7 +34,6 @@ use jangada_storage::{Durable, Storage, StorageError, WriteId};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
-use uuid::Uuid;
 
 use admin::AdminCalls;
 use audit::Auditor;
@@ -46,7 +44,6 @@ pub(crate) use launch::{Launch, RunningServer, launch};
 pub(crate) use links::Links;
 pub(crate) use peers::deliver_rpc;
 use reclaim::Reclaim;
-use renewals::Renewals;
 use repair::Repairs;
 use room::OwnRoom;
 #[cfg(feature = "tcp")]
@@ -61,6 +58,7 @@ use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
 use super::messages::{End, Synced};
 use super::record::{PanicGuard, Recorder};
+use super::seam::Admission;
 use super::shared_status::SharedStatus;
 use super::state_machine::StateMachineActor;
 
@@ -89,15 +87,14 @@ pub struct Server {
     shared: SharedStatus,
     rng: ChaCha8Rng,
     machine: Addr<StateMachineActor>,
-    /// The uuid of the cluster, if the state machine is a file store, which needs it for locks.
-    stamp: Option<Uuid>,
+    /// Makes the decisions that depend on what a command means.
+    admission: Box<dyn Admission>,
     /// What a typed machine shares with its server.
     controls: Option<Arc<dyn crate::MachineControls>>,
     call_queue: Arc<CallQueue>,
     /// Replies to writes whose entries have not been handed to the state machine yet, by ascending
     /// index. New writes are refused when these and the unapplied ones are too many.
     pending: VecDeque<(Index, Reply)>,
-    renewals: Renewals,
     /// Reads that the node has not confirmed yet. Bounded by the node's limit.
     reads: BTreeMap<Ticket, (Bytes, Reply)>,
     next_ticket: Ticket,

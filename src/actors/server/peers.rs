@@ -37,7 +37,7 @@ impl Handler<Rpc<AppendEntries>> for Server {
     type Result = ();
 
     fn handle(&mut self, rpc: Rpc<AppendEntries>, ctx: &mut Context<Self>) {
-        if !self.is_from_stranger(&rpc) {
+        if !self.has_foreign_entries(&rpc) {
             self.receive(rpc.from, rpc.message.into(), &rpc.attachment, ctx);
         }
     }

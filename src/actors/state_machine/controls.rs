@@ -3,14 +3,15 @@
 use std::fmt;
 
 use bytes::Bytes;
-use jangada_files::Timestamp;
 use jangada_raft::{Index, ServerId};
+
+use crate::clock::Timestamp;
 
 /// Prepares the entries of a machine, and says what it waits for. No method blocks.
 #[doc(hidden)]
 pub trait MachineControls: Send + Sync {
     /// Makes of a client's command what a leader proposes. `date` reads the leader's clock.
-    fn screen(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
+    fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
 
     /// Returns a command that a leader is to propose at a certain time, if there is one.
     fn alarm(&self) -> Option<(Timestamp, Bytes)>;

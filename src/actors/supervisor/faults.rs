@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangada_invariants::{Fact, LockFact};
+use jangada_invariants::Fact;
 use jangada_raft::Time;
 use jangada_storage::{DiskFault, ServerDiskError};
 
@@ -56,7 +56,7 @@ impl Supervisor {
             return Err(OrderError::ClockRate);
         }
         for server in self.network.resolve(servers)? {
-            self.recorder.report_lock(&LockFact::ClockRate { server, rate });
+            self.recorder.report_clock_rate(server, rate);
         }
         self.change_hosts(servers, |host, now| host.clock.set_rate(now, rate))
     }
@@ -69,7 +69,7 @@ impl Supervisor {
     ) -> Result<(), OrderError> {
         self.change_hosts(servers, |host, now| host.clock.jump(now, by, back))?;
         if !back {
-            self.recorder.report_lock(&LockFact::ClockJump { by });
+            self.recorder.report_clock_jump(by);
         }
         Ok(())
     }

@@ -27,12 +27,12 @@ pub(crate) use reports::{GetLog, GetStates, GetStatus};
 
 use super::clock::Clock;
 use super::event::EventKind;
+use super::machine::{StateMachineFactory, restorable_snapshot};
 use super::messages::{Campaign, End, SetTiming, TakeSnapshot};
 use super::network::Network;
 use super::order::{Meant, Order, OrderError, Servers};
 use super::record::Recorder;
 use super::server::SnapshotPolicy;
-use super::state_machine::{StateMachineFactory, restorable_snapshot};
 use super::status::Condition;
 
 /// The actor that creates the [`Server`](crate::Server)s of a sandbox, and carries out each

@@ -51,7 +51,7 @@ fn format_2_is_as_in_its_golden_files() {
     let hex = |bytes: &[u8]| bytes.iter().map(|it| format!("{it:02x}")).collect::<String>();
     let mut text = "# entry, outcome, state hash\n".to_owned();
     let mut apply = |copy: &mut Replica, entry: Bytes| {
-        let entry = copy.screen(entry);
+        let entry = copy.rewrite(entry);
         let (outcome, hash) = (copy.apply(&entry), copy.machine.state_hash().unwrap());
         writeln!(text, "{} {} {hash:016x}", hex(&entry), hex(&outcome)).unwrap();
     };

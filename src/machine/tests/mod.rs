@@ -161,11 +161,11 @@ impl Replica {
     }
 
     /// Returns what it would propose for an entry, as the leader.
-    fn screen(&self, entry: Bytes) -> Bytes {
+    fn rewrite(&self, entry: Bytes) -> Bytes {
         self.machine
             .controls()
             .unwrap()
-            .screen(entry, &mut || Timestamp::from_seconds(self.seconds))
+            .rewrite(entry, &mut || Timestamp::from_seconds(self.seconds))
     }
 
     fn chunks(&self) -> Vec<Bytes> {

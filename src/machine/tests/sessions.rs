@@ -40,7 +40,7 @@ fn the_kept_replies_are_bounded() {
 #[test]
 fn an_old_leader_makes_all_versions_refuse_a_new_command() {
     let (mut old, mut new) = (Replica::of::<OldTally>(), Replica::of::<Tally>());
-    let entry = old.screen(request(1, 1, &[add("a"), Command::Pad(0), add("a")]));
+    let entry = old.rewrite(request(1, 1, &[add("a"), Command::Pad(0), add("a")]));
     for copy in [&mut old, &mut new] {
         assert_eq!(counts(&copy.apply(&entry)), [Some(1), None, Some(2)]);
     }
@@ -50,7 +50,7 @@ fn an_old_leader_makes_all_versions_refuse_a_new_command() {
 #[test]
 #[should_panic(expected = "cannot read entry 2 of the machine `tally`")]
 fn an_old_follower_stops_at_a_new_command() {
-    let entry = Replica::of::<Tally>().screen(request(1, 1, &[Command::Pad(0)]));
+    let entry = Replica::of::<Tally>().rewrite(request(1, 1, &[Command::Pad(0)]));
     Replica::of::<OldTally>().apply(&entry);
 }
 
@@ -82,7 +82,7 @@ proptest! {
     fn no_bytes_of_a_client_stop_a_server(kept in 0..=5_usize, rest in any::<Vec<u8>>()) {
         let bytes = Bytes::from([&request(1, 1, &[])[..kept], &rest].concat());
         let (mut one, mut other) = (Replica::of::<Tally>(), Replica::of::<Tally>());
-        let entry = one.screen(bytes.clone());
+        let entry = one.rewrite(bytes.clone());
         assert_eq!(one.apply(&entry), other.apply(&entry));
         one.machine.describe(&bytes);
         one.machine.query(&wire::query("tally", Some(&rest)));

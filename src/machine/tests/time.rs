@@ -50,7 +50,7 @@ fn time_never_goes_back_and_a_due_alarm_precedes_the_command() {
     let mut copy = Replica::of::<Bell>();
     let mut reply = |serial, clock| {
         copy.seconds = clock;
-        let outcome = copy.apply(&copy.screen(ring_after(serial, 10)));
+        let outcome = copy.apply(&copy.rewrite(ring_after(serial, 10)));
         copy = copy.restored(&copy.chunks()).unwrap();
         only_reply::<(u64, u64, usize)>(&outcome)
     };
@@ -61,7 +61,7 @@ fn time_never_goes_back_and_a_due_alarm_precedes_the_command() {
 #[test]
 fn a_client_cannot_choose_the_time() {
     let copy = Replica::of::<Bell>();
-    assert_eq!(copy.screen(wire::timed(u64::MAX, &ring_after(1, 1))), Bytes::new());
+    assert_eq!(copy.rewrite(wire::timed(u64::MAX, &ring_after(1, 1))), Bytes::new());
 }
 
 #[test]

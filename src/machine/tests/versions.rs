@@ -81,14 +81,14 @@ fn until_the_raise_both_programs_have_the_same_hashes_and_snapshots() {
 #[should_panic = "version 2 of `list` is in force, and this program has version 1"]
 fn an_earlier_program_stops_at_the_raise() {
     let mut old = Replica::of::<First>();
-    assert_eq!(old.screen(wire::raise(2)), Bytes::new(), "as the leader, it refuses");
+    assert_eq!(old.rewrite(wire::raise(2)), Bytes::new(), "as the leader, it refuses");
     old.apply(&wire::raise(2));
 }
 
 #[test]
 fn only_the_first_session_puts_a_cluster_at_a_version() {
     let mut used = Replica::of::<Third>();
-    assert_eq!(used.screen(wire::open("list")), wire::open("list"));
+    assert_eq!(used.rewrite(wire::open("list")), wire::open("list"));
     used.apply(&wire::found(b"list", 3));
     assert_eq!(used.chunks()[0][16], 1, "it is at version 1");
 }
@@ -127,7 +127,7 @@ fn a_leader_that_is_still_replaying_refuses_what_the_earlier_program_cannot_read
     let old = crate::Blueprint::of::<Takes<Old, 2>>();
     let new = crate::Blueprint::upgraded::<Takes<New, 3>>(old, |_| {}).successor();
     let request = |item| wire::request(1, 1, [item].into_iter());
-    let screen = |item| new.controls().unwrap().screen(request(item), &mut || unreachable!());
-    assert_eq!(screen(Item::Value(&[0])), request(Item::Value(&[0])));
-    assert_eq!(screen(Item::Value(&[1])), request(Item::Unreadable));
+    let rewrite = |item| new.controls().unwrap().rewrite(request(item), &mut || unreachable!());
+    assert_eq!(rewrite(Item::Value(&[0])), request(Item::Value(&[0])));
+    assert_eq!(rewrite(Item::Value(&[1])), request(Item::Unreadable));
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context, SpawnHandle};
-use jangada_files::Timestamp;
+use actix::prelude::{AsyncContext, SpawnHandle};
 use jangada_raft::RoleKind;
 
-use super::StateMachineActor;
+use super::{Base, Context};
+use crate::clock::Timestamp;
 use crate::state_machine::MachineControls;
 
 /// The date is read at least this often, because clocks are set.
@@ -29,9 +29,9 @@ impl Alarm {
     }
 }
 
-impl StateMachineActor {
+impl Base {
     /// Sets the timer if the alarm has changed, and proposes its entry if it is due.
-    pub(super) fn tend_alarm(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn schedule_alarm(&mut self, ctx: &mut Context) {
         let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
             return;
         };
@@ -50,9 +50,9 @@ impl StateMachineActor {
                 RETRY_AFTER
             }
         };
-        let timer = ctx.run_later(wait, |this, ctx| {
-            this.alarm.timer = None;
-            this.tend_alarm(ctx);
+        let timer = ctx.run_later(wait, |actor, ctx| {
+            actor.base().alarm.timer = None;
+            actor.base().schedule_alarm(ctx);
         });
         if let Some((_, earlier)) = self.alarm.timer.replace((alarm, timer)) {
             ctx.cancel_future(earlier);

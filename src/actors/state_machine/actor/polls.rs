@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context};
+use actix::prelude::AsyncContext;
 use bytes::Bytes;
 use jangada_net::{CallError, Response};
 use jangada_raft::{Index, Refusal};
 
-use super::StateMachineActor;
+use super::{Base, Context, StateMachineActor};
 use crate::call::{Reply, answer};
 use crate::messages::Query;
 
@@ -51,9 +51,11 @@ impl StateMachineActor {
     pub fn poll_after(index: Index) -> Bytes {
         [&HEAD[..], &index.0.to_le_bytes()].concat().into()
     }
+}
 
+impl Base {
     /// Answers a poll at once if an entry after this one is known to be committed, and else holds it.
-    pub(super) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context<Self>) {
+    pub(super) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
         let applied = self.shared.applied();
         let index = query.index.max(applied);
         if index > after {
@@ -67,16 +69,16 @@ impl StateMachineActor {
         }
         self.polls.held.push(query.reply);
         if !std::mem::replace(&mut self.polls.has_timer, true) {
-            ctx.run_later(MAX_HOLD, |this, _| {
-                this.polls.has_timer = false;
-                this.answer_polls();
+            ctx.run_later(MAX_HOLD, |actor, _| {
+                actor.base().polls.has_timer = false;
+                actor.base().answer_polls();
             });
         }
     }
 
     /// Answers the polls if an entry has been applied since they came.
     #[inline]
-    pub(super) fn tend_polls(&mut self) {
+    pub(super) fn release_polls(&mut self) {
         if !self.polls.held.is_empty() && self.shared.applied() > self.polls.seen {
             self.answer_polls();
         }

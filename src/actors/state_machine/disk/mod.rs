@@ -41,10 +41,10 @@ pub trait OpenMachine {
     /// Returns what was committed last.
     fn checkpoint(&self) -> Checkpoint;
 
-    /// As [`StateMachine::apply`](super::StateMachine::apply).
+    /// As [`StateMachine::apply`](crate::StateMachine::apply).
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Bytes, String>;
 
-    /// As [`StateMachine::last_executed`](super::StateMachine::last_executed).
+    /// As [`StateMachine::last_executed`](crate::StateMachine::last_executed).
     fn last_executed(&self) -> Option<(u64, u64)>;
 
     /// Returns a hash that takes no time, and differs between servers that have answered
@@ -76,7 +76,7 @@ pub trait OpenMachine {
         blake3::hash(&self.state_hash().to_le_bytes()).into()
     }
 
-    /// As [`StateMachine::query`](super::StateMachine::query).
+    /// As [`StateMachine::query`](crate::StateMachine::query).
     fn query(&self, query: &Bytes) -> Result<Bytes, String>;
 
     /// Makes what was applied or imported durable, in one step with the checkpoint.

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use actix::prelude::Context;
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Index};
 
-use super::StateMachineActor;
+use super::{Context, OnDisk};
 use crate::messages::{SnapshotReply, SnapshotRequest};
 use crate::state_machine::disk::Job;
 
@@ -46,17 +45,14 @@ impl Snapshots {
     }
 }
 
-impl StateMachineActor {
-    pub(in super::super) fn on_disk_request(
-        &mut self,
-        request: SnapshotRequest,
-        ctx: &mut Context<Self>,
-    ) {
-        let snapshots = &mut self.disk.snapshots;
+impl OnDisk {
+    pub(crate) fn on_snapshot_request(&mut self, request: SnapshotRequest, ctx: &mut Context) {
+        let snapshots = &mut self.snapshots;
         match request {
             SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
             SnapshotRequest::Take(_) => {
-                let last = self.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
+                let last =
+                    self.base.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
                 // A chunk that is still wanted is one of a snapshot that was given up.
                 (snapshots.take_after, snapshots.wants_chunk) =
                     (Some(Index(last.unwrap_or(0))), false);
@@ -77,7 +73,7 @@ impl StateMachineActor {
             }
             SnapshotRequest::Discard(chunk) => {
                 self.stop_for(Restore::Awaited);
-                self.server.snapshots.do_send(SnapshotReply::Lost(chunk));
+                self.base.server.snapshots.do_send(SnapshotReply::Lost(chunk));
             }
         }
         self.work(ctx);
@@ -85,17 +81,18 @@ impl StateMachineActor {
 
     /// Drops what is waiting: the server hands over the log again, from the snapshot on.
     fn stop_for(&mut self, restore: Restore) {
-        self.queue.clear();
-        self.disk.snapshots = Snapshots { restore: Some(restore), ..Snapshots::default() };
+        self.base.queue.clear();
+        self.snapshots = Snapshots { restore: Some(restore), ..Snapshots::default() };
     }
 
     /// Returns the next step of an import. A machine that has all of the snapshot needs none.
     pub(super) fn restore_job(&mut self) -> Option<Job> {
-        let restore = self.disk.snapshots.restore.as_mut()?;
-        let is_held = self.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
+        let restore = self.snapshots.restore.as_mut()?;
+        let is_held =
+            self.base.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
         match restore {
             Restore::Awaited | Restore::Finishing => None,
-            &mut Restore::Requested(index, _) if index <= self.disk.at => {
+            &mut Restore::Requested(index, _) if index <= self.at => {
                 self.finish_restore(index);
                 None
             }
@@ -103,9 +100,9 @@ impl StateMachineActor {
             Restore::Requested(index, chunks) => {
                 let (index, chunks) = (*index, Arc::clone(chunks));
                 let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());
-                self.server.snapshots.do_send(wanted);
+                self.base.server.snapshots.do_send(wanted);
                 *restore = Restore::Importing { index, chunks, next: 0, job: None };
-                self.disk.at = Index(0);
+                self.at = Index(0);
                 Some(Job::Clear)
             }
             Restore::Importing { index, chunks, next, job } => {
@@ -115,7 +112,7 @@ impl StateMachineActor {
                 } else {
                     *next += 1;
                     let wanted = SnapshotReply::WantsChunk(*index, chunks.get(*next).copied());
-                    self.server.snapshots.do_send(wanted);
+                    self.base.server.snapshots.do_send(wanted);
                 }
                 Some(job)
             }
@@ -123,26 +120,26 @@ impl StateMachineActor {
     }
 
     pub(super) fn on_imported(&mut self, index: Index) {
-        (self.disk.at, self.disk.uncommitted_bytes) = (index, 0);
-        if matches!(self.disk.snapshots.restore, Some(Restore::Finishing)) {
+        (self.at, self.uncommitted_bytes) = (index, 0);
+        if matches!(self.snapshots.restore, Some(Restore::Finishing)) {
             self.finish_restore(index);
         }
     }
 
     fn finish_restore(&mut self, index: Index) {
-        self.disk.snapshots.restore = None;
+        self.snapshots.restore = None;
         self.reach(index);
-        self.server.snapshots.do_send(SnapshotReply::Restored(index));
+        self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
     }
 
     /// Returns the next step of an export. It begins when the server knows the machine's last entry
     /// to be committed, and no chunk of an earlier one is returned meanwhile.
     pub(super) fn export_job(&mut self) -> Option<Job> {
-        let (snapshots, at) = (&mut self.disk.snapshots, self.disk.at);
+        let (snapshots, at) = (&mut self.snapshots, self.at);
         let Some(after) = snapshots.take_after else {
             return std::mem::take(&mut snapshots.wants_chunk).then_some(Job::NextChunk);
         };
-        if self.shared.applied() < at.max(after) {
+        if self.base.shared.applied() < at.max(after) {
             return None;
         }
         snapshots.take_after = None;
@@ -155,13 +152,13 @@ impl StateMachineActor {
     }
 
     pub(super) fn begin_export(&self) {
-        let began = SnapshotReply::Began { index: Some(self.disk.at), in_use: BTreeSet::new() };
-        self.server.snapshots.do_send(began);
+        let began = SnapshotReply::Began { index: Some(self.at), in_use: BTreeSet::new() };
+        self.base.server.snapshots.do_send(began);
     }
 
     pub(super) fn send_chunk(&self, chunk: Option<(ChunkId, Bytes)>) {
         let is_complete = chunk.is_none();
         let chunks = chunk.map(|(id, bytes)| (id, Some(bytes))).into_iter().collect();
-        self.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+        self.base.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
     }
 }

@@ -2,61 +2,46 @@
 
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context, Handler};
 use bytes::Bytes;
-use jangada_files::{Command, LoggedRequest, reports_ages, request_of, timed};
-use jangada_invariants::{EntryDigest, Fact, LockFact};
+use jangada_invariants::{EntryDigest, Fact};
 use jangada_museum::{Bug, is_on};
 use jangada_net::Response;
 use jangada_raft::{Entry, Index, Payload, RoleKind};
 
-use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
+use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
 use crate::call::answer;
-use crate::event::EventKind;
 use crate::messages::{Applied, Apply};
-use crate::state_machine::lock_events::lock_events;
+use crate::seam::Treatment;
+use crate::state_machine::actor::DIGEST_EVERY;
 
-/// The monitor is given the digest of the state each time this many entries were applied.
-pub(super) const DIGEST_EVERY: u64 = 128;
 /// Commands are quick if they take no longer than this on average. Looking at the clock would be a
 /// good part of their time.
 const QUICK_COMMAND: Duration = Duration::from_micros(10);
 /// How many quick commands are applied between two looks at the clock, unless one reads the disk.
 const QUICK_COMMANDS_PER_LOOK: usize = 32;
 
-impl Handler<Apply> for StateMachineActor {
-    type Result = ();
-
-    fn handle(&mut self, batch: Apply, ctx: &mut Context<Self>) {
-        self.queue.push_back(batch);
-        self.apply_queued(ctx);
-    }
-}
-
-impl StateMachineActor {
+impl InMemory {
     /// Returns how long the next batch takes; `None` while nothing may be applied.
     fn current_apply_delay(&self) -> Option<Duration> {
-        let blocked =
-            self.restoring.is_some() || self.shared.is_paused() || self.shared.has_ended();
-        self.apply_delay.filter(|_| !blocked)
+        let blocked = self.restoring.is_some()
+            || self.base.shared.is_paused()
+            || self.base.shared.has_ended();
+        self.base.apply_delay.filter(|_| !blocked)
     }
 
     /// Applies the batches in the queue, each after the configured delay.
-    pub(super) fn apply_queued(&mut self, ctx: &mut Context<Self>) {
-        if self.is_on_disk() {
-            return self.work(ctx);
-        }
-        while !self.busy
-            && !self.queue.is_empty()
+    pub(crate) fn apply_queued(&mut self, ctx: &mut Context) {
+        while !self.base.busy
+            && !self.base.queue.is_empty()
             && let Some(apply_delay) = self.current_apply_delay()
         {
             if apply_delay.is_zero() {
                 self.apply_next(ctx);
                 continue;
             }
-            self.busy = true;
-            ctx.run_later(apply_delay, |this, ctx| {
-                this.busy = false;
+            self.base.busy = true;
+            Self::run_later(ctx, apply_delay, |this, ctx| {
+                this.base.busy = false;
                 if this.current_apply_delay().is_some() {
                     this.apply_next(ctx);
                 }
@@ -65,19 +50,19 @@ impl StateMachineActor {
         }
     }
 
-    fn apply_next(&mut self, ctx: &mut Context<Self>) {
-        if let Some(batch) = self.queue.pop_front() {
+    fn apply_next(&mut self, ctx: &mut Context) {
+        if let Some(batch) = self.base.queue.pop_front() {
             self.apply(batch, ctx);
         }
     }
 
     /// Prepares a command, for one time slice at most. Returns whether it can be applied now.
     fn prepare(&mut self, index: Index, command: &Bytes) -> bool {
-        if !self.machine.prepare(index, command) {
+        if !self.base.machine.prepare(index, command) {
             return true;
         }
         let began = self.work_time();
-        while self.machine.prepare(index, command) {
+        while self.base.machine.prepare(index, command) {
             if self.work_time() - began >= TIME_SLICE {
                 return false;
             }
@@ -87,11 +72,11 @@ impl StateMachineActor {
 
     /// Applies a batch, as far as its commands are prepared, for one time slice: they may read from
     /// a slow disk. The rest goes back to the front of the queue.
-    fn apply(&mut self, batch: Apply, ctx: &mut Context<Self>) {
+    fn apply(&mut self, batch: Apply, ctx: &mut Context) {
         let began = self.work_time();
-        let leads = matches!(self.shared.role(), Some((RoleKind::Leader, _)));
-        let record_event = leads && self.recorder.records_commands();
-        let monitored = self.recorder.has_monitor();
+        let leads = matches!(self.base.shared.role(), Some((RoleKind::Leader, _)));
+        let record_event = leads && self.base.recorder.records_commands();
+        let monitored = self.base.recorder.has_monitor();
         let mut replies = batch.replies.into_iter().peekable();
         let (count, slowed_down) = (batch.entries.len(), self.is_slowed_down());
         let (mut done, mut next_look) = (0, 1);
@@ -107,16 +92,18 @@ impl StateMachineActor {
             if self.report_lost_chunk() {
                 return;
             }
+            if let Some(upkeep) = &mut self.upkeep {
+                upkeep.note_applied(&*self.base.machine, index, entry, &output);
+            }
             if monitored {
                 self.report_applied(index, entry, &output);
             }
-            self.shared.set_applied(index);
-            self.note_locks(entry);
-            if let Some(hash) = self.machine.state_hash() {
-                self.shared.record_state_hash(index, hash);
+            self.base.shared.set_applied(index);
+            if let Some(hash) = self.base.machine.state_hash() {
+                self.base.shared.record_state_hash(index, hash);
             }
             if let Some((_, reply)) = reply {
-                self.recorder.report(&Fact::Answered { server: self.id, index });
+                self.base.recorder.report(&Fact::Answered { server: self.base.server.id, index });
                 answer(reply, Ok(Response { index, answer: output }));
             }
             done += 1;
@@ -130,21 +117,21 @@ impl StateMachineActor {
             }
         }
         let took = self.work_time() - began;
-        if let Some(metrics) = self.recorder.metrics() {
+        if let Some(metrics) = self.base.recorder.metrics() {
             metrics.record_applied(done, took);
         }
         self.report_size();
-        self.tend_locks(ctx);
-        self.tend_alarm(ctx);
-        self.tend_polls();
+        self.run_upkeep(ctx);
+        self.base.schedule_alarm(ctx);
+        self.base.release_polls();
         self.answer_waiting(ctx);
         if done < count {
             let first = Index(batch.first.0 + done as u64);
             let entries = batch.entries.slice(done, count);
             let (replies, report) = (replies.collect(), batch.report);
-            self.queue.push_front(Apply { first, entries, replies, report });
+            self.base.queue.push_front(Apply { first, entries, replies, report });
         } else if batch.report {
-            self.server.applied.do_send(Applied);
+            self.base.server.applied.do_send(Applied);
         }
         // The next batch often comes before connections and timers get their turn. Very short ones
         // do not count: dozens of them delay nothing, and a pause would delay the clients.
@@ -152,9 +139,9 @@ impl StateMachineActor {
             self.apply_time += took;
         }
         if self.apply_time >= TIME_SLICE {
-            (self.apply_time, self.busy) = (Duration::ZERO, true);
-            ctx.run_later(YIELD_DELAY, |this, ctx| {
-                this.busy = false;
+            (self.apply_time, self.base.busy) = (Duration::ZERO, true);
+            Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
+                this.base.busy = false;
                 this.apply_queued(ctx);
             });
         }
@@ -166,84 +153,61 @@ impl StateMachineActor {
         &mut self,
         index: Index,
         payload: &Payload,
-        record_event: bool,
+        mut record_event: bool,
         needs_answer: bool,
     ) -> Bytes {
         let Payload::Command(command) = payload else {
-            self.machine.skip(index);
+            self.base.machine.skip(index);
             return Bytes::new();
         };
-        if self.shared.recorded_level().is_some_and(|level| level.is_exceeded_by(command)) {
-            self.machine.skip(index);
-            return Bytes::new();
+        if let Some(upkeep) = &self.upkeep {
+            match upkeep.treatment_of(command) {
+                Treatment::Apply => {}
+                Treatment::ApplyQuietly => record_event = false,
+                Treatment::ApplyInstead(other) => return self.base.machine.apply(index, &other),
+                Treatment::Skip => {
+                    self.base.machine.skip(index);
+                    return Bytes::new();
+                }
+            }
         }
-        if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.id.0 {
+        if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.base.server.id.0 {
             return Bytes::new();
-        }
-        if is_on(Bug::TimeTakenAtApply)
-            && let Some(LoggedRequest { request, key: None, time: Some(_), data }) =
-                request_of(command)
-            && matches!(request.command, Command::Create { .. })
-        {
-            let now = self.server.local.date(self.server.clock.now());
-            return self.machine.apply(index, &timed(request.encode(&data), now));
         }
         if !needs_answer {
-            self.machine.apply_without_reply(index, command);
+            self.base.machine.apply_without_reply(index, command);
             return Bytes::new();
         }
         // Described first: once it is applied, every command looks like a duplicate.
-        // Reports of the ages of locks would drown all other events.
-        let is_routine = self.machine.file_store().is_some() && reports_ages(command);
-        let description = (record_event && !is_routine).then(|| self.machine.describe(command));
-        let answer = self.machine.apply(index, command);
+        let description = record_event.then(|| self.base.machine.describe(command));
+        let answer = self.base.machine.apply(index, command);
         // A failed read is not a refusal: the command will be applied again.
         if let Some(command) = description.filter(|_| self.lost.get().is_none()) {
-            self.record_command(index, command, &answer);
+            self.base.record_command(index, command, &answer);
         }
         answer
     }
 
-    /// Records the event of a command that has this description.
-    pub(super) fn record_command(&self, index: Index, mut command: String, answer: &Bytes) {
-        if self.machine.is_refusal(answer) {
-            command.push_str(", refused");
-        }
-        self.recorder.record(EventKind::Applied { server: self.id, index, command });
-    }
-
     pub(super) fn report_size(&self) {
-        let (files, bytes) = self.machine.size();
-        let store = self.machine.file_store();
-        self.shared.record_state_size(bytes, store.map(jangada_files::FileStore::freed_bytes));
-        if let Some(store) = store {
-            self.shared.set_applied_level(store.level());
-        }
-        if let Some(metrics) = self.recorder.metrics() {
-            metrics.record_size(files, bytes);
-            if let Some(store) = store {
-                metrics.record_capacity(store.usage().capacity);
-            }
+        let (items, bytes) = self.base.machine.size();
+        let freed =
+            self.upkeep.as_ref().and_then(|upkeep| upkeep.publish_state(&*self.base.machine));
+        self.base.shared.record_state_size(bytes, freed);
+        if let Some(metrics) = self.base.recorder.metrics() {
+            metrics.record_size(items, bytes);
         }
     }
 
     fn report_applied(&self, index: Index, entry: &Entry, answer: &Bytes) {
-        if let (Payload::Command(command), Some(files)) =
-            (&entry.payload, self.machine.file_store())
-        {
-            let events = &lock_events(files, index, command, answer);
-            self.recorder.report_lock(&LockFact::Applied { index, events });
-            self.recorder.report_command(index, command, answer, files);
-        }
-        let server = self.id;
+        let server = self.base.server.id;
         let request = match entry.payload {
             Payload::NoOp | Payload::Configuration(_) => None,
-            Payload::Command(_) => self.machine.last_executed(),
+            Payload::Command(_) => self.base.machine.last_executed(),
         };
         let entry = EntryDigest::of(entry);
-        self.recorder.report(&Fact::Applied { server, index, entry, answer, request });
+        self.base.recorder.report(&Fact::Applied { server, index, entry, answer, request });
         if let Some(digest) = self.digest(index) {
-            self.recorder.report(&Fact::Digest { server, index, digest });
+            self.base.recorder.report(&Fact::Digest { server, index, digest });
         }
     }
 
@@ -251,10 +215,10 @@ impl StateMachineActor {
     /// digest, which takes long, and otherwise the hash, which also covers sessions and uploads.
     pub(super) fn digest(&self, index: Index) -> Option<[u8; 32]> {
         if index.0.is_multiple_of(DIGEST_EVERY) {
-            return Some(self.machine.digest());
+            return Some(self.base.machine.digest());
         }
         let mut digest = [0; 32];
-        digest[..8].copy_from_slice(&self.machine.state_hash()?.to_le_bytes());
+        digest[..8].copy_from_slice(&self.base.machine.state_hash()?.to_le_bytes());
         Some(digest)
     }
 }

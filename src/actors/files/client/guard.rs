@@ -6,8 +6,8 @@ use jangada_files::{LockToken, Refusal};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::{Client, ClientError, LockRequest};
-use crate::client::{Attempts, Loss, Renewal, Tenure};
+use super::{Client, ClientError, LockRequest, Loss, Renewal, Tenure};
+use crate::client::Attempts;
 
 /// A lock that is held, an election that is won, or a presence that is announced. A task renews
 /// it in the background. If it is dropped, the task releases it.

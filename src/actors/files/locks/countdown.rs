@@ -26,7 +26,7 @@ const AGE_STEP: Duration = Duration::from_millis(100);
 
 /// The time that each lock has left, on the server's own clock.
 #[derive(Default)]
-pub(in super::super) struct Countdown {
+pub(crate) struct Countdown {
     /// By the indexes of the tokens, at most [`jangada_files::MAX_LOCKS`].
     counts: BTreeMap<u64, Count>,
     /// The same indexes, by when they are due.
@@ -34,7 +34,7 @@ pub(in super::super) struct Countdown {
     /// When the store's last report was applied, until it is taken into the counts.
     reported_at: Option<Time>,
     /// The term in which this server has last led, and when its grace ends.
-    office: Option<(Term, Time)>,
+    grace: Option<(Term, Time)>,
     next_report: Time,
 }
 
@@ -48,12 +48,12 @@ struct Count {
 }
 
 impl Countdown {
-    pub(in super::super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }
 
     /// Records the state of the lock that was acquired at this index; `None` if it is gone.
-    pub(in super::super) fn note(&mut self, index: u64, lock: Option<LockInfo>, now: Time) {
+    pub(crate) fn note(&mut self, index: u64, lock: Option<LockInfo>, now: Time) {
         let before = self.counts.remove(&index);
         if let Some(before) = before {
             self.due.remove(&(before.due, index));
@@ -65,12 +65,12 @@ impl Countdown {
     }
 
     /// Records that the store has a new report of ages.
-    pub(in super::super) fn note_report(&mut self, now: Time) {
+    pub(crate) fn note_report(&mut self, now: Time) {
         self.reported_at = Some(now);
     }
 
     /// Replaces all locks with those of a state that was restored.
-    pub(in super::super) fn restore(&mut self, locks: impl Iterator<Item = LockInfo>, now: Time) {
+    pub(crate) fn restore(&mut self, locks: impl Iterator<Item = LockInfo>, now: Time) {
         let before = mem::take(&mut self.counts);
         self.due.clear();
         for lock in locks {
@@ -82,16 +82,16 @@ impl Countdown {
 
     /// Adds what the leader of this term has to propose now, and returns when to ask again. `ages`
     /// is the store's last report.
-    pub(in super::super) fn lead(
+    pub(crate) fn collect_due(
         &mut self,
         term: Term,
         ages: &[(u64, u64)],
         now: Time,
         proposals: &mut Vec<Bytes>,
     ) -> Time {
-        let grace_ends = match self.office {
+        let grace_ends = match self.grace {
             Some((led, grace_ends)) if led == term => grace_ends,
-            _ => self.take_office(term, now),
+            _ => self.begin_grace(term, now),
         };
         if let Some(reported_at) = self.reported_at.take() {
             self.adopt(ages, reported_at);
@@ -121,14 +121,14 @@ impl Countdown {
         next_due.map_or(self.next_report, |due| due.min(self.next_report))
     }
 
-    /// Returns when the grace ends.
-    fn take_office(&mut self, term: Term, now: Time) -> Time {
+    /// Begins the grace period of a new leader, and returns when it ends.
+    fn begin_grace(&mut self, term: Term, now: Time) -> Time {
         if is_on(Bug::ElectionRestartsTtl) {
             let counts = mem::take(&mut self.counts);
             self.restore(counts.into_values().map(|count| count.lock), now);
             self.reported_at = None;
         }
-        (self.office, self.next_report) = (Some((term, now + GRACE)), now);
+        (self.grace, self.next_report) = (Some((term, now + GRACE)), now);
         now + GRACE
     }
 

@@ -9,7 +9,7 @@ use jangada_storage::{
     ChunkReader, ChunkWalk, ChunkWrite, Snapshot, Storage, StorageError, is_list, listed,
 };
 
-use super::{StateMachine, restorable_snapshot};
+use crate::machine::{StateMachine, restorable_snapshot};
 
 /// Reads the chunks of a disk, and counts the lost ones as stored: a content that has one is then
 /// restored with its name.

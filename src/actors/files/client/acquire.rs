@@ -6,8 +6,8 @@ use jangada_files::{Answer, Command, IdempotencyKey, LockInfo, LockToken, Refusa
 use jangada_museum::{Bug, is_on};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Client, ClientError};
-use crate::client::{MAX_RETRY_DELAY, NotDone, Tenure, Timeout};
+use super::{Client, ClientError, Tenure};
+use crate::client::{MAX_RETRY_DELAY, NotDone, Timeout};
 
 /// A request for a file with a time to live.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,9 @@ mod session;
 mod settings;
 mod staged;
 mod tasks;
+mod tenure;
 mod upload;
+mod upload_window;
 mod write;
 
 use std::cell::{Cell, OnceCell};
@@ -33,10 +35,12 @@ pub use holders::Holder;
 use session::Serials;
 pub use staged::Staged;
 use tasks::Twin;
+pub use tenure::{Loss, Renewal, Tenure};
 use upload::Abandoned;
+pub(crate) use upload_window::{Permit, UploadWindow};
 pub use write::Source;
 
-use super::{Attempts, NotDone, Outcome, Permit, RequestError, Requester};
+use crate::client::{Attempts, NotDone, Outcome, RequestError, Requester};
 
 /// Returns what a response holds, which must be the answer that its command or query has.
 macro_rules! answer {

@@ -6,22 +6,21 @@
 
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context};
 use jangada_files::renews;
 use jangada_net::Request;
 use jangada_raft::{RoleKind, Time};
 
-use super::Server;
 use crate::call::Call;
-use crate::messages::CallsQueued;
+use crate::clock::Clock;
 
 /// The time between two proposals that consist of renewals alone.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Most renewals that wait.
 const MAX_WAITING: usize = 4096;
 
-#[derive(Default)]
-pub(super) struct Renewals {
+/// The renewals that a leader has not proposed yet.
+pub(crate) struct Renewals {
+    clock: Clock,
     waiting: Vec<Call>,
     /// When they are proposed at the latest.
     due: Time,
@@ -29,18 +28,27 @@ pub(super) struct Renewals {
     has_timer: bool,
 }
 
-impl Server {
-    /// Takes the renewals out of these calls if they are to wait, or else adds those that have.
-    /// They come first, and so before an expiry that was decided meanwhile.
-    pub(super) fn gather_renewals(&mut self, calls: &mut Vec<Call>, ctx: &mut Context<Self>) {
+impl Renewals {
+    pub(crate) fn new(clock: Clock) -> Self {
+        Self { clock, waiting: Vec::new(), due: Time::default(), has_timer: false }
+    }
+
+    /// Takes the renewals out of these calls if they are to wait, or else adds those that have
+    /// waited. These come first, and so before an expiry that was decided meanwhile. Returns the
+    /// delay of a timer, if the server must set one in order to call this again.
+    pub(crate) fn hold_or_release(
+        &mut self,
+        calls: &mut Vec<Call>,
+        role: RoleKind,
+    ) -> Option<Duration> {
         let is_renewal = |call: &Call| matches!(&call.request, Request::Write(it) if renews(it));
-        let Renewals { waiting, due, has_timer } = &mut self.renewals;
-        if self.stamp.is_none() || waiting.is_empty() && !calls.iter().any(is_renewal) {
-            return;
+        let Self { clock, waiting, due, has_timer } = self;
+        if waiting.is_empty() && !calls.iter().any(is_renewal) {
+            return None;
         }
-        let now = self.clock.now();
+        let now = clock.now();
         let may_wait = now < *due
-            && self.node.role() == RoleKind::Leader
+            && role == RoleKind::Leader
             && waiting.len() + calls.len() <= MAX_WAITING
             && calls
                 .iter()
@@ -50,11 +58,9 @@ impl Server {
                 (*due, *has_timer) = (now + INTERVAL, false);
             }
             calls.splice(..0, waiting.drain(..));
-            return;
-        }
-        if !std::mem::replace(has_timer, true) {
-            ctx.notify_later(CallsQueued, due.since(now));
+            return None;
         }
         waiting.extend(calls.extract_if(.., |call| is_renewal(call)));
+        (!std::mem::replace(has_timer, true)).then(|| due.since(now))
     }
 }

@@ -8,7 +8,7 @@ use jangada_files::{Answer, ChunkStore, ContentHash, FileStore};
 use jangada_raft::{ChunkId, Index, MachineName, Time};
 use jangada_storage::{ChunkReader, list_id};
 
-use super::{StateMachine, StateRestorer, StateSnapshot};
+use crate::machine::{StateMachine, StateRestorer, StateSnapshot};
 
 impl StateMachine for FileStore {
     fn name(&self) -> Option<&str> {

@@ -7,12 +7,11 @@ use jangada_net::Attachment;
 use jangada_raft::{AppendEntries, MachineName, ServerId};
 
 use super::Server;
-use crate::identity::Evidence;
 use crate::messages::Rpc;
 
 impl Server {
     /// Whether these entries are of another machine, and must be dropped like a lost message.
-    pub(super) fn is_from_stranger(&self, rpc: &Rpc<AppendEntries>) -> bool {
+    pub(super) fn has_foreign_entries(&self, rpc: &Rpc<AppendEntries>) -> bool {
         let Attachment::Entries(entries) = &rpc.attachment else { return false };
         let Some((own, nameless)) = self.network.nameless_peers() else { return false };
         let after = rpc.message.prev_log.index;
@@ -21,21 +20,21 @@ impl Server {
         {
             return false;
         }
-        let is_other = Evidence::speaks_against(own, &*self.storage, (after, entries));
+        let is_other = self.admission.is_foreign(own, &*self.storage, (after, entries));
         self.network.suspect(rpc.from, is_other);
         is_other
     }
 
     /// Whether a client's command shows that this server leads peers of another machine. That can
     /// happen only before the first command.
-    pub(super) fn is_for_strangers(
+    pub(super) fn is_foreign_command(
         &self,
         command: &Bytes,
         (own, nameless): &(MachineName, Vec<ServerId>),
     ) -> bool {
         let entries = self.entries_of([command.clone()].into_iter());
         let new = (self.node.last_log().index, &entries);
-        let is_other = Evidence::speaks_against(*own, &*self.storage, new);
+        let is_other = self.admission.is_foreign(*own, &*self.storage, new);
         nameless.iter().for_each(|peer| self.network.suspect(*peer, is_other));
         is_other
     }

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::prelude::{AsyncContext, Context, Handler, WrapFuture};
+use actix::fut::wrap_future;
+use actix::prelude::AsyncContext;
 use bytes::Bytes;
 use jangada_invariants::Fact;
 use jangada_raft::{ChunkId, Index};
 use jangada_storage::{ChunkWalk, MAX_CHUNK_BYTES, is_list, is_named};
 use tokio::time::{Instant, sleep};
 
-use super::{StateMachineActor, TIME_SLICE, YIELD_DELAY};
+use super::{Context, InMemory, TIME_SLICE, YIELD_DELAY};
+use crate::machine::{StateMachine, restorable_snapshot};
 use crate::messages::{SnapshotReply, SnapshotRequest};
-use crate::state_machine::{StateMachine, restorable_snapshot};
 
 /// One message has this many chunks at most, and no further one after this many bytes. Each message
 /// waits for the other work of a busy server, and most chunks are small or have no bytes.
@@ -20,17 +21,9 @@ const BATCH: (usize, usize) = (1024, 256 << 10);
 /// How long a snapshot is taken before a pause. A slice of entries may come right after.
 const SNAPSHOT_SLICE: Duration = Duration::from_millis(10);
 
-impl Handler<SnapshotRequest> for StateMachineActor {
-    type Result = ();
-
-    fn handle(&mut self, message: SnapshotRequest, ctx: &mut Context<Self>) {
-        if self.shared.has_ended() {
-            return;
-        }
-        if self.is_on_disk() {
-            return self.on_disk_request(message, ctx);
-        }
-        match message {
+impl InMemory {
+    pub(crate) fn on_snapshot_request(&mut self, request: SnapshotRequest, ctx: &mut Context) {
+        match request {
             SnapshotRequest::Take(_) if self.restoring.is_some() => {}
             SnapshotRequest::Take(now) => {
                 self.snapshot_requested = Some(now);
@@ -42,23 +35,21 @@ impl Handler<SnapshotRequest> for StateMachineActor {
                     snapshot.mark_durable();
                 }
                 if let Some(index) = outdated {
-                    self.machine.prune_removed(index);
+                    self.base.machine.prune_removed(index);
                 }
                 self.release(ctx);
             }
             SnapshotRequest::ChunksInUse(now) => {
-                let in_use = self.machine.chunks_in_use(now);
-                self.server.snapshots.do_send(SnapshotReply::ChunksInUse(in_use));
+                let in_use = self.base.machine.chunks_in_use(now);
+                self.base.server.snapshots.do_send(SnapshotReply::ChunksInUse(in_use));
             }
             SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
             SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
         }
     }
-}
 
-impl StateMachineActor {
-    fn send_next_chunks(&mut self, ctx: &mut Context<Self>) {
+    fn send_next_chunks(&mut self, ctx: &mut Context) {
         let (began, wall) = (self.work_time(), Instant::now());
         let Some(snapshot) = &mut self.snapshot else { return };
         let (mut chunks, mut bytes, mut is_complete) = (Vec::new(), 0, false);
@@ -82,19 +73,19 @@ impl StateMachineActor {
             chunks.iter().all(is_valid_chunk),
             "a chunk of a snapshot has at most 1 MiB, and its blake3 hash as its name"
         );
-        self.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+        self.base.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
         if self.snapshot_time >= SNAPSHOT_SLICE {
             self.snapshot_time = Duration::ZERO;
             // The mailbox waits, too: a late request would take chunks of the next snapshot.
-            ctx.wait(sleep(YIELD_DELAY).into_actor(self));
+            ctx.wait(wrap_future(sleep(YIELD_DELAY)));
         }
     }
 
-    fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context<Self>) {
+    fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context) {
         (self.snapshot, self.snapshot_requested) = (None, None);
         // The snapshot covers everything that is still in the queue.
-        self.queue.clear();
-        self.restoring = Some((index, self.machine.restore()));
+        self.base.queue.clear();
+        self.restoring = Some((index, self.base.machine.restore()));
         self.later_chunks = ChunkWalk::new(chunks);
         self.advance_restore();
         self.last_yield = self.work_time();
@@ -117,23 +108,27 @@ impl StateMachineActor {
     /// Skips chunks to restore, and asks the server for the next one that cannot be skipped. The
     /// runtime polls connections and timers only when it is idle, or after dozens of chunks, when
     /// the leader would already be considered lost. So this pauses now and then.
-    fn request_next_chunk(&mut self, ctx: &mut Context<Self>) {
+    fn request_next_chunk(&mut self, ctx: &mut Context) {
         while self.work_time() - self.last_yield < TIME_SLICE {
             let Some((index, Some(restoring))) = &mut self.restoring else { return };
             let next = self.next_chunk;
             match next.filter(|id| !is_list(id)).map_or(Ok(false), |id| restoring.skip(id)) {
                 Ok(true) => self.advance_restore(),
                 Ok(false) => {
-                    return self.server.snapshots.do_send(SnapshotReply::WantsChunk(*index, next));
+                    return self
+                        .base
+                        .server
+                        .snapshots
+                        .do_send(SnapshotReply::WantsChunk(*index, next));
                 }
                 Err(reason) => return self.fail_restore(reason),
             }
         }
         self.last_yield = self.work_time() + YIELD_DELAY;
-        ctx.run_later(YIELD_DELAY, Self::request_next_chunk);
+        Self::run_later(ctx, YIELD_DELAY, Self::request_next_chunk);
     }
 
-    fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context<Self>) {
+    fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context) {
         let Some((index, Some(restoring))) = &mut self.restoring else { return };
         // It may have been requested while another snapshot was being restored.
         if self.next_chunk != chunk.as_ref().map(|(id, _)| *id) {
@@ -159,45 +154,47 @@ impl StateMachineActor {
         match restoring.finish(index) {
             _ if self.report_lost_chunk() => return,
             Ok(machine) => {
-                let replaced = std::mem::replace(&mut self.machine, machine);
+                let replaced = std::mem::replace(&mut self.base.machine, machine);
                 Self::dismantle(replaced, ctx);
             }
             Err(reason) => return self.fail_restore(reason),
         }
-        self.shared.set_applied(index);
-        if let Some(hash) = self.machine.state_hash() {
-            self.shared.record_state_hash(index, hash);
+        self.base.shared.set_applied(index);
+        if let Some(hash) = self.base.machine.state_hash() {
+            self.base.shared.record_state_hash(index, hash);
         }
-        self.shared.restart_freed_bytes();
+        self.base.shared.restart_freed_bytes();
         self.report_size();
-        self.note_restored_locks();
-        self.tend_locks(ctx);
-        self.tend_alarm(ctx);
-        self.tend_polls();
-        if self.recorder.has_monitor() {
-            let (server, digest) = (self.id, self.digest(index));
-            self.recorder.report(&Fact::Restored { server, index, digest });
+        if let Some(upkeep) = &mut self.upkeep {
+            upkeep.note_restored(&*self.base.machine);
         }
-        self.server.snapshots.do_send(SnapshotReply::Restored(index));
+        self.run_upkeep(ctx);
+        self.base.schedule_alarm(ctx);
+        self.base.release_polls();
+        if self.base.recorder.has_monitor() {
+            let (server, digest) = (self.base.server.id, self.digest(index));
+            self.base.recorder.report(&Fact::Restored { server, index, digest });
+        }
+        self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
         self.answer_waiting(ctx);
         self.apply_queued(ctx);
     }
 
     /// Frees a state that was replaced, a part at a time: millions of files take a second.
-    fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context<Self>) {
+    fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context) {
         if machine.dismantle() {
-            ctx.run_later(YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
+            Self::run_later(ctx, YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
         }
     }
 
     /// Releases what a durable snapshot contains, one time slice after the other. Then begins the
     /// next snapshot, if one was requested.
-    fn release(&mut self, ctx: &mut Context<Self>) {
+    fn release(&mut self, ctx: &mut Context) {
         let began = self.work_time();
-        while !self.releasing && self.restoring.is_none() && self.machine.release() {
+        while !self.releasing && self.restoring.is_none() && self.base.machine.release() {
             if self.work_time() - began >= TIME_SLICE {
                 self.releasing = true;
-                ctx.run_later(YIELD_DELAY, |this, ctx| {
+                Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
                     this.releasing = false;
                     this.release(ctx);
                 });
@@ -207,17 +204,18 @@ impl StateMachineActor {
             return;
         }
         if let Some(now) = self.snapshot_requested.take() {
-            self.snapshot = restorable_snapshot(&*self.machine, self.lists.as_ref().map(|it| it.0));
-            let index = self.snapshot.as_ref().map(|_| self.shared.applied());
-            let in_use = self.machine.chunks_in_use(now);
-            self.server.snapshots.do_send(SnapshotReply::Began { index, in_use });
+            self.snapshot =
+                restorable_snapshot(&*self.base.machine, self.lists.as_ref().map(|it| it.0));
+            let index = self.snapshot.as_ref().map(|_| self.base.shared.applied());
+            let in_use = self.base.machine.chunks_in_use(now);
+            self.base.server.snapshots.do_send(SnapshotReply::Began { index, in_use });
         }
     }
 
     /// Reports a failed restore. Nothing can be applied to a state that is incomplete.
     fn fail_restore(&mut self, reason: String) {
         self.restoring = Some((Index(0), None));
-        self.server.snapshots.do_send(SnapshotReply::Invalid(reason));
+        self.base.server.snapshots.do_send(SnapshotReply::Invalid(reason));
     }
 }
 
@@ -229,7 +227,7 @@ fn is_valid_chunk((id, bytes): &(ChunkId, Option<Bytes>)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state_machine::StateSnapshot;
+    use crate::machine::StateSnapshot;
 
     #[test]
     fn bytes_split_into_valid_chunks() {

@@ -9,8 +9,8 @@ use jangada_files::{FileStore, Sample, begins_snapshot, sample_of};
 use jangada_raft::{Entries, Index, MachineName, Payload};
 use jangada_storage::{ChunkWalk, MachineMismatch, Storage, is_list};
 
+use crate::machine::{StateMachine, restorable_snapshot};
 use crate::sandbox::StartError;
-use crate::state_machine::{StateMachine, restorable_snapshot};
 
 /// How many bytes of a log are read at a time.
 const PIECE: u64 = 4 << 20;

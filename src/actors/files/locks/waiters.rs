@@ -26,7 +26,7 @@ type Place = (u64, u64);
 type Deadline = (Time, u64);
 
 #[derive(Default)]
-pub(in super::super) struct Waiters {
+pub(crate) struct Waiters {
     queues: BTreeMap<Rc<str>, Queue>,
     /// When each wait and each offer ends, at most [`MAX_WAITERS`]: the name, and the place of a
     /// waiter.
@@ -43,23 +43,23 @@ struct Queue {
 
 /// What the waiters need to know of their server.
 #[derive(Clone, Copy)]
-pub(in super::super) struct Moment<'a> {
-    pub(in super::super) now: Time,
-    pub(in super::super) applied: Index,
-    pub(in super::super) is_free: &'a dyn Fn(&str) -> bool,
+pub(crate) struct Moment<'a> {
+    pub(crate) now: Time,
+    pub(crate) applied: Index,
+    pub(crate) is_free: &'a dyn Fn(&str) -> bool,
 }
 
 impl Waiters {
-    pub(in super::super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
-    pub(in super::super) fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first_key_value().map(|(&(time, _), _)| time)
     }
 
     /// Adds a waiter, which is answered at once if it is its turn.
-    pub(in super::super) fn add(
+    pub(crate) fn add(
         &mut self,
         name: &str,
         place: u64,
@@ -81,7 +81,7 @@ impl Waiters {
 
     /// Ends the offer of a name that a file has taken or given up, and makes the next if it is
     /// free.
-    pub(in super::super) fn changed(&mut self, name: &str, moment: Moment<'_>) {
+    pub(crate) fn changed(&mut self, name: &str, moment: Moment<'_>) {
         if let Some(offer) = self.queues.get_mut(name).and_then(|queue| queue.offer.take()) {
             self.deadlines.remove(&offer);
         }
@@ -89,7 +89,7 @@ impl Waiters {
     }
 
     /// Ends the waits and the offers whose time is over.
-    pub(in super::super) fn expire(&mut self, moment: Moment<'_>) {
+    pub(crate) fn expire(&mut self, moment: Moment<'_>) {
         while let Some(first) = self.deadlines.first_entry()
             && first.key().0 <= moment.now
         {

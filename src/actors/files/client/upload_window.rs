@@ -53,7 +53,7 @@ struct State {
 /// The place of one chunk in the window.
 pub(crate) struct Permit<'a> {
     window: &'a UploadWindow,
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     sent: Instant,
     /// The bytes in flight when it was sent, including its own.
     in_flight: usize,
@@ -95,7 +95,7 @@ impl State {
 
 impl UploadWindow {
     /// Returns the size of the next chunk, if so many bytes are at hand, and that of the window.
-    pub(super) fn sizes(&self, at_hand: usize) -> (usize, usize) {
+    pub(crate) fn sizes(&self, at_hand: usize) -> (usize, usize) {
         let state = &mut *lock(&self.state);
         state.age();
         // Equal parts, so that no tiny one is left.
@@ -104,7 +104,7 @@ impl UploadWindow {
     }
 
     /// Waits until a chunk fits. One that is larger than the window is sent alone.
-    pub(super) async fn admit(&self, bytes: usize) -> Permit<'_> {
+    pub(crate) async fn admit(&self, bytes: usize) -> Permit<'_> {
         let _turn = self.turn.lock().await;
         loop {
             if let Some(permit) = self.try_admit(bytes) {
@@ -124,20 +124,20 @@ impl UploadWindow {
     }
 
     /// Returns when the last chunk was confirmed.
-    pub(super) fn confirmed_at(&self) -> Option<Instant> {
+    pub(crate) fn confirmed_at(&self) -> Option<Instant> {
         lock(&self.state).latest.map(|(_, confirmed)| confirmed)
     }
 }
 
 impl Permit<'_> {
     /// Returns when the last chunk was confirmed, if this one was waiting behind it.
-    pub(super) fn advanced_at(&self) -> Option<Instant> {
+    pub(crate) fn advanced_at(&self) -> Option<Instant> {
         let latest = lock(&self.window.state).latest;
         latest.filter(|(sent, _)| *sent <= self.sent).map(|(_, confirmed)| confirmed)
     }
 
     /// Records that the cluster has the chunk, and adjusts the window.
-    pub(super) fn confirm(self) {
+    pub(crate) fn confirm(self) {
         let (now, state) = (Instant::now(), &mut *lock(&self.window.state));
         let took = now - self.sent;
         state.latest = Some((self.sent, now));

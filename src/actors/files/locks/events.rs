@@ -7,7 +7,7 @@ use jangada_invariants::LockEvent;
 use jangada_raft::Index;
 
 /// Returns the events of the entry that the store has just applied.
-pub(super) fn lock_events(
+pub(crate) fn lock_events(
     store: &FileStore,
     index: Index,
     payload: &Bytes,

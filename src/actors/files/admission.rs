@@ -1,0 +1,81 @@
+//! Prepares the commands of the file store for the log.
+//!
+//! A state machine must not read a clock or a setting, because these differ between servers. So the
+//! leader writes what the store needs into each command: the feature level, the time, and the
+//! identity of the cluster. This module also ranks commands when the disks are full.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_files::{
+    FeatureLevel, Timestamp, close_session, keeps_time, open_session, renews, stamp, timed,
+};
+use jangada_raft::{Entries, Payload, RoleKind};
+use uuid::Uuid;
+
+use super::locks::Renewals;
+use crate::call::Call;
+use crate::clock::Clock;
+use crate::seam::{Admission, ReserveClaim};
+use crate::server::Links;
+use crate::shared_status::SharedStatus;
+
+/// The [`Admission`] of a file server.
+pub(crate) struct FileAdmission {
+    cluster: Uuid,
+    shared: SharedStatus,
+    renewals: Renewals,
+    /// The founding of the cluster, if it had one when the current batch began.
+    founding: Option<Uuid>,
+    /// Whether all servers understood commands with a time when the current batch began.
+    adds_time: bool,
+}
+
+impl FileAdmission {
+    pub(crate) fn new(cluster: Uuid, clock: Clock, shared: SharedStatus) -> Self {
+        Self { cluster, shared, renewals: Renewals::new(clock), founding: None, adds_time: false }
+    }
+}
+
+impl Admission for FileAdmission {
+    fn begin_batch(
+        &mut self,
+        calls: &mut Vec<Call>,
+        role: RoleKind,
+        network: &dyn Links,
+    ) -> Option<Duration> {
+        self.adds_time = self.shared.feature_level().get() >= FeatureLevel::ATTRIBUTES;
+        self.founding = network.founding();
+        self.renewals.hold_or_release(calls, role)
+    }
+
+    fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        // The level comes first, because the envelope with the time would count as raising it.
+        let command = self.shared.feature_level().impose_on(command);
+        let command = if self.adds_time { timed(command, date()) } else { command };
+        // Lock tokens name the founding, because a cluster that is founded again has the same uuid.
+        stamp(command, self.founding.unwrap_or(self.cluster))
+    }
+
+    fn reserve_claim(&self, command: &Bytes) -> ReserveClaim {
+        if renews(command) {
+            // Renewals never end and free nothing, so they would use up the whole reserve.
+            ReserveClaim::Never
+        } else if *command == open_session() {
+            ReserveClaim::Session
+        } else if *command == close_session(0) {
+            // This is what `Client::check_writable` sends.
+            ReserveClaim::Probe
+        } else {
+            ReserveClaim::IfItRemoves
+        }
+    }
+
+    /// The routine entries of the file store are those that renew, age or expire locks.
+    fn routine_tail(&self, entries: &Entries) -> usize {
+        entries.iter().fold(0, |tail, entry| match &entry.payload {
+            Payload::Command(command) if keeps_time(command) => tail + 1,
+            _ => 0,
+        })
+    }
+}

@@ -1,0 +1,33 @@
+//! Joins the file store of `jangada-files` to the actors, which know nothing about it.
+//!
+//! | module | job |
+//! |---|---|
+//! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |
+//! | `admission`, `upkeep` | implement the two traits of the [seam](crate::seam) |
+//! | `locks`, `level` | keep what one server knows about locks and about the feature level |
+//! | `identity` | tells the data of the file store from that of other machines |
+//! | `damage` | saves what can be saved from a disk that has lost chunks |
+//! | `client` | is the [`Client`] of the file store |
+
+mod admission;
+mod client;
+mod damage;
+mod identity;
+mod level;
+mod locks;
+mod store;
+mod upkeep;
+
+pub(crate) use admission::FileAdmission;
+pub use client::{
+    Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Loss, Renewal, Source, Staged,
+    Tenure,
+};
+pub(crate) use client::{Permit, UploadWindow};
+pub use damage::{find_damage, recover_files};
+pub(crate) use identity::Evidence;
+pub use identity::claim_disk;
+#[cfg(feature = "tcp")]
+pub(crate) use identity::{borrow_disk, name_of};
+pub(crate) use level::KnownLevel;
+pub(crate) use upkeep::FileUpkeep;

@@ -1,0 +1,210 @@
+//! Does what the file store needs as time passes: it expires locks and abandoned uploads in parts,
+//! and wakes the clients that wait for a lock.
+//!
+//! Nothing here changes the store directly. A leader proposes each expiry as a command, so that all
+//! servers apply it at the same index. While there is nothing to wait for, no timer is set.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_files::{
+    Answer, ChangeKind, Command, FileStore, LoggedRequest, awaited_turn, expire_multiparts,
+    reports_ages, request_of, timed,
+};
+use jangada_invariants::LockFact;
+use jangada_museum::{Bug, is_on};
+use jangada_raft::{Entry, Index, Payload, RoleKind, Term, Time};
+
+use super::locks::{Countdown, Moment, Waiters, lock_events};
+use crate::call::Reply;
+use crate::machine::StateMachine;
+use crate::messages::Query;
+use crate::record::Recorder;
+use crate::seam::{Treatment, Upkeep};
+use crate::shared_status::SharedStatus;
+use crate::state_machine::Owner;
+
+/// How often a leader looks for abandoned uploads in parts, while any upload is open.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The [`Upkeep`] of a file server.
+pub(crate) struct FileUpkeep {
+    server: Owner,
+    shared: SharedStatus,
+    recorder: Recorder,
+    countdown: Countdown,
+    waiters: Waiters,
+    /// The term of the last entry that was applied. Once that is a leader's own term, it knows all
+    /// renewals that its predecessors have confirmed.
+    applied_term: Term,
+    /// The waiters know of the changes up to this entry.
+    seen: Index,
+    /// When a leader next looks for abandoned uploads in parts, by the sandbox's clock.
+    next_sweep: Time,
+}
+
+impl Upkeep for FileUpkeep {
+    fn treatment_of(&self, command: &Bytes) -> Treatment {
+        if self.shared.feature_level().is_exceeded_by(command) {
+            return Treatment::Skip;
+        }
+        if is_on(Bug::TimeTakenAtApply)
+            && let Some(LoggedRequest { request, key: None, time: Some(_), data }) =
+                request_of(command)
+            && matches!(request.command, Command::Create { .. })
+        {
+            let now = self.server.local.date(self.server.clock.now());
+            return Treatment::ApplyInstead(timed(request.encode(&data), now));
+        }
+        // Reports of the ages of locks would drown all other events.
+        if reports_ages(command) { Treatment::ApplyQuietly } else { Treatment::Apply }
+    }
+
+    fn note_applied(
+        &mut self,
+        machine: &dyn StateMachine,
+        index: Index,
+        entry: &Entry,
+        answer: &Bytes,
+    ) {
+        self.applied_term = entry.term;
+        let (Payload::Command(command), Some(store)) = (&entry.payload, machine.file_store())
+        else {
+            return;
+        };
+        if self.recorder.has_monitor() {
+            let events = &lock_events(store, index, command, answer);
+            self.recorder.report_lock(&LockFact::Applied { index, events });
+            self.recorder.report_command(index, command, answer, store);
+        }
+        for (token, lock) in store.touched_locks() {
+            self.countdown.note(token, lock, self.server.local_time());
+        }
+        if reports_ages(command) {
+            self.countdown.note_report(self.server.local_time());
+        }
+    }
+
+    /// Takes over the locks of the new state. Waiters find out about them when they ask again.
+    fn note_restored(&mut self, machine: &dyn StateMachine) {
+        if let Some(store) = machine.file_store() {
+            self.countdown.restore(store.locks(), self.server.local_time());
+        }
+    }
+
+    fn publish_state(&self, machine: &dyn StateMachine) -> Option<u64> {
+        let store = machine.file_store()?;
+        self.shared.feature_level().set_applied(store.level());
+        if let Some(metrics) = self.recorder.metrics() {
+            metrics.record_capacity(store.usage().capacity);
+        }
+        Some(store.freed_bytes())
+    }
+
+    /// Holds the queries of clients that wait for their turn to take a lock.
+    fn hold_query(
+        &mut self,
+        machine: &dyn StateMachine,
+        query: Query,
+        answer: &Bytes,
+    ) -> Option<Reply> {
+        if let Some((name, wait)) = awaited_turn(&query.query)
+            && let Some(store) = machine.file_store()
+            && let Ok(Answer::Turn { place, .. }) = Answer::decode(answer)
+        {
+            let (now, is_free) = (self.server.clock.now(), |name: &str| store.is_free(name));
+            let moment = Moment { now, applied: self.shared.applied(), is_free: &is_free };
+            self.waiters.add(&name, place, wait, query.reply, moment);
+            return None;
+        }
+        Some(query.reply)
+    }
+
+    fn run_due(&mut self, machine: &dyn StateMachine) -> Option<Time> {
+        let store = machine.file_store()?;
+        let seen = std::mem::replace(&mut self.seen, self.shared.applied());
+        if !self.waiters.is_empty() {
+            self.wake_waiters(store, seen);
+        }
+        let deadlines =
+            [self.expire_locks(store), self.expire_multiparts(store), self.waiters.next_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool {
+        machine.file_store().is_some_and(|store| store.would_remove(command))
+    }
+}
+
+impl FileUpkeep {
+    /// Begins the upkeep of an empty store, and tells the server its feature level.
+    pub(crate) fn new(
+        store: &FileStore,
+        server: Owner,
+        shared: SharedStatus,
+        recorder: Recorder,
+    ) -> Self {
+        shared.feature_level().set_applied(store.level());
+        Self {
+            server,
+            shared,
+            recorder,
+            countdown: Countdown::default(),
+            waiters: Waiters::default(),
+            applied_term: Term::default(),
+            seen: Index(0),
+            next_sweep: Time::default(),
+        }
+    }
+
+    /// Tells the waiters of the names that the entries after `seen` have taken or freed.
+    fn wake_waiters(&mut self, store: &FileStore, seen: Index) {
+        let (now, is_free) = (self.server.clock.now(), |name: &str| store.is_free(name));
+        let moment = Moment { now, applied: self.shared.applied(), is_free: &is_free };
+        let mut names = Vec::new();
+        for change in store.changes_since(seen.0) {
+            names.push(change.name.as_str());
+            if let ChangeKind::Renamed { from } = &change.kind {
+                names.push(from.as_str());
+            }
+        }
+        // Each change of a name would wake another waiter.
+        names.sort_unstable();
+        names.dedup();
+        for name in names {
+            self.waiters.changed(name, moment);
+        }
+        self.waiters.expire(moment);
+    }
+
+    /// Proposes the expiries and reports of ages that are due, if this server leads. Returns when
+    /// there may be more, by the sandbox's clock.
+    fn expire_locks(&mut self, store: &FileStore) -> Option<Time> {
+        let term = self.applied_term;
+        if self.countdown.is_empty() || self.shared.role() != Some((RoleKind::Leader, term)) {
+            return None;
+        }
+        let (ages, mut proposals) = (store.reported_ages(), Vec::new());
+        let next = self.countdown.collect_due(term, ages, self.server.local_time(), &mut proposals);
+        // They queue behind the renewals that have arrived. One that is refused is made again.
+        proposals.into_iter().for_each(|payload| self.server.propose(payload));
+        Some(self.server.local.when(next))
+    }
+
+    /// Proposes to expire abandoned uploads in parts, if this server leads. The entry has only the
+    /// time, so a part that gets into the log before it keeps its upload. Returns when to look again.
+    fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
+        if !store.has_multiparts() || !matches!(self.shared.role(), Some((RoleKind::Leader, _))) {
+            return None;
+        }
+        let now = self.server.clock.now();
+        if now >= self.next_sweep {
+            self.next_sweep = now + SWEEP_INTERVAL;
+            let date = self.server.local.date(now);
+            if store.has_abandoned_multiparts(date) {
+                self.server.propose(expire_multiparts(date));
+            }
+        }
+        Some(self.next_sweep)
+    }
+}

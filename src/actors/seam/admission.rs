@@ -1,0 +1,80 @@
+//! The half of the seam that the `Server` calls before commands enter its log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jangada_raft::{Entries, Index, MachineName, RoleKind};
+use jangada_storage::Storage;
+
+use crate::call::Call;
+use crate::clock::Timestamp;
+use crate::files::Evidence;
+use crate::server::Links;
+use crate::state_machine::MachineControls;
+
+/// Makes the decisions of a server that depend on what a command means. By default, every command
+/// is proposed at once and as it is.
+pub(crate) trait Admission {
+    /// Looks at the calls that the server is about to handle. It may hold some back, and put them
+    /// into a later batch. If it returns a delay, the server begins another batch after that.
+    fn begin_batch(
+        &mut self,
+        _calls: &mut Vec<Call>,
+        _role: RoleKind,
+        _network: &dyn Links,
+    ) -> Option<Duration> {
+        None
+    }
+
+    /// Turns a command of the current batch into what is proposed. `date` reads the server's clock.
+    fn rewrite(&self, command: Bytes, _date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        command
+    }
+
+    /// Returns what claim a command that [makes room](crate::StateMachine::makes_room) has to the
+    /// second half of a full disk's reserve.
+    fn reserve_claim(&self, _command: &Bytes) -> ReserveClaim {
+        ReserveClaim::Always
+    }
+
+    /// Returns how many entries at the end of these are routine: such entries keep coming and free
+    /// no space, so a server with a full disk takes no snapshots for them.
+    fn routine_tail(&self, _entries: &Entries) -> usize {
+        0
+    }
+
+    /// Whether the `new` entries, which follow that index, would make the log that of another
+    /// machine than `own`. Only the commands of the file store can be recognised, so every kind of
+    /// machine goes by those.
+    fn is_foreign(&self, own: MachineName, log: &dyn Storage, new: (Index, &Entries)) -> bool {
+        Evidence::speaks_against(own, log, new)
+    }
+}
+
+/// When a command may use the second half of a full disk's reserve, which is kept for deletions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReserveClaim {
+    Always,
+    Never,
+    /// Only if [`Upkeep::would_remove`](super::Upkeep::would_remove) says that it frees something.
+    IfItRemoves,
+    /// It opens a session, which a client needs in order to delete. Sessions get a small share.
+    Session,
+    /// It only checks that the cluster accepts writes. Probes get a small share, too.
+    Probe,
+}
+
+/// The admission of a machine that asks for nothing.
+pub(super) struct Plain;
+
+impl Admission for Plain {}
+
+/// The admission of a typed machine of `jangada-machine`, which rewrites its commands itself.
+pub(super) struct Typed(pub(super) Arc<dyn MachineControls>);
+
+impl Admission for Typed {
+    fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        self.0.rewrite(command, date)
+    }
+}

@@ -1,0 +1,59 @@
+//! The half of the seam that the `StateMachineActor` calls around the entries that it applies.
+
+use bytes::Bytes;
+use jangada_raft::{Entry, Index, Time};
+
+use crate::call::Reply;
+use crate::machine::StateMachine;
+use crate::messages::Query;
+
+/// Does the work for a machine in memory that cannot be part of its replicated state, because it
+/// depends on one server's clock, disk or clients.
+///
+/// The machine is passed to each call, because restoring a snapshot replaces it.
+pub(crate) trait Upkeep {
+    /// Decides what is done with a committed command.
+    fn treatment_of(&self, command: &Bytes) -> Treatment;
+
+    /// Observes the entry that was just applied. The answer may be empty unless there is a monitor.
+    fn note_applied(
+        &mut self,
+        machine: &dyn StateMachine,
+        index: Index,
+        entry: &Entry,
+        answer: &Bytes,
+    );
+
+    /// Observes the state that was just restored from a snapshot.
+    fn note_restored(&mut self, machine: &dyn StateMachine);
+
+    /// Tells the server and its metrics about the state, after a batch of entries or a restore.
+    /// Returns how many bytes the machine has freed since it was built, if it counts them.
+    fn publish_state(&self, machine: &dyn StateMachine) -> Option<u64>;
+
+    /// Keeps a query in order to answer it later, or returns the reply that gets `answer` now.
+    fn hold_query(
+        &mut self,
+        machine: &dyn StateMachine,
+        query: Query,
+        answer: &Bytes,
+    ) -> Option<Reply>;
+
+    /// Proposes the commands and answers the held queries whose time has come. Returns when to call
+    /// it again at the latest.
+    fn run_due(&mut self, machine: &dyn StateMachine) -> Option<Time>;
+
+    /// Whether a command would remove anything from the state as it is now.
+    fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool;
+}
+
+/// What the actor does with a committed command.
+pub(crate) enum Treatment {
+    Apply,
+    /// It applies the command, but records no event: there are too many of its kind.
+    ApplyQuietly,
+    /// It applies this command in its place. Only a bug of the museum asks for that.
+    ApplyInstead(Bytes),
+    /// It passes the entry as if that had no command.
+    Skip,
+}

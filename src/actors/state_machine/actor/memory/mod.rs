@@ -1,0 +1,180 @@
+//! Drives a machine that keeps its state in memory, on the thread of its server.
+//!
+//! While the machine works, the server can send no heartbeat. So entries, queries and snapshots are
+//! all handled in time slices, with a short pause after each.
+
+mod apply;
+mod chunk_reader;
+mod queries;
+mod snapshots;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::{AsyncContext, SpawnHandle};
+use jangada_raft::{ChunkId, Index, Time};
+use jangada_storage::{ChunkReader, ChunkWalk, Storage};
+use tokio::time::Instant;
+
+use chunk_reader::TrackingChunkReader;
+
+use super::{Base, Context, Driver};
+use crate::machine::{StateRestorer, StateSnapshot};
+use crate::messages::SnapshotReply;
+use crate::seam::Upkeep;
+
+/// How long the state machine takes a snapshot, restores, releases, prepares, applies or answers
+/// queries before it pauses for other work: far less than the shortest election timeout.
+const TIME_SLICE: Duration = Duration::from_millis(20);
+/// How long it then pauses.
+const YIELD_DELAY: Duration = Duration::from_millis(1);
+/// How often a state machine that was slowed down measures its work until a time slice is over.
+const MEASURED_PER_SLICE: u32 = 8;
+
+/// The driver of a machine in memory.
+pub(super) struct InMemory {
+    pub(super) base: Base,
+    upkeep: Option<Box<dyn Upkeep>>,
+    /// When the upkeep is run next, by the sandbox's clock, and the timer for that.
+    upkeep_timer: Option<(Time, SpawnHandle)>,
+    /// How long queries have taken since they last paused for other work.
+    query_time: Duration,
+    /// Whether they pause now.
+    queries_paused: bool,
+    /// How long batches have taken since they last paused for other work.
+    apply_time: Duration,
+    /// The snapshot that is being taken, until it is durable.
+    snapshot: Option<Box<dyn StateSnapshot>>,
+    /// How long its chunks have taken since they last paused for other work.
+    snapshot_time: Duration,
+    /// Whether releasing the last snapshot has paused, with more to do.
+    releasing: bool,
+    /// When a snapshot was requested, until the previous one is released.
+    snapshot_requested: Option<Time>,
+    /// A chunk that could not be read, until the server is told.
+    lost: Rc<Cell<Option<ChunkId>>>,
+    /// The last applied index when that last happened: no older state is shown afterwards.
+    lost_at: Index,
+    /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
+    /// restored.
+    restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
+    /// The chunk of that snapshot that is to be fed or skipped next, and those after it.
+    next_chunk: Option<ChunkId>,
+    later_chunks: ChunkWalk,
+    /// If the storage knows lists of chunks: their length, and where to read them.
+    lists: Option<(usize, Box<dyn ChunkReader>)>,
+    /// When restoring last paused for other work.
+    last_yield: Instant,
+    /// Whether the state machine has read from the disk since the clock was last looked at.
+    has_read: Rc<Cell<bool>>,
+    /// How often a slow state machine has measured its work.
+    measured: u32,
+}
+
+impl InMemory {
+    pub(super) fn new(
+        mut base: Base,
+        upkeep: Option<Box<dyn Upkeep>>,
+        storage: &dyn Storage,
+    ) -> Self {
+        let (lost, has_read) = (Rc::<Cell<_>>::default(), Rc::<Cell<_>>::default());
+        if let Some(chunks) = storage.chunks() {
+            let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
+            base.machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
+        }
+        Self {
+            base,
+            upkeep,
+            upkeep_timer: None,
+            query_time: Duration::ZERO,
+            queries_paused: false,
+            apply_time: Duration::ZERO,
+            snapshot: None,
+            snapshot_time: Duration::ZERO,
+            releasing: false,
+            snapshot_requested: None,
+            lost,
+            lost_at: Index(0),
+            restoring: None,
+            next_chunk: None,
+            later_chunks: ChunkWalk::default(),
+            lists: storage.list_length().zip(storage.chunks()),
+            last_yield: Instant::now(),
+            has_read,
+            measured: 0,
+        }
+    }
+
+    /// Takes up the work that has waited while the server was paused.
+    pub(super) fn resume(&mut self, ctx: &mut Context) {
+        self.answer_waiting(ctx);
+        self.apply_queued(ctx);
+        self.run_upkeep(ctx);
+    }
+
+    /// Lets the upkeep do what is due, and sets its timer unless that fires earlier anyway.
+    fn run_upkeep(&mut self, ctx: &mut Context) {
+        let Some(upkeep) = &mut self.upkeep else { return };
+        if self.base.shared.is_paused() || self.base.shared.has_ended() {
+            return;
+        }
+        let Some(due) = upkeep.run_due(&*self.base.machine) else { return };
+        if let Some((armed, timer)) = self.upkeep_timer {
+            if armed <= due {
+                return;
+            }
+            ctx.cancel_future(timer);
+        }
+        let timer = Self::run_later(ctx, due.since(self.base.server.clock.now()), |this, ctx| {
+            this.upkeep_timer = None;
+            this.run_upkeep(ctx);
+        });
+        self.upkeep_timer = Some((due, timer));
+    }
+
+    /// Sets a timer of the actor that calls this driver.
+    fn run_later(
+        ctx: &mut Context,
+        delay: Duration,
+        work: impl FnOnce(&mut Self, &mut Context) + 'static,
+    ) -> SpawnHandle {
+        ctx.run_later(delay, |actor, ctx| {
+            if let Driver::InMemory(memory) = &mut actor.driver {
+                work(memory, ctx);
+            }
+        })
+    }
+
+    /// Returns the time by which work is measured. In virtual time, work takes none, and would
+    /// never pause. So time slices also pass by themselves while the state machine is slowed down.
+    fn work_time(&mut self) -> Instant {
+        self.measured += u32::from(self.is_slowed_down());
+        match self.measured / MEASURED_PER_SLICE {
+            0 => Instant::now(),
+            slices => Instant::now() + TIME_SLICE * slices,
+        }
+    }
+
+    fn is_slowed_down(&self) -> bool {
+        self.base.apply_delay.is_some_and(|delay| !delay.is_zero())
+    }
+
+    /// Returns whether a chunk of the state could not be read. The entry that needed it may be half
+    /// applied, so the state is of no use until the server has got the chunk from a peer and
+    /// restored the state.
+    fn report_lost_chunk(&mut self) -> bool {
+        let Some(chunk) = self.lost.get() else { return false };
+        self.discard_state(chunk);
+        true
+    }
+
+    #[cold]
+    fn discard_state(&mut self, lost: ChunkId) {
+        self.lost.set(None);
+        self.lost_at = self.lost_at.max(self.base.shared.applied());
+        self.restoring = Some((Index(0), None));
+        self.base.queue.clear();
+        self.base.server.snapshots.do_send(SnapshotReply::Lost(lost));
+    }
+}
