@@ -19,7 +19,9 @@ fn all_damage_is_named_and_others_join_when_it_is_removed() {
         let upload = client.begin_multipart("an upload", Attributes::default()).await.unwrap();
         let part = client.upload_part(0, None, &mut Bytes::from(content(PART))).await.unwrap();
         client.put_part(&upload, PartLabel::new(3, "tag"), part).await.unwrap();
-        client.stage(None, None, Bytes::from(content(STAGED)), |_| {}).await.unwrap();
+        let stage =
+            jangada::files::Command::Stage { upload: client.new_uuid(), offset: 0, onto: None };
+        client.change(stage, content(STAGED).as_bytes()).await.unwrap();
         upload
     });
     load(&cluster, 1..MANY);

@@ -75,12 +75,7 @@ impl Client {
         name: &str,
         content: Staged,
     ) -> Result<ClientResponse, ClientError> {
-        let file = format!("/{name}");
-        let append = |size, upload| match upload {
-            Some(upload) => Command::AppendStaged { file, upload, size },
-            None => Command::Append { file },
-        };
-        self.commit(content, append).await
+        self.commit_append(format!("/{name}"), content).await
     }
 
     /// Copies a file without moving its bytes, in place of one that has the name. Without

@@ -15,14 +15,15 @@ use super::{Client, ClientError, ClientResponse, Source};
 #[must_use = "it is of no use until it is put or appended"]
 pub struct Staged {
     client: Client,
-    size: u64,
+    pub(super) size: u64,
     /// The offset at which it is expected, if it is a part.
     pub(super) at: u64,
     /// All of it, if it fits into one command; otherwise it is an upload.
     data: Bytes,
-    upload: Option<Uuid>,
+    /// The uuid of the upload, for as long as this value must see to it that it is discarded.
+    pub(super) upload: Option<Uuid>,
     /// If it could not be uploaded, but the change with its client's key was made before: the answer.
-    first_answer: Option<Box<ClientResponse>>,
+    pub(super) first_answer: Option<Box<ClientResponse>>,
 }
 
 crate::impl_debug!(Staged);
@@ -40,6 +41,25 @@ struct Chunks<'a, S> {
 }
 
 impl Staged {
+    /// Keeps a small content, which travels with its change. Fails unless it has the `expected` size.
+    pub(super) fn inline(
+        client: &Client,
+        data: Bytes,
+        expected: Option<u64>,
+    ) -> Result<Self, ClientError> {
+        let size = data.len() as u64;
+        if let Some(expected) = expected.filter(|expected| *expected != size) {
+            return Err(ClientError::SizeChanged { expected, found: size });
+        }
+        Ok(Self { client: client.clone(), size, at: 0, data, upload: None, first_answer: None })
+    }
+
+    /// Takes charge of an upload whose chunks are about to be sent.
+    pub(super) fn in_cluster(client: &Client, upload: Uuid, size: u64) -> Self {
+        let (client, data) = (client.clone(), Bytes::new());
+        Self { client, size, at: 0, data, upload: Some(upload), first_answer: None }
+    }
+
     /// Returns its size in bytes.
     pub fn size(&self) -> u64 {
         self.size
@@ -124,6 +144,7 @@ impl Client {
     }
 
     /// Makes the change that uses content. `command` is given its size, and its upload if it is one.
+    /// If the change is not made, the upload is discarded.
     #[doc(hidden)]
     pub async fn commit(
         &self,
@@ -134,13 +155,22 @@ impl Client {
             return Ok(*answer);
         }
         let command = command(content.size, content.upload);
-        match content.upload.take() {
-            Some(upload) => self.use_upload(upload, command).await,
-            None => self.change(command, &content.data).await,
+        let done = self.change(command, &content.data).await;
+        if let Some(upload) = content.upload {
+            match &done {
+                Err(ClientError::Refused(_)) => Box::pin(self.discard(upload)).await,
+                Err(ClientError::NotDone(_)) => self.discard_in_background(upload),
+                // The change may still be made, and needs the upload until then.
+                Err(ClientError::Unknown) => self.discard_later(upload),
+                _ => {}
+            }
+            content.upload = None;
         }
+        done
     }
 
-    /// `commands` is called if there are several chunks, and says how to stage each.
+    /// Cuts a source into full chunks, and sends them if there are several. Only then is `commands`
+    /// called, which says how to stage each chunk.
     async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
         &self,
         size: Option<u64>,
@@ -152,24 +182,11 @@ impl Client {
             Chunks { source, cut: VecDeque::new(), rest: Bytes::new(), has_ended: false, expected };
         let data = chunks.cut_next().await.map_err(ClientError::Source)?;
         let second = chunks.cut_next().await.map_err(ClientError::Source)?;
-        let mut first_answer = None;
-        let (size, data, upload) = if second.is_empty() {
-            let found = data.len() as u64;
-            if let Some(expected) = size.filter(|size| *size != found) {
-                return Err(ClientError::SizeChanged { expected, found });
-            }
-            (found, data, None)
-        } else {
-            chunks.cut.extend([data, second]);
-            match self.stage_by(size, commands().await?, chunks, |_| {}).await {
-                Ok((upload, size)) => (size, Bytes::new(), Some(upload)),
-                Err(error) => {
-                    first_answer = Some(Box::new(Box::pin(self.after_failed_upload(error)).await?));
-                    (size.unwrap_or(0), Bytes::new(), None)
-                }
-            }
-        };
-        Ok(Staged { client: self.clone(), size, at: 0, data, upload, first_answer })
+        if second.is_empty() {
+            return Staged::inline(self, data, size);
+        }
+        chunks.cut.extend([data, second]);
+        self.send_chunks(size, commands().await?, chunks, |_| {}).await
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use uuid::Uuid;
 
 use super::write::Source;
-use super::{Client, ClientError, ClientResponse, Shared};
+use super::{Client, ClientError, ClientResponse, Shared, Staged};
 use crate::client::NotDone;
 
 /// Uploads that nobody will use, but that may be in the cluster.
@@ -26,12 +26,6 @@ pub(super) struct Abandoned {
     has_task: bool,
 }
 
-/// Abandons an upload if the future that makes it is dropped.
-struct UploadGuard<'a> {
-    shared: &'a Shared,
-    upload: Option<Uuid>,
-}
-
 /// How long to wait before an upload is discarded again. By then, nothing that was requested before
 /// the first attempt can still happen.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,30 +35,18 @@ const MAX_ABANDONED: usize = 1024;
 const MAX_CHUNKS: usize = 16;
 
 impl Client {
-    /// Sends content to the cluster as an upload, several chunks at a time. Returns its uuid and
-    /// its length, which is `size` if that was given.
-    #[doc(hidden)]
-    pub async fn stage(
-        &self,
-        size: Option<u64>,
-        onto: Option<Uuid>,
-        source: impl Source,
-        progress: impl FnMut(u64),
-    ) -> Result<(Uuid, u64), ClientError> {
-        let command = |upload, offset| Command::Stage { upload, offset, onto };
-        self.stage_by(size, command, source, progress).await
-    }
-
-    /// Does the same with the commands that `command` returns for the upload and an offset.
-    pub(super) async fn stage_by(
+    /// Sends content to the cluster as an upload, several chunks at a time. `command` returns the
+    /// command that stages a chunk, given the uuid of the upload and the offset of the chunk.
+    pub(super) async fn send_chunks(
         &self,
         size: Option<u64>,
         command: impl Fn(Uuid, u64) -> Command,
         mut source: impl Source,
         mut progress: impl FnMut(u64),
-    ) -> Result<(Uuid, u64), ClientError> {
+    ) -> Result<Staged, ClientError> {
         let upload = self.new_uuid();
-        let guard = UploadGuard { shared: &self.shared, upload: Some(upload) };
+        // If this future is dropped, so is `content`, which has the upload discarded.
+        let mut content = Staged::in_cluster(self, upload, size.unwrap_or(0));
         // Whether some of it may be in the cluster.
         let mut reached = false;
         let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
@@ -97,7 +79,7 @@ impl Client {
                     staged += outcome?;
                     progress(staged);
                 } else if ended {
-                    return Ok((upload, offset));
+                    return Ok(offset);
                 } else {
                     let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
                     let command = command(upload, offset);
@@ -113,10 +95,10 @@ impl Client {
                 }
             }
         };
-        let outcome = beside(own_tasks.as_ref(), staging).await;
+        let outcome = run_with_tasks(own_tasks.as_ref(), staging).await;
         if outcome.is_err() {
             for chunk in under_way {
-                let sent = beside(own_tasks.as_ref(), joined(chunk)).await;
+                let sent = run_with_tasks(own_tasks.as_ref(), joined(chunk)).await;
                 reached |= !matches!(sent, Err(ClientError::NotDone(_)));
             }
         }
@@ -133,28 +115,15 @@ impl Client {
             Err(_) if reached => self.discard(upload).await,
             _ => {}
         }
-        guard.disarm();
-        outcome
-    }
-
-    /// Makes a change that consumes an upload. If the change is not made, the upload is discarded.
-    #[doc(hidden)]
-    pub async fn use_upload(
-        &self,
-        upload: Uuid,
-        command: Command,
-    ) -> Result<ClientResponse, ClientError> {
-        let guard = UploadGuard { shared: &self.shared, upload: Some(upload) };
-        let done = self.change(command, &[]).await;
-        match &done {
-            Err(ClientError::Refused(_)) => self.discard(upload).await,
-            Err(ClientError::NotDone(_)) => self.discard_in_background(upload),
-            // It may still be made.
-            Err(ClientError::Unknown) => self.discard_later(upload),
-            _ => {}
+        match outcome {
+            Ok(size) => content.size = size,
+            Err(error) => {
+                content.upload = None;
+                let first = Box::pin(self.after_failed_upload(error)).await?;
+                content.first_answer = Some(Box::new(first));
+            }
         }
-        guard.disarm();
-        done
+        Ok(content)
     }
 
     /// Discards an upload that nobody will use.
@@ -167,14 +136,14 @@ impl Client {
 
     /// Discards an upload while the caller goes on. After one command failed for lack of an answer,
     /// waiting for another would double the time until the caller learns of it.
-    fn discard_in_background(&self, upload: Uuid) {
+    pub(super) fn discard_in_background(&self, upload: Uuid) {
         if self.spawn(move |client| async move { client.discard(upload).await }).is_err() {
             self.shared.abandon(upload);
         }
     }
 
     /// Discards an upload after a while, because it takes space on every server.
-    fn discard_later(&self, upload: Uuid) {
+    pub(super) fn discard_later(&self, upload: Uuid) {
         self.shared.abandon(upload);
         self.ensure_discard_task();
     }
@@ -226,25 +195,9 @@ impl Shared {
     }
 }
 
-impl UploadGuard<'_> {
-    /// Keeps the upload: somebody else takes care of it.
-    fn disarm(mut self) {
-        self.upload = None;
-    }
-}
-
-impl Drop for UploadGuard<'_> {
-    /// Leaves the upload to be discarded after the client's next request.
-    fn drop(&mut self) {
-        if let Some(upload) = self.upload {
-            self.shared.abandon(upload);
-        }
-    }
-}
-
 /// Runs these tasks while it waits for `main`. That stays outside their set, where the code of a
 /// [`Source`] could not use `block_in_place`.
-async fn beside<T>(tasks: Option<&LocalSet>, main: impl Future<Output = T>) -> T {
+async fn run_with_tasks<T>(tasks: Option<&LocalSet>, main: impl Future<Output = T>) -> T {
     let Some(tasks) = tasks else { return main.await };
     tokio::select! {
         biased;

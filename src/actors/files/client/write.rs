@@ -6,7 +6,7 @@ use bytes::Bytes;
 use jangada_files::{Answer, CHUNK_BYTES, Command, Query};
 use uuid::Uuid;
 
-use super::{Client, ClientError, ClientResponse};
+use super::{Client, ClientError, ClientResponse, Staged};
 
 /// Provides the content to load, chunk by chunk.
 pub trait Source {
@@ -33,23 +33,14 @@ impl Client {
         &self,
         name: &str,
         size: u64,
-        mut source: impl Source,
+        source: impl Source,
         replace: bool,
         progress: impl FnMut(u64),
     ) -> Result<ClientResponse, ClientError> {
-        let uuid = self.new_uuid();
-        let name = name.to_owned();
-        if size <= CHUNK_BYTES as u64 {
-            let data = read_all(&mut source, size).await?;
-            let command = Command::Create { uuid, name, size, upload: None, replace };
-            return self.change(command, &data).await;
-        }
-        let upload = match self.stage(Some(size), None, source, progress).await {
-            Ok((upload, _)) => upload,
-            Err(error) => return self.after_failed_upload(error).await,
-        };
-        let command = Command::Create { uuid, name, size, upload: Some(upload), replace };
-        self.use_upload(upload, command).await
+        let (uuid, name) = (self.new_uuid(), name.to_owned());
+        let content = self.upload_sized(None, size, source, progress).await?;
+        self.commit(content, |size, upload| Command::Create { uuid, name, size, upload, replace })
+            .await
     }
 
     /// Loads bytes in memory as a new file; see [`load`](Self::load).
@@ -74,20 +65,11 @@ impl Client {
         &self,
         file: &str,
         size: u64,
-        mut source: impl Source,
+        source: impl Source,
         progress: impl FnMut(u64),
     ) -> Result<ClientResponse, ClientError> {
-        let file = file.to_owned();
-        if size <= CHUNK_BYTES as u64 {
-            let data = read_all(&mut source, size).await?;
-            return self.change(Command::Append { file }, &data).await;
-        }
-        let onto = self.append_target(&file, self.key.is_some()).await?;
-        let upload = match self.stage(Some(size), onto, source, progress).await {
-            Ok((upload, _)) => upload,
-            Err(error) => return self.after_failed_upload(error).await,
-        };
-        self.use_upload(upload, Command::AppendStaged { file, upload, size }).await
+        let content = self.upload_sized(Some(file), size, source, progress).await?;
+        self.commit_append(file.to_owned(), content).await
     }
 
     /// Appends bytes in memory to a file; see [`append`](Self::append).
@@ -121,17 +103,49 @@ impl Client {
             Err(error) => Err(error),
         }
     }
+
+    /// Appends content to a file, which is given by its name or its uuid.
+    pub(super) async fn commit_append(
+        &self,
+        file: String,
+        content: Staged,
+    ) -> Result<ClientResponse, ClientError> {
+        let append = |size, upload| match upload {
+            Some(upload) => Command::AppendStaged { file, upload, size },
+            None => Command::Append { file },
+        };
+        self.commit(content, append).await
+    }
+
+    /// Uploads a content of known size, as a new one or to be appended `onto` a file. Unlike
+    /// [`upload`](Self::upload), it sends each piece as soon as the source has provided it.
+    async fn upload_sized(
+        &self,
+        onto: Option<&str>,
+        size: u64,
+        mut source: impl Source,
+        progress: impl FnMut(u64),
+    ) -> Result<Staged, ClientError> {
+        if size <= CHUNK_BYTES as u64 {
+            let data = read_small(&mut source, size).await.map_err(ClientError::Source)?;
+            return Staged::inline(self, data, Some(size));
+        }
+        let onto = match onto {
+            Some(file) => self.append_target(file, self.key.is_some()).await?,
+            None => None,
+        };
+        let chunk = |upload, offset| Command::Stage { upload, offset, onto };
+        self.send_chunks(Some(size), chunk, source, progress).await
+    }
 }
 
-/// Reads all of a small source, which must have `size` bytes.
-async fn read_all(source: &mut impl Source, size: u64) -> Result<Vec<u8>, ClientError> {
+/// Reads a source to its end, or until it has provided more than `size` bytes.
+async fn read_small(source: &mut impl Source, size: u64) -> io::Result<Bytes> {
     let mut data = Vec::with_capacity(size as usize);
-    while let Some(chunk) = source.next().await.map_err(ClientError::Source)? {
+    while data.len() as u64 <= size
+        && let Some(chunk) = source.next().await?
+    {
         data.extend_from_slice(&chunk);
-        if data.len() as u64 > size {
-            break;
-        }
     }
-    let found = data.len() as u64;
-    if found == size { Ok(data) } else { Err(ClientError::SizeChanged { expected: size, found }) }
+    Ok(data.into())
 }
