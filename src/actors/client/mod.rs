@@ -383,9 +383,12 @@ impl Requester {
         }
     }
 
-    /// The same for a chunk that has not been sent before.
-    pub(crate) async fn admit_new(&self, bytes: usize) -> Result<Permit<'_>, NotDone> {
-        let length = self.timeout.get();
+    /// Waits until a chunk may be sent for the first time, with a timeout of this `length`.
+    pub(crate) async fn admit_new(
+        &self,
+        bytes: usize,
+        length: Duration,
+    ) -> Result<Permit<'_>, NotDone> {
         let permit = self.admit(bytes, &mut Timeout { from: Instant::now(), length }).await;
         permit.ok_or(NotDone::UploadLost)
     }

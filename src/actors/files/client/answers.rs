@@ -79,9 +79,7 @@ impl Client {
     /// Returns the error for a change that was not sent, because a step before it has failed.
     pub(super) fn never_sent(&self, error: ClientError) -> ClientError {
         match error {
-            ClientError::Unknown => {
-                ClientError::NotDone(NotDone::Timeout(self.shared.requester.timeout.get()))
-            }
+            ClientError::Unknown => ClientError::NotDone(NotDone::Timeout(self.timeout())),
             error => error,
         }
     }

@@ -41,7 +41,7 @@ impl Client {
             // The first answer need not be confirmed by a majority. Later ones are, so that nobody
             // waits for ever at a server that is cut off.
             let consistency = place.map_or(Consistency::Stale, |_| Consistency::default());
-            let wait = TURN_WAIT.min(self.shared.requester.timeout.get() / 2);
+            let wait = TURN_WAIT.min(self.timeout() / 2);
             let query = Query::Turn { name: name.to_owned(), place: *place, wait };
             let outcome = self.call(Request::Read(query.encode(), consistency), None).await;
             let Answer::Turn { free, place: kept } = outcome.into_response()?.answer else {

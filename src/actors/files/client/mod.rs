@@ -238,6 +238,16 @@ impl Client {
         self.shared.requester.timeout.set(timeout);
     }
 
+    /// Returns the same client, which keeps trying each request for this long, whatever
+    /// [`set_timeout`](Self::set_timeout) says. Other clones are not affected.
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client { attempts: Attempts { timeout: Some(timeout), ..self.attempts }, ..self.clone() }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.attempts.timeout.unwrap_or(self.shared.requester.timeout.get())
+    }
+
     /// Sends one request in eight twice from now on, as an impatient program or a network that
     /// duplicates packets would.
     #[doc(hidden)]
@@ -295,6 +305,14 @@ impl Client {
         }
     }
 
+    /// Makes a [change](Self::change) that adds no content, exactly once.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn propose(&self, command: Command) -> Result<ClientResponse, ClientError> {
+        self.change(command, &[]).await
+    }
+
     /// Asks about the files. The answer includes every change that was answered before, to anybody,
     /// unless [`with`](Self::with) says otherwise.
     ///
@@ -312,7 +330,19 @@ impl Client {
         self.query_anywhere(&query).await
     }
 
-    /// Asks about the files whatever has become of its bucket and its keys.
+    /// Asks about the files, with this consistency for this one query.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn query_with(
+        &self,
+        query: Query,
+        consistency: Consistency,
+    ) -> Result<ClientResponse, ClientError> {
+        self.with(consistency).query(query).await
+    }
+
+    /// Asks about the files without this client's conditions on a bucket and on access keys.
     async fn query_anywhere(&self, query: &Query) -> Result<ClientResponse, ClientError> {
         self.call(Request::Read(query.encode(), self.consistency), None).await.into_response()
     }

@@ -15,6 +15,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
+    #[doc(alias = "begin_upload")]
     pub async fn begin_multipart(
         &self,
         name: &str,
@@ -60,6 +61,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
+    #[doc(alias = "complete_upload")]
     pub async fn complete_multipart(
         &self,
         upload: &Multipart,
@@ -73,6 +75,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
+    #[doc(alias = "abort_upload")]
     pub async fn abort_multipart(&self, upload: &Multipart) -> Result<(), ClientError> {
         self.change(Command::AbortMultipart { upload: upload.clone() }, &[]).await.map(drop)
     }
@@ -81,6 +84,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
+    #[doc(alias = "uploads")]
     pub async fn multiparts(
         &self,
         selection: Selection,

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use jangada_files::{
-    Access, Answer, Attributes, Command, Condition, Deletion, Excerpt, FileDetails, Folder,
-    Listing, Query, Refusal, Removal, Selection, Span, Test, Written,
+    Access, Answer, Attributes, Command, Condition, Deletion, Excerpt, FileDetails, FileInfo,
+    Folder, Listing, Query, Refusal, Removal, Selection, Span, Test, Written,
 };
 use uuid::Uuid;
 
@@ -99,9 +99,20 @@ impl Client {
     ///
     /// # Errors
     /// As [`ClientError`] says.
-    pub async fn rename(&self, from: &str, to: &str) -> Result<(), ClientError> {
+    pub async fn rename_over(&self, from: &str, to: &str) -> Result<(), ClientError> {
         let rename = Command::Move { file: format!("/{from}"), name: to.to_owned(), replace: true };
         self.change(rename, &[]).await.map(drop)
+    }
+
+    /// Renames a file, in place of one that has the new name.
+    ///
+    /// The `rename` of the HTTP clients refuses a name that is taken. Prefer
+    /// [`rename_over`](Self::rename_over), which means the same in all clients.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    pub async fn rename(&self, from: &str, to: &str) -> Result<(), ClientError> {
+        self.rename_over(from, to).await
     }
 
     /// Replaces the attributes of a file.
@@ -143,6 +154,14 @@ impl Client {
     pub async fn get(&self, name: &str, span: Span, limit: u64) -> Result<Excerpt, ClientError> {
         let get = Query::Get { file: format!("/{name}"), span, limit };
         answer!(self.query(get).await?, Answer::Excerpt(excerpt) => *excerpt)
+    }
+
+    /// Returns the uuid, size, hash and revision of a file.
+    ///
+    /// # Errors
+    /// Refused if there is none; else as [`ClientError`] says.
+    pub async fn stat(&self, name: &str) -> Result<FileInfo, ClientError> {
+        answer!(self.query(Query::Stat { file: format!("/{name}") }).await?, Answer::Stat(info) => info)
     }
 
     /// Returns all that is known about a file.

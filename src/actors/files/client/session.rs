@@ -52,7 +52,8 @@ impl Client {
         let session = self.session().await?;
         let permit = match command {
             Command::Stage { .. } | Command::StagePart { .. } => {
-                let admitted = self.shared.requester.admit_new(data.as_ref().len()).await;
+                let admitted =
+                    self.shared.requester.admit_new(data.as_ref().len(), self.timeout()).await;
                 Some(admitted.map_err(ClientError::NotDone)?)
             }
             _ => None,
@@ -117,8 +118,7 @@ impl Client {
         }
         // Another request is opening the session. If that fails, this one has to, all within its
         // timeout. However impatient it is, it waits as long as for a server.
-        let timeout =
-            self.shared.requester.timeout.get().min(self.attempts.patience.max(ATTEMPT_TIMEOUT));
+        let timeout = self.timeout().min(self.attempts.patience.max(ATTEMPT_TIMEOUT));
         let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
         opened.unwrap_or(Err(ClientError::NotDone(NotDone::Timeout(timeout))))
