@@ -1,4 +1,7 @@
-//! The thread that works for callers without an actor system.
+//! A background thread with an actor system, for clients whose own thread has none.
+//!
+//! A client needs tasks that outlive a call, such as the one that renews a lock. If it is used from
+//! a plain thread or from another runtime, these tasks run here.
 
 use std::io;
 use std::pin::pin;
@@ -26,12 +29,12 @@ pub struct Background {
 /// Wakes a thread that waits for a future.
 struct Unpark(Thread);
 
-/// How often a future is polled that blocks a runtime. If it yields, tokio leaves it to that runtime
-/// to wake it, which cannot.
+/// How often a future is polled that blocks a runtime. If it yields, tokio leaves it to that
+/// runtime to wake it, which cannot.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Background {
-    /// Returns that of this process.
+    /// Returns the background thread of this process, and starts it if need be.
     ///
     /// # Errors
     /// If it has to be started, and the system refuses a thread or a runtime.
@@ -55,7 +58,7 @@ impl Background {
         told.recv().map_err(io::Error::other)?
     }
 
-    /// Calls a function on that thread, where it can spawn tasks that are not `Send`.
+    /// Calls a function on the background thread, where it can spawn tasks that are not `Send`.
     pub(crate) fn call(&self, function: impl FnOnce() + Send + 'static) {
         self.arbiter.spawn_fn(function);
     }

@@ -1,4 +1,7 @@
-//! Client calls to one server, and where their answers go.
+//! A call is one request of a client to one server, together with the way back for its answer.
+//!
+//! The caller may be on the server's thread, on another thread, or in another process; [`Reply`]
+//! hides which. [`Proposer`] lets programs make single calls, without retries.
 
 use std::sync::Arc;
 
@@ -22,8 +25,8 @@ pub(crate) struct Call {
 /// answer. A command whose future is dropped may be applied all the same.
 ///
 /// The caller decides which server to ask, and how long to retry. A
-/// [`StateMachineClient`](super::StateMachineClient) does that, but stays on its thread. Without it,
-/// that takes a loop:
+/// [`StateMachineClient`](super::StateMachineClient) does that, but stays on its thread. Without
+/// it, that takes a loop:
 ///
 /// ```
 /// use std::time::Duration;

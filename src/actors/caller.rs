@@ -1,5 +1,8 @@
-//! What the thread of a caller allows. Tokio panics if a task that is not `Send` has no `LocalSet`,
-//! or if a runtime is started within another, and has no function that tells either beforehand.
+//! Finds out what kind of runtime the calling thread has, so that the library can return an error
+//! where tokio would panic.
+//!
+//! Tokio panics if a task that is not `Send` has no `LocalSet`, or if a runtime is started within
+//! another, and it has no function that tells either beforehand.
 
 use std::task::{Context, Poll, Waker};
 use std::{io, thread};

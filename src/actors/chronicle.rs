@@ -1,4 +1,7 @@
-//! What has become of entries and elections in a run, which no status shows afterwards.
+//! Remembers what has become of the entries and elections of a sandbox.
+//!
+//! A status shows only the present. Scenarios and lessons also ask about the past, such as whether
+//! an entry was overwritten or a vote was split, and the [`Chronicle`] answers them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -22,7 +25,8 @@ pub struct Chronicle {
     overwritten: VecDeque<(Term, RangeInclusive<Index>)>,
     elections: BTreeMap<Term, Election>,
     running: BTreeSet<ServerId>,
-    /// The last entry that a server has applied, and checksums of the answers to the latest commands.
+    /// The last entry that a server has applied, and checksums of the answers to the latest
+    /// commands.
     applied: Index,
     answers: VecDeque<u64>,
     has_repeated: bool,
@@ -95,8 +99,8 @@ impl Chronicle {
         ended.find(|(_, it)| it.candidates > 1 && !it.won).map(|(term, _)| *term)
     }
 
-    /// Whether the votes of a term were so divided that those of the other running servers could give no
-    /// candidate a majority of all servers.
+    /// Whether the votes of a term were so divided that those of the other running servers could
+    /// give no candidate a majority of all servers.
     pub fn has_tied_vote(&self) -> bool {
         self.elections.values().any(|it| it.is_tied && !it.won)
     }

@@ -1,4 +1,8 @@
-//! The clock of a sandbox, and the clocks of its servers, which may be wrong.
+//! The two kinds of clocks that actors read.
+//!
+//! A [`Clock`] is the true time of a run, real or virtual, and drives timers, disks and links. Each
+//! server also has a [`LocalClock`], which is all that its Raft core sees, and which an order can
+//! make drift or jump.
 
 use std::cell::Cell;
 use std::fmt;

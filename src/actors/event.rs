@@ -1,4 +1,8 @@
-//! What happens in a cluster, as values. `trace/` has their text.
+//! Events are the notable things that happen in a cluster, such as elections, crashes and
+//! snapshots.
+//!
+//! The actors give them to the [`Recorder`](crate::Recorder), where programs can watch them.
+//! `trace/` turns them into text.
 
 use std::sync::Arc;
 

@@ -12,6 +12,9 @@
 //! a cluster of processes. Handlers step the Raft core and perform its effects; none of them
 //! blocks. `messages.rs` lists the messages, and what losing each of them means. No other crate
 //! has actors.
+//!
+//! The actors carry any [`StateMachine`]. What the file store needs beyond that trait is in
+//! `files/`, together with its [`Client`], and reaches the actors only through `seam/`.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]

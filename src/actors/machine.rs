@@ -70,9 +70,9 @@ use crate::state_machine::{MachineControls, MachineOpener};
 /// digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a cluster
 /// of processes, only a [`state_hash`](Self::state_hash) shows it.
 pub trait StateMachine: 'static {
-    /// Returns its [name](jangada_raft::MachineName), by which data directories, servers and clients
-    /// of other machines are refused. Without one, it is kept apart from the file store and from
-    /// named machines, but not from other unnamed ones.
+    /// Returns its [name](jangada_raft::MachineName), by which data directories, servers and
+    /// clients of other machines are refused. Without one, it is kept apart from the file store and
+    /// from named machines, but not from other unnamed ones.
     fn name(&self) -> Option<&str> {
         None
     }
@@ -190,8 +190,8 @@ pub trait StateMachine: 'static {
     fn prune_removed(&mut self, _index: Index) {}
 
     /// Returns the chunks that must be kept until the next call, even if no snapshot contains them:
-    /// those of deleted data that is still being read. It is called for each snapshot, and every ten
-    /// seconds while there are any.
+    /// those of deleted data that is still being read. It is called for each snapshot, and every
+    /// ten seconds while there are any.
     fn chunks_in_use(&mut self, _now: Time) -> BTreeSet<ChunkId> {
         BTreeSet::new()
     }

@@ -1,4 +1,5 @@
-//! The messages between actors.
+//! The messages that the actors send each other. Raft tolerates the loss of a message between
+//! servers, but those within one process must arrive.
 //!
 //! | message | from | to | losing it is |
 //! |---|---|---|---|
@@ -15,7 +16,7 @@
 //! | [`Inspect`], [`SetApplyDelay`] | supervisor | state machine | a bug |
 //! | [`Peek`] | sandbox | state machine | a bug |
 //! | [`End`] | sandbox | supervisor | a bug |
-//! | [`SnapshotRequest`] | server | state machine | a bug |
+//! | [`SnapshotRequest`], [`WouldRemove`] | server | state machine | a bug |
 //! | [`Applied`], [`SnapshotReply`], [`End`] | state machine | server | a bug |
 //! | `Report` | the thread of a machine on disk | state machine | a bug |
 
@@ -216,12 +217,12 @@ pub struct Observation {
     pub catching_up: bool,
 }
 
-/// Has a machine on its own thread do work of its own, and looks at its gate again. It is repeated.
+/// Has a machine on its own thread check its state, and makes the actor look at its gate again.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Tend;
 
-/// Whether a command would remove anything from a file store as it is now.
+/// Whether a command would remove anything from the state as it is now.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct WouldRemove(pub(crate) Bytes);

@@ -1,4 +1,5 @@
-//! What a server measures while it runs.
+//! The trait through which a server reports its measurements, so that this crate depends on no
+//! library for metrics.
 
 use std::time::Duration;
 

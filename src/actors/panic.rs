@@ -1,4 +1,7 @@
-//! Keeps the messages of panics. The runtime catches a panic of an actor, and goes on without it.
+//! Keeps the messages of panics, so that they can be reported.
+//!
+//! The runtime catches the panic of an actor and goes on without that actor. A panic hook therefore
+//! saves the message for the event or the error that says why the server has ended.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -18,6 +21,7 @@ thread_local! {
 pub struct Panic {
     /// As `FILE:LINE:COLUMN`.
     pub location: String,
+    /// The text with which the code has panicked.
     pub message: String,
 }
 

@@ -1,4 +1,5 @@
-//! How a server reaches the servers of other processes.
+//! The trait through which a [`Replica`](crate::Replica) reaches the servers of other processes.
+//! The TCP connections of `jangada-net` implement it, and a program may bring its own transport.
 
 use std::time::Duration;
 
@@ -27,8 +28,8 @@ pub trait PeerTransport: Send + Sync {
         false
     }
 
-    /// The same for the other direction. It must be known that the data arrives: that it was sent
-    /// is not enough.
+    /// Whether something large is still on its way to a server, or was at most `within` ago. It
+    /// must be known that the data arrives: that it was sent is not enough.
     fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
         false
     }
@@ -37,7 +38,7 @@ pub trait PeerTransport: Send + Sync {
     #[doc(hidden)]
     fn tell_room(&self, _room: Room) {}
 
-    /// Returns what a server has last told of that, this one included.
+    /// Returns what a server has last reported about the room on its disk, this server included.
     #[doc(hidden)]
     fn room_of(&self, _server: ServerId) -> Option<Room> {
         None

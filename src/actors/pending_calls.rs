@@ -1,4 +1,5 @@
-//! Calls that wait for an answer from a server of another process.
+//! Matches the answers that arrive from other processes with the calls that wait for them. Each
+//! call is sent with a number, and its answer carries the same number.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

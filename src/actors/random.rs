@@ -1,5 +1,6 @@
-//! The random numbers of one seed, in separate streams, so that drawing from one does not change
-//! another.
+//! Derives all random numbers of a run from one seed. Each server, disk and client has a stream of
+//! its own, and so has the network, so that an additional draw by one changes nothing for the
+//! others.
 
 use jangada_raft::ServerId;
 use rand::SeedableRng;

@@ -1,5 +1,6 @@
-//! Records what happens: keeps the latest events, calls those who watch them, writes the trace of a
-//! run, and passes every fact to the monitor.
+//! The [`Recorder`] is where all actors report what they do. It keeps the latest events, calls
+//! those who watch them, writes the trace of the run, and passes every fact to the monitor that
+//! checks Raft's invariants.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -58,6 +59,7 @@ pub(crate) struct PanicGuard {
 const MAX_EVENTS: usize = 10_000;
 
 impl Recorder {
+    /// Creates a recorder that has no events and no watchers yet.
     #[doc(hidden)]
     pub fn new(
         clock: Clock,
@@ -167,6 +169,7 @@ impl Recorder {
         self.record.borrow().clock
     }
 
+    /// Records that an event happens now.
     #[doc(hidden)]
     pub fn record(&self, kind: EventKind) {
         let lost = kind.server_with_loss().filter(|_| self.has_monitor());
@@ -270,7 +273,7 @@ impl Recorder {
         self.timed_violations().into_iter().map(|(_, violation)| violation).collect()
     }
 
-    /// As [`violations`](Self::violations), with the time of each.
+    /// Returns the [violations](Self::violations), with the time of each.
     #[doc(hidden)]
     pub fn timed_violations(&self) -> Vec<(Time, Violation)> {
         self.record.borrow().violations.clone()

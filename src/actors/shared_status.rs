@@ -1,4 +1,8 @@
-//! What the actors of one server, and those around it, can read without sending it a message.
+//! The status of one server that can be read without sending it a message: its role, how far it has
+//! applied the log, and whether it is paused or has ended.
+//!
+//! The server, its state machine actor and the supervisor all run on one thread, so plain cells
+//! suffice.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -88,7 +92,7 @@ impl SharedStatus {
         self.0.machine_home.get()
     }
 
-    /// Only the first home counts.
+    /// Sets where the machine keeps its state, unless that is set already.
     pub(super) fn set_machine_home(&self, home: MachineHome) {
         self.0.machine_home.get_or_init(|| home);
     }
@@ -104,7 +108,8 @@ impl SharedStatus {
         self.0.gate.get().is_some()
     }
 
-    /// Whether this server is wrong if its state differs from that of this leader, whatever others have.
+    /// Whether this server is wrong if its state differs from that of this leader, whatever others
+    /// have.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
@@ -166,8 +171,9 @@ impl SharedStatus {
         self.0.applied.set(index);
     }
 
-    /// Records the size of the state after the last entry that was applied, and how many bytes it has
-    /// `freed` so far, if it counts them. The size alone does not show a file that replaces another.
+    /// Records the size of the state after the last entry that was applied, and how many bytes it
+    /// has `freed` so far, if it counts them. The size alone does not show a file that replaces
+    /// another.
     pub(crate) fn record_state_size(&self, bytes: u64, freed: Option<u64>) {
         let mut removals = self.0.removals.get();
         let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
@@ -178,8 +184,8 @@ impl SharedStatus {
         self.conclude_removal(MIN_REMOVED_BYTES);
     }
 
-    /// Counts the last applied entry as a [removal](Self::last_removal), if at least this many bytes
-    /// were removed since the one before.
+    /// Counts the last applied entry as a [removal](Self::last_removal), if at least this many
+    /// bytes were removed since the one before.
     pub(crate) fn conclude_removal(&self, bytes: u64) {
         if self.0.removals.get().bytes >= bytes {
             self.record_removal(self.applied());

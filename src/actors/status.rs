@@ -1,4 +1,6 @@
-//! The status of a cluster, as its supervisor sees it.
+//! The status of a cluster at one moment: the role, the log and the injected faults of every
+//! server. The supervisor collects it, the prompt shows it as a table, and tests wait for
+//! conditions on it.
 
 use std::time::Duration;
 
@@ -110,6 +112,7 @@ pub struct LogLine {
 }
 
 impl ClusterStatus {
+    /// Combines the statuses of single servers into that of their cluster.
     #[doc(hidden)]
     pub fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
         let latest = servers.iter().filter(|server| server.leads()).map(|server| server.term).max();
@@ -271,7 +274,7 @@ impl ServerStatus {
         server
     }
 
-    /// The same server, down.
+    /// Returns the status that the same server has when it is down.
     #[doc(hidden)]
     pub fn down(self, condition: Condition) -> Self {
         let (commit_index, applied_index) = (Index(0), Index(0));

@@ -1,4 +1,5 @@
-//! Counts the messages between servers.
+//! Counts the messages between the servers of a sandbox, and hashes them into a digest. The counts
+//! show what a simulation has exercised, and the digest shows whether two runs were the same.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -1,4 +1,5 @@
-//! Clients in other processes, which speak the servers' own protocol.
+//! Connects a process that is no server to a cluster. Its clients share one [`Connection`], and
+//! speak the servers' own protocol on the native port.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -32,8 +33,8 @@ struct RemoteTransport {
 /// session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes under way at
 /// most), and from several clients.
 ///
-/// It stays with the founding of the cluster that answers it first. If the cluster is founded again,
-/// its clients fail with [`NotDone::OtherCluster`]: open another connection.
+/// It stays with the founding of the cluster that answers it first. If the cluster is founded
+/// again, its clients fail with [`NotDone::OtherCluster`]: open another connection.
 ///
 /// ```no_run
 /// use std::collections::BTreeMap;
@@ -82,8 +83,8 @@ impl Connection {
         Self::open_with(None, config).await
     }
 
-    /// Does the same for the clients of one state machine. They talk to no server of another, and
-    /// fail with [`NotDone::OtherMachine`] if there are only such.
+    /// [Opens](Self::open) a connection for the clients of one state machine. They talk to no
+    /// server of another, and fail with [`NotDone::OtherMachine`] if there are only such.
     ///
     /// # Errors
     /// If the configuration asks to listen, and that fails.

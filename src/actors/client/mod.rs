@@ -1,5 +1,8 @@
-//! Clients. The one of the file store and the one for any state machine both send through a
-//! [`Requester`], which finds the leader and retries.
+//! Gets a client's request to the leader, whatever the state machine is.
+//!
+//! A [`Requester`] asks one server after the other, follows their hints about the leader, and
+//! retries until its timeout. It keeps track of whether a failed write may have been applied. The
+//! [`StateMachineClient`] and the file store's [`Client`](crate::Client) are both built on it.
 
 #[cfg(feature = "tcp")]
 mod connection;
@@ -40,7 +43,7 @@ pub(crate) struct Requester {
     pub(crate) duplicates_requests: Cell<bool>,
     /// The state machine that its requests are for, if only the requester knows.
     machine: Option<MachineName>,
-    /// For a transport without one.
+    /// The window for uploads, unless the transport has one for all its clients.
     own_window: UploadWindow,
 }
 
@@ -164,7 +167,7 @@ pub enum NotDone {
     OtherMachine {
         /// The server.
         server: ServerId,
-        /// Its machine; `None` if it names none, as those of release 0.1.0.
+        /// Its machine; `None` if it names none, as those of release a9fd7c1e.
         runs: Option<MachineName>,
         /// The client's machine.
         wanted: MachineName,
@@ -220,12 +223,13 @@ impl Requester {
         }
     }
 
-    /// Returns the same one, which sends nothing to servers of another machine than this.
+    /// Returns the same requester, which sends nothing to servers of another machine than this.
     pub(crate) fn only_for(self, machine: MachineName) -> Self {
         Self { machine: Some(machine), ..self }
     }
 
-    /// Returns another one with the same transport and timeout, and random numbers of its own.
+    /// Returns another requester with the same transport and timeout, and random numbers of its
+    /// own.
     pub(crate) fn fork(&self) -> Self {
         let rng = ChaCha8Rng::from_rng(&mut *self.rng.borrow_mut());
         Self { timeout: self.timeout.clone(), ..Self::new(self.transport.clone(), self.clock, rng) }
@@ -256,7 +260,7 @@ impl Requester {
                 Some(_) => Err(CallError::Unreachable),
                 None => self.call_server(attempt, &request, &mut timeout).await,
             };
-            // Others need not wait while this one pauses.
+            // The permit ends here, so that other chunks need not wait while this one pauses.
             if let Some(permit) = permit.filter(|_| answer.is_ok()) {
                 permit.confirm();
             }

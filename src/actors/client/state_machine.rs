@@ -1,4 +1,5 @@
-//! A client for state machines other than the file store, without sessions.
+//! The client for any state machine, whose commands and queries are plain bytes. It has no
+//! sessions, so it never repeats a command that may have been applied.
 
 use std::rc::Rc;
 use std::time::Duration;

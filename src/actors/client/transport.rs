@@ -1,4 +1,5 @@
-//! How a client reaches the servers.
+//! The trait through which a client reaches the servers. It is implemented by the network of a
+//! sandbox, by a replica for the clients in its process, and by a connection over TCP.
 
 use std::rc::Rc;
 

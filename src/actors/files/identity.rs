@@ -1,7 +1,18 @@
 //! Decides which state machine a server runs, and whether a disk or a log is that machine's.
 //!
-//! Names settle it. Release 0.1.0 has none, and then the data is the evidence: the file store can
-//! be recognised by its snapshots and commands, and all other machines only by not being it.
+//! Machines have names, and a disk records that of its own. Release a9fd7c1e has no names, and then
+//! the data is the evidence: the file store can be recognised by its snapshots and commands, and
+//! all other machines only by not being it.
+//!
+//! | a disk without a name has | the file store | an unnamed machine | a named machine |
+//! |---|---|---|---|
+//! | no command and no snapshot | takes it | takes it | takes it |
+//! | a snapshot or a session of the file store | takes it | refuses | refuses |
+//! | another snapshot, or mostly other commands | refuses | warns, takes it | refuses |
+//! | anything else | warns, records no name | warns, records no name | refuses |
+//!
+//! Peers of release a9fd7c1e give no name either. A named machine refuses them. The file store and
+//! unnamed machines accept them, but take none of their entries if these are another machine's.
 
 use std::collections::BTreeSet;
 
@@ -174,8 +185,9 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
     }
 }
 
-/// Does the same for a machine that may or may not be the file store. It leaves no name.
-pub(crate) fn borrow_disk(storage: &dyn Storage) -> Result<(), MachineMismatch> {
+/// Makes sure that a disk is no named machine's, for a machine that may or may not be the file
+/// store. Unlike [`claim_disk`], it records no name.
+pub(crate) fn check_disk_is_unnamed(storage: &dyn Storage) -> Result<(), MachineMismatch> {
     let Some(label) = storage.label() else { return Ok(()) };
     if let Some(found) = label.machine().filter(|found| !found.is_reserved()) {
         return MachineMismatch::compare(label.path(), found, MachineName::UNNAMED);

@@ -28,6 +28,6 @@ pub use damage::{find_damage, recover_files};
 pub(crate) use identity::Evidence;
 pub use identity::claim_disk;
 #[cfg(feature = "tcp")]
-pub(crate) use identity::{borrow_disk, name_of};
+pub(crate) use identity::{check_disk_is_unnamed, name_of};
 pub(crate) use level::KnownLevel;
 pub(crate) use upkeep::FileUpkeep;

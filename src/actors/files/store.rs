@@ -1,4 +1,5 @@
-//! The file store as a replicated state machine.
+//! Implements the traits of a replicated state machine for the file store. `jangada-files` knows
+//! nothing of Raft or of the storage, so this module converts between their types.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -192,7 +192,8 @@ impl FileUpkeep {
     }
 
     /// Proposes to expire abandoned uploads in parts, if this server leads. The entry has only the
-    /// time, so a part that gets into the log before it keeps its upload. Returns when to look again.
+    /// time, so a part that gets into the log before it keeps its upload. Returns when to look
+    /// again.
     fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
         if !store.has_multiparts() || !matches!(self.shared.role(), Some((RoleKind::Leader, _))) {
             return None;

@@ -1,4 +1,5 @@
-//! Orders about links, for all servers of a sandbox or for the one in its own process.
+//! Turns orders such as `partition`, `cut` and `delay` into the rules of links. A sandbox applies
+//! them to all its servers, and a server in its own process to the links on which it sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,9 @@
-//! The network of a sandbox: the links between servers and their rules, the latency of slow
-//! servers, and client calls. The supervisor sets the rules; servers and clients send through it.
+//! The network through which servers and clients send, with the faults that can be injected into
+//! it.
+//!
+//! Each directed link has a rule, which may cut, delay, drop, duplicate or reorder its messages. In
+//! a sandbox, the supervisor sets the rules, and messages end in the mailbox of their receiver. A
+//! server in its own process sends through the same rules, and then through its transport.
 
 mod link_orders;
 mod pipe;
@@ -417,7 +421,7 @@ impl Links for Network {
         self.arm(inner);
     }
 
-    /// It is not part of Raft, and neither traced nor counted.
+    /// An audit is not part of Raft, and is neither traced nor counted.
     fn audit(&self, from: ServerId, to: ServerId, audit: Audit) {
         let inner = &mut *self.0.borrow_mut();
         inner.add_remote(to);
@@ -434,7 +438,7 @@ impl Links for Network {
         }
     }
 
-    /// In a sandbox, all servers know it at once.
+    /// In a sandbox, all servers learn of a disk's room at once.
     fn tell_room(&self, from: ServerId, room: Room) {
         let inner = &mut *self.0.borrow_mut();
         match &inner.transport {
@@ -469,7 +473,7 @@ impl Links for Network {
     }
 
     #[cfg(feature = "tcp")]
-    fn suspect(&self, peer: ServerId, is_other: bool) {
+    fn set_foreign(&self, peer: ServerId, is_other: bool) {
         if let Some(machines) = self.0.borrow().transport.as_ref().and_then(|it| it.1.machines()) {
             machines.suspect(peer, is_other);
         }
@@ -517,7 +521,7 @@ impl ClientTransport for Network {
 
     fn voters_up(&self) -> Option<(usize, usize)> {
         if self.leader().is_some() {
-            // Fewer are enough then: the members may have changed since.
+            // With a leader, fewer voters may be enough: it may have changed the members.
             return None;
         }
         let inner = self.0.borrow();

@@ -1,6 +1,6 @@
-//! A link with a rate, as TCP presents it to a server: bytes take time, and a message waits behind
-//! those before it on its connection. The connection for the protocol and that for bulk data get
-//! half of the rate each while both have something to send.
+//! Models a link of limited bandwidth, as TCP presents it to a server: bytes take time, and a
+//! message waits behind those before it on its connection. The connection for the protocol and that
+//! for bulk data get half of the rate each while both have something to send.
 
 use std::collections::VecDeque;
 use std::time::Duration;

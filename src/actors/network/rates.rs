@@ -1,4 +1,5 @@
-//! Links with a rate. A message is subject to the rule of its link when its last byte has left.
+//! Limits the bandwidth of links in a sandbox. A message on such a link first waits in a `Pipe`.
+//! When its last byte has left, the link's rule for latency and loss applies to it.
 
 use std::time::Duration;
 
@@ -73,8 +74,8 @@ impl Inner {
         }
     }
 
-    /// Whether both ends of a link see data move, or did at most `within` ago. As between processes,
-    /// that takes packets in both directions, and counts for some round trips longer.
+    /// Whether both ends of a link see data move, or did at most `within` ago. As between
+    /// processes, that takes packets in both directions, and counts for some round trips longer.
     pub(super) fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
         let Some(pipe) = self.pipes.get(&(from, to)) else { return false };
         let mut round_trip = Duration::ZERO;

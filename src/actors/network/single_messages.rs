@@ -1,4 +1,5 @@
-//! Orders about single messages: those in flight, and those that are yet to be sent.
+//! Lets a scenario drop, hold, release, deliver or duplicate single messages. An order applies to
+//! messages in flight, or waits as a trap for messages that are yet to be sent.
 
 use std::fmt;
 use std::time::Duration;
@@ -224,17 +225,17 @@ impl Inner {
     pub(super) fn pass_traps(&mut self, caught: Caught) {
         use MessageAction::{Duplicate, Hold, Release};
         let copy =
-            self.spring(&caught, |trap| trap.action == Duplicate).map(|_| self.copy(&caught));
-        let action = self.spring(&caught, |trap| trap.action != Duplicate);
+            self.trigger_trap(&caught, |trap| trap.action == Duplicate).map(|_| self.copy(&caught));
+        let action = self.trigger_trap(&caught, |trap| trap.action != Duplicate);
         self.dispose(caught, action.unwrap_or(Release));
         if let Some(copy) = copy {
-            let action = self.spring(&copy, |trap| !trap.once && trap.action == Hold);
+            let action = self.trigger_trap(&copy, |trap| !trap.once && trap.action == Hold);
             self.dispose(copy, action.unwrap_or(Release));
         }
     }
 
     /// Returns what the first of these orders that waits for this message does to it.
-    fn spring(&mut self, caught: &Caught, among: fn(&Trap) -> bool) -> Option<MessageAction> {
+    fn trigger_trap(&mut self, caught: &Caught, among: fn(&Trap) -> bool) -> Option<MessageAction> {
         let PeerMessage::Raft { message, .. } = &caught.message else { return None };
         let waits = |it: &Trap| among(it) && it.filter.matches(caught.from, caught.to, message);
         let place = self.traps.iter().position(waits)?;

@@ -1,4 +1,5 @@
-//! Why an order is refused.
+//! The reasons for which an order is refused. Their texts are shown at the prompt, so most of them
+//! also say what to do instead.
 
 use jangada_raft::{ChangeRefusal, HandoverRefusal, ServerId, TimingError};
 use jangada_storage::StorageError;
@@ -7,7 +8,8 @@ use super::text::format_ranges;
 use crate::clock::LocalClock;
 
 /// Why an order was refused. Nothing was changed, except perhaps after [`Unknown`](Self::Unknown).
-/// The text names orders as the prompt does: `recover 1` is [`Order::Recover`](super::Order::Recover).
+/// The text names orders as the prompt does: `recover 1` is
+/// [`Order::Recover`](super::Order::Recover).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OrderError {

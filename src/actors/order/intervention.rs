@@ -1,4 +1,6 @@
-//! The orders that only a sandbox can carry out, and their text. `script/` parses it.
+//! Interventions are the orders that only a sandbox can carry out, such as holding an election
+//! timer or dropping one message. This module defines and prints them, and `jangada-script` parses
+//! them.
 
 use std::fmt::{self, Display, Formatter};
 use std::num::NonZeroU64;
@@ -15,8 +17,8 @@ use super::text::Time;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Intervention {
-    /// Switches off what the paper does not have: pre-vote, check-quorum with its stickiness, leases
-    /// and fast failover.
+    /// Switches off what the paper does not have: pre-vote, check-quorum with its stickiness,
+    /// leases and fast failover.
     PaperRaft,
     /// Switches a bug of the museum on for this run, or off.
     Bug(Option<Bug>),
@@ -24,17 +26,25 @@ pub enum Intervention {
     Latency(Duration),
     /// Limits the entries in one `AppendEntries`.
     EntriesPerMessage(NonZeroU64),
+    /// Holds, restarts or expires election timers.
     Timer {
+        /// The servers whose timers are meant.
         servers: Servers,
+        /// What is done to the timers.
         action: TimerAction,
     },
     /// Limits the rate of links, or ends the limit.
     Rate {
+        /// The links that are limited.
         links: LinkSet,
+        /// The limit of each link; `None` ends it.
         rate: Option<Rate>,
     },
+    /// Does something to single messages.
     Messages {
+        /// What is done to the messages.
         action: MessageAction,
+        /// Which messages are meant.
         choice: MessageChoice,
     },
 }
@@ -55,8 +65,11 @@ pub enum TimerAction {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct LinkSet {
+    /// The senders.
     pub from: Servers,
+    /// The receivers.
     pub to: Servers,
+    /// Whether the links in the other direction are meant, too.
     pub both_ways: bool,
 }
 
@@ -64,14 +77,17 @@ pub struct LinkSet {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Rate {
+    /// The bandwidth, which the link's two connections share.
     pub bits_per_second: NonZeroU64,
     /// The most bytes that wait on each of its two connections.
     pub queue: u64,
 }
 
+/// What an intervention does to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum MessageAction {
+    /// The message is lost.
     Drop,
     /// The message stays in the network, even if its sender or its receiver crashes.
     Hold,
@@ -83,6 +99,7 @@ pub enum MessageAction {
     Duplicate,
 }
 
+/// The messages that an intervention applies to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum MessageChoice {
@@ -94,6 +111,7 @@ pub enum MessageChoice {
     Every(MessageFilter),
 }
 
+/// Selects messages by their kind and their link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct MessageFilter {
@@ -101,6 +119,7 @@ pub struct MessageFilter {
     pub kind: &'static str,
     /// Only an `AppendEntries` that carries this entry.
     pub entry: Option<Index>,
+    /// The links on which the messages travel.
     pub links: LinkSet,
 }
 
@@ -167,6 +186,7 @@ impl Intervention {
 }
 
 impl LinkSet {
+    /// Every link of the cluster.
     pub const ALL: Self = Self { from: Servers::All, to: Servers::All, both_ways: false };
 
     /// Whether this link is one of them. `leader` and `followers` must have been resolved.

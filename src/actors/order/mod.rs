@@ -1,4 +1,6 @@
-//! The orders that the supervisor of a sandbox carries out.
+//! An [`Order`] tells the supervisor of a sandbox to do something to its cluster, such as crashing
+//! a server, cutting a link or adding a member. This module defines orders, and how they select
+//! their [`Servers`].
 
 mod error;
 mod intervention;

@@ -12,8 +12,9 @@ use super::{Meant, Order, Servers};
 /// The units that durations are written in, in nanoseconds.
 const UNITS: [(&str, u64); 3] = [("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)];
 
-/// The latencies called `normal` and `slow`; `fast` is zero.
+/// The latency called `normal`; `fast` is zero.
 pub const NORMAL: Duration = Duration::from_millis(500);
+/// The latency called `slow`.
 pub const SLOW: Duration = Duration::from_secs(1);
 
 /// The keywords for disk faults.

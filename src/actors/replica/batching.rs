@@ -1,4 +1,4 @@
-//! The transport of the clients on one thread.
+//! Carries the calls of the clients on one thread to the server of the same process, in batches.
 //!
 //! Waking another thread costs more than everything else about a small call. So what clients
 //! request in one turn of their thread's event loop is queued together: the server is woken once,
@@ -34,7 +34,7 @@ pub(super) struct BatchingTransport {
 const MAX_ANSWERS_PER_TURN: usize = 1024;
 
 impl BatchingTransport {
-    /// Call it on the thread whose clients will use it.
+    /// Creates the transport for the clients of the calling thread.
     pub(super) fn new(handle: ReplicaHandle) -> Self {
         let (replies, mut answers) = mpsc::unbounded_channel();
         let hand_out = async move {

@@ -1,4 +1,5 @@
-//! Runs code of other threads on the thread of a server.
+//! Lets other threads run a function on the thread of a server, where it can spawn tasks that are
+//! not `Send`.
 
 use std::sync::{Arc, OnceLock};
 use std::thread::ThreadId;

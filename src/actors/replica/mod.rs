@@ -1,4 +1,5 @@
-//! A server in its own process. It reaches the others through a [`PeerTransport`], and other
+//! A [`Replica`] runs one server of a cluster of processes, with the same actors as in a sandbox
+//! but without a supervisor. It reaches the other servers through a [`PeerTransport`], and other
 //! threads reach it through its [`ReplicaHandle`].
 //!
 //! Outgoing messages pass the same link rules as in a sandbox. Concurrent calls from the clients of
@@ -36,7 +37,7 @@ use super::caller::has_local_set;
 use super::client::{Requester, StateMachineClient};
 use super::clock::{Clock, LocalClock};
 use super::event::EventKind;
-use super::files::{Client, UploadWindow, borrow_disk, claim_disk, name_of};
+use super::files::{Client, UploadWindow, check_disk_is_unnamed, claim_disk, name_of};
 use super::machine::StateMachineFactory;
 use super::messages::{
     AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
@@ -133,14 +134,15 @@ struct Shared {
     machine_thread: Arc<OnceLock<ThreadId>>,
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
-    /// The server owns it. It has a handle to deliver to, and a circle would never be freed.
+    /// The transport, which the server owns. It holds a handle to deliver to, and a cycle of strong
+    /// references would never be freed.
     transport: OnceLock<Weak<dyn PeerTransport>>,
     /// The two parts of its [`ClusterView`]. Clients wait for changes of the first.
     leader: watch::Sender<Option<ServerId>>,
     members: Mutex<Vec<ServerId>>,
     pending_calls: PendingCalls,
     clients: AtomicU64,
-    /// All uploads of the process share it, as they share its links and the log.
+    /// All uploads of the process share this window, as they share its links and the log.
     upload_window: UploadWindow,
 }
 
@@ -161,8 +163,9 @@ impl Replica {
     /// or a `LocalSet`.
     ///
     /// # Errors
-    /// Anywhere else, if the timings are inconsistent, or if the disk is a data directory of another
-    /// state machine. One without data gets the [name](super::StateMachine::name) of this one.
+    /// Anywhere else, if the timings are inconsistent, or if the disk is a data directory of
+    /// another state machine. One without data gets the [name](super::StateMachine::name) of this
+    /// one.
     pub fn start(options: ReplicaOptions) -> Result<Self, StartError> {
         let ReplicaOptions { id, seed, raft, .. } = options;
         raft.timing.check()?;
@@ -173,7 +176,7 @@ impl Replica {
         let name = name_of(&*machine)?;
         match name {
             Some(name) => claim_disk(&*options.storage, name)?,
-            None => borrow_disk(&*options.storage)?,
+            None => check_disk_is_unnamed(&*options.storage)?,
         }
         install_panic_hook();
         let (clock, timing, leases) = (Clock::start(), Cell::new(raft.timing), raft.leases);
@@ -239,8 +242,8 @@ impl Replica {
         self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
-    /// Says that each snapshot of its machine costs as much as the whole state. It then takes them at
-    /// other times than its peers, and if it `may_wait`, less often the larger the state is.
+    /// Says that each snapshot of its machine costs as much as the whole state. It then takes them
+    /// at other times than its peers, and if it `may_wait`, less often the larger the state is.
     #[doc(hidden)]
     pub fn pace_snapshots(&self, may_wait: bool) {
         self.running.shared.set_snapshot_pace(SnapshotPace::new(self.id(), may_wait));
@@ -273,6 +276,7 @@ impl Replica {
         self.clock
     }
 
+    /// Returns the server's current election timeouts and heartbeat interval.
     #[doc(hidden)]
     pub fn timing(&self) -> Timing {
         self.timing.get()
@@ -361,12 +365,13 @@ impl ReplicaHandle {
         Client::new(self.requester())
     }
 
-    /// Returns the same for a state machine other than the file store.
+    /// Returns a client for a state machine other than the file store.
     pub fn state_machine_client(&self) -> StateMachineClient {
         StateMachineClient::new(self.requester())
     }
 
-    /// Returns the same, which sends nothing if the server runs another machine than this.
+    /// Returns a client for the named state machine, which sends nothing if the server runs another
+    /// machine than this.
     #[doc(hidden)]
     pub fn client_for(&self, machine: &str) -> StateMachineClient {
         // No server has an invalid name.
@@ -420,7 +425,7 @@ impl ReplicaHandle {
         self.ask(AdminRequest::HandOver(to)).await
     }
 
-    /// Has a machine on its own thread do work of its own, and go on if its gate has moved.
+    /// Has a machine on its own thread check its state, and go on if its gate has moved.
     #[doc(hidden)]
     pub fn tend_machine(&self) {
         self.0.state_machine.do_send(Tend);

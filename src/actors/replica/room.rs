@@ -1,4 +1,5 @@
-//! Tells in advance that a content cannot fit on the disks.
+//! Tells whether a content can fit on the disks of a majority, so that an upload can be refused
+//! before it is sent. It goes by the room that each server has last reported (`server/room.rs`).
 
 use jangada_files::{ByteSize, CHUNK_BYTES};
 use jangada_net::Room;
@@ -44,8 +45,8 @@ impl ReplicaHandle {
     }
 }
 
-/// Returns the size of the largest content of which every chunk finds room. It is rounded down to the
-/// tenth of a unit that a message shows.
+/// Returns the size of the largest content of which every chunk finds room. It is rounded down to
+/// the tenth of a unit that a message shows.
 fn largest_content(room: Room, hopeful: bool) -> u64 {
     let bytes = room.bytes.saturating_add(if hopeful { room.freeing } else { 0 });
     let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);

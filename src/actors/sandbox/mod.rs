@@ -1,4 +1,6 @@
-//! A cluster in one process, controlled and observed through a [`Sandbox`].
+//! A [`Sandbox`] is a whole cluster on one thread, with a simulated network and simulated disks.
+//! Through it, tests, scenarios and the prompt give orders to the supervisor, create clients, and
+//! look at the servers.
 
 mod options;
 mod runtime;
@@ -108,7 +110,7 @@ impl Sandbox {
         self.carry_out(order).await.map(drop)
     }
 
-    /// As [`order`](Self::order), but returns the servers that were meant.
+    /// Has an [order](Self::order) carried out, and returns the servers that were meant.
     #[doc(hidden)]
     pub async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
         self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))

@@ -1,4 +1,5 @@
-//! What a sandbox is started with, and why that may be refused.
+//! The options with which a sandbox is started, and the errors with which a sandbox or a replica
+//! refuses to start.
 
 use std::io::Write;
 use std::rc::Rc;
@@ -31,7 +32,8 @@ pub struct SandboxOptions {
     /// Where to write the trace, with one line for every message and event.
     pub trace: Option<Box<dyn Write>>,
     /// Whether every step of every server is checked against the invariants of Raft; see
-    /// [`Sandbox::violation`](super::Sandbox::violation). This takes time, and memory for every entry ever logged.
+    /// [`Sandbox::violation`](super::Sandbox::violation). This takes time, and memory for every
+    /// entry ever logged.
     pub monitor: bool,
     /// Builds an empty state machine for a server that is starting.
     pub machine: StateMachineFactory,

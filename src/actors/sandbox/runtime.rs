@@ -1,4 +1,5 @@
-//! The actor system in which servers run, in real or virtual time.
+//! Starts the actor system in which servers run. Its clock is either real, or virtual for runs that
+//! must be fast and repeatable.
 
 use std::cell::Cell;
 use std::io;
@@ -21,8 +22,8 @@ pub enum ClockKind {
 /// Runs `main` to completion on this thread, in an actor system of its own.
 ///
 /// # Errors
-/// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it in
-/// `spawn_blocking` there, or on a thread of its own.
+/// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it
+/// in `spawn_blocking` there, or on a thread of its own.
 pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
     if kind == ClockKind::Virtual {
         return Ok(VirtualTime::start()?.block_on(main));

@@ -1,4 +1,5 @@
-//! Virtual time that passes only while somebody drives it.
+//! An actor system whose clock jumps from timer to timer, and only while its owner drives it. So a
+//! run can be stopped at any moment, looked at, and continued without being changed.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

@@ -1,4 +1,5 @@
-//! Waits until a sandbox has a leader, agrees, or meets some other condition.
+//! Lets a test wait until a sandbox has a leader, until its servers agree, or until its status
+//! meets some other condition.
 
 use std::time::Duration;
 

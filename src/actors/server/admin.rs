@@ -1,4 +1,5 @@
-//! Requests of operators to the leader: for other members, or another leader.
+//! Handles an operator's request to change the members or to hand the leadership over. The node
+//! accepts or refuses it with an effect, and this module keeps the operator's reply until then.
 
 use actix::prelude::{Context, Handler};
 use jangada_raft::{HandoverRefusal, Input, RoleKind};
@@ -13,9 +14,9 @@ type Reply = oneshot::Sender<Result<(), OrderError>>;
 /// Operators that wait for an answer.
 #[derive(Default)]
 pub(super) struct AdminCalls {
-    /// Answered by the current step.
+    /// The reply that the current step of the node answers.
     current: Option<Reply>,
-    /// Answered when the server no longer leads, or could not hand over.
+    /// The replies that are answered when the server no longer leads, or could not hand over.
     stepping_down: Vec<Reply>,
 }
 

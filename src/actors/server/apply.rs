@@ -15,8 +15,8 @@ use crate::messages::{Applied, Apply};
 const APPLY_BYTES: u64 = 1 << 20;
 /// Most entries handed to the state machine and not applied yet.
 const APPLY_WINDOW: u64 = 1 << 14;
-/// Their bytes, from which on no more are handed over. They may have to be read from the disk, and
-/// heartbeats wait for that.
+/// No more entries are handed over while this many bytes are not applied. Entries may have to be
+/// read from the disk, and heartbeats wait for that.
 const APPLY_WINDOW_BYTES: u64 = 4 << 20;
 /// Fewer committed entries than this may wait for others, to be applied together with them.
 const MIN_APPLY_BATCH: u64 = 16;

@@ -2,11 +2,11 @@
 //!
 //! A state machine keeps the hash of its state after each of the latest entries. With its
 //! heartbeats, the leader sends the others one of its own, again and again until they answer. A
-//! server that has a different one answers with its earlier hashes, which show the first entry after
-//! which the two states differ. Whoever differs from a majority of the voters is taken out of
-//! service, even the leader. Terms do not matter, because the state after an applied entry is always
-//! the same. If a node's machine is not deterministic, no hash may have a majority. Then the leader is
-//! right, because its replies are the ones that clients have got.
+//! server that has a different one answers with its earlier hashes, which show the first entry
+//! after which the two states differ. Whoever differs from a majority of the voters is taken out of
+//! service, even the leader. Terms do not matter, because the state after an applied entry is
+//! always the same. If a node's machine is not deterministic, no hash may have a majority. Then the
+//! leader is right, because its replies are the ones that clients have got.
 //!
 //! Two comparisons run side by side. One ends as soon as a majority agrees, so that a slow server
 //! delays nothing. The other waits for every server, so that a slow one is compared, too. A server
@@ -176,8 +176,8 @@ impl Server {
             // Only the leader counts votes and full disks. Another server may be damaged itself.
             Audit::Outvoted(_) | Audit::SpendReserve(_) if self.node.leader() != Some(from) => {}
             Audit::Outvoted(index) => self.diverged(index),
-            Audit::DiskFull => self.on_full(from),
-            Audit::SpendReserve(index) => self.on_spend(index),
+            Audit::DiskFull => self.on_peer_disk_full(from),
+            Audit::SpendReserve(index) => self.on_spend_reserve(index),
             Audit::ChunkWanted(chunk) => self.send_chunk(from, chunk),
             Audit::Chunk(bytes) => self.receive_lost_chunk(from, bytes),
             Audit::NoChunk(chunk) => self.on_missing_chunk(from, chunk),

@@ -1,4 +1,5 @@
-//! The bounded queue in which client calls wait for a server.
+//! The queue in which the calls of clients wait for a server. Any thread can add to it, and the
+//! server takes from it in batches. It is bounded, so an overloaded server refuses calls as busy.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

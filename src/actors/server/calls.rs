@@ -1,5 +1,5 @@
-//! The calls of clients: writes are proposed to the node, reads are confirmed by it, and both are
-//! answered by the state machine.
+//! Handles the calls of clients. Writes are proposed to the node, reads are confirmed by it, and
+//! both are answered by the state machine.
 //!
 //! The server takes thousands of calls from its inbox at once, and makes of them one proposal, one
 //! write, and one message to each follower.
@@ -55,7 +55,7 @@ impl Server {
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
-        // Any other server names the leader.
+        // Only a leader refuses because of its gate: any other server names the leader.
         let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
         let (mut date, nameless) = (None, self.network.nameless_peers());
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {

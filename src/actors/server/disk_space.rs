@@ -1,4 +1,4 @@
-//! How servers free space when their disks are full.
+//! Keeps a cluster able to delete data when its disks are full.
 //!
 //! A deletion is an entry of the log like any other, so each disk keeps some space in reserve. A
 //! server that has no other space reports it to the leader, repeatedly. If no majority has space,
@@ -6,7 +6,8 @@
 //! says up to which entry the logs may use the reserve. Once that entry is applied, two snapshots
 //! get rid of what was deleted. When the reserves are whole again, the leader accepts everything.
 //!
-//! They also get rid of what was deleted before, or while a majority had space, if it was much.
+//! These snapshots also get rid of what was deleted before, or while a majority had space, if it
+//! was much.
 //!
 //! Some commands must go on meanwhile although they free nothing, and a deletion may find nothing
 //! to delete. So the second half of the reserve is guarded: each command needs a [`ReserveClaim`]
@@ -30,7 +31,7 @@ use crate::seam::ReserveClaim;
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a report is valid.
 const REPORT_LIFETIME: Duration = Duration::from_secs(1);
-/// How long deletions go on to free space when a full disk has some again: whoever deletes files
+/// How long deletions go on to free space when a full disk has some again: whoever deletes data
 /// has rarely finished by then.
 const CLEARING_TIME: Duration = Duration::from_secs(60);
 /// The most that a routine entry, a probe or the opening of a session takes on a disk.
@@ -48,7 +49,7 @@ pub(super) struct DiskSpace {
     reported_at: Option<Time>,
     /// The last entry for which the log may use the reserve.
     reserve_until: Index,
-    /// The first such entry since all disks had space.
+    /// The first entry that could use the reserve since all disks had space.
     reserve_from: Option<Index>,
     /// The entries after this one are all [routine](crate::seam::Admission::routine_tail).
     routine_after: Option<Index>,
@@ -231,7 +232,8 @@ impl Server {
             return;
         }
         *full_at = Some(now);
-        // Votes may use it, too: without them, there would be no leader to accept deletions.
+        // Votes may use the reserve, too: without them, there would be no leader to accept
+        // deletions.
         if full
             && (self.durable.last < self.disk_space.reserve_until || self.vote_barrier.is_some())
         {
@@ -250,7 +252,7 @@ impl Server {
     }
 
     /// Records that a peer's disk is full, and tells it for which entries to use its reserve.
-    pub(super) fn on_full(&mut self, from: ServerId) {
+    pub(super) fn on_peer_disk_full(&mut self, from: ServerId) {
         self.disk_space.full_peers.insert(from, self.clock.now());
         if self.accepts_only_cleanup() {
             self.network.audit(self.id, from, Audit::SpendReserve(self.disk_space.reserve_until));
@@ -258,7 +260,7 @@ impl Server {
     }
 
     /// Lets the log use the reserve up to this entry, as the leader has asked.
-    pub(super) fn on_spend(&mut self, index: Index) {
+    pub(super) fn on_spend_reserve(&mut self, index: Index) {
         self.disk_space.allow_reserve_until(index);
         if !self.shared.is_paused() {
             self.poll_storage(self.clock.now());

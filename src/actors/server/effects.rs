@@ -1,4 +1,6 @@
-//! Performs the effects that the node asks for.
+//! Performs the effects with which the Raft node answers an input: saving a vote, appending
+//! entries, sending a message, and so on. This is where the pure core meets the disk and the
+//! network.
 
 use std::sync::Arc;
 

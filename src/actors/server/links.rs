@@ -1,4 +1,5 @@
-//! What a server needs of the network.
+//! The trait through which a server sends to its peers, and learns what the connections know about
+//! them. `network/` implements it, for sandboxes and for real processes alike.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(crate) trait Links {
     /// Counts a large command that was refused before the disks are full.
     fn count_lack_of_room(&self) {}
 
-    /// Returns what a server has last told of that, this one included.
+    /// Returns what a server has last reported about the room on its disk, this server included.
     fn room_of(&self, _server: ServerId) -> Option<Room> {
         None
     }
@@ -36,8 +37,8 @@ pub(crate) trait Links {
         None
     }
 
-    /// Sets whether the commands of such a peer are for another machine.
-    fn suspect(&self, _peer: ServerId, _is_other: bool) {}
+    /// Sets whether the commands of a peer that names no machine are for another machine.
+    fn set_foreign(&self, _peer: ServerId, _is_other: bool) {}
 
     /// Returns the id that tells this founding of the cluster from others, if it has one.
     fn founding(&self) -> Option<Uuid> {

@@ -1,5 +1,12 @@
-//! One server: an actor around [`raft::Node`](jangada_raft::Node). Handlers step the node and
-//! perform its effects in their order. They make no protocol decisions, and never block.
+//! The [`Server`] is the actor that runs one member of a Raft cluster.
+//!
+//! The protocol itself is in [`raft::Node`](jangada_raft::Node), which does no I/O. Each handler
+//! turns its message into an input, steps the node, and performs the effects that come out: it
+//! writes to the log, sends to peers, and hands committed entries to the state machine. Handlers
+//! make no protocol decisions, and never block.
+//!
+//! To follow a write, read `calls.rs`, `effects.rs`, `peers.rs` and `apply.rs`. Commands are opaque
+//! bytes in all of them; whatever depends on their meaning is left to the [seam](crate::seam).
 
 mod admin;
 mod apply;

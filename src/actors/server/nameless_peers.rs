@@ -1,6 +1,8 @@
-//! Keeps the commands of another state machine out of the log, while there are peers that do not
-//! name theirs (`identity.rs`). A server that never has them never applies them, and cannot be
-//! elected by servers that do.
+//! Keeps the commands of another state machine out of the log.
+//!
+//! Peers name their machine when they connect, but those of release a9fd7c1e do not. While there
+//! are such peers, the server judges by the commands themselves. If it never logs a foreign
+//! command, it never applies one, and cannot be elected by servers that have.
 
 use bytes::Bytes;
 use jangada_net::Attachment;
@@ -21,7 +23,7 @@ impl Server {
             return false;
         }
         let is_other = self.admission.is_foreign(own, &*self.storage, (after, entries));
-        self.network.suspect(rpc.from, is_other);
+        self.network.set_foreign(rpc.from, is_other);
         is_other
     }
 
@@ -35,7 +37,7 @@ impl Server {
         let entries = self.entries_of([command.clone()].into_iter());
         let new = (self.node.last_log().index, &entries);
         let is_other = self.admission.is_foreign(*own, &*self.storage, new);
-        nameless.iter().for_each(|peer| self.network.suspect(*peer, is_other));
+        nameless.iter().for_each(|peer| self.network.set_foreign(*peer, is_other));
         is_other
     }
 }

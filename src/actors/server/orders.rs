@@ -1,5 +1,6 @@
-//! The orders of the supervisor, or of the process that runs the server. Those that only a leader
-//! can carry out are in `admin.rs`.
+//! Handles the orders that a server gets from the supervisor, or from the process that runs it: to
+//! campaign, to take a snapshot, to report, or to end. Those that only a leader can carry out are
+//! in `admin.rs`.
 
 use actix::prelude::{AsyncContext, Context, Handler, MessageResult};
 use jangada_raft::Input;

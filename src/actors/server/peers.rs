@@ -1,5 +1,6 @@
-//! What a server receives from other servers, and sends to them. There is a handler for each of the
-//! two RPCs of figure 2 and for each reply; the node decides what follows from them.
+//! Receives Raft's messages from other servers, and sends them. There is a handler for each of the
+//! two RPCs in figure 2 of the Raft paper, and for each reply; the node decides what follows from
+//! them.
 
 use actix::prelude::{Addr, AsyncContext, Context, Handler};
 use jangada_invariants::Fact;

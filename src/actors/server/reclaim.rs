@@ -50,15 +50,15 @@ impl Server {
             *pinned_at = now;
             self.machine.do_send(SnapshotRequest::ChunksInUse(now));
         }
-        // They were kept in case they are of a snapshot that was being fetched. A leader would have
-        // offered that again by now.
+        // Chunks without a snapshot were kept at the start, in case they belong to a snapshot that
+        // was being fetched. A leader would have offered that again by now.
         let is_settled = self.node.leader().is_some() && !self.snapshots.is_busy();
         if is_settled && self.reclaim.started_at.take_if(is_due).is_some() && self.stores_much() {
             self.storage.discard_chunks(BTreeSet::new());
         }
     }
 
-    /// Keeps the chunks of removed files that are being downloaded, and no others.
+    /// Keeps the chunks of removed data that is still being read, and no others.
     pub(super) fn pin_chunks(&mut self, mut in_use: BTreeSet<ChunkId>) {
         // A full disk keeps no deleted data for readers: deletions are to free space.
         if self.is_out_of_space() {

@@ -9,7 +9,7 @@
 //! If something needs a chunk that no other server has, the whole snapshot is replaced
 //! (`snapshots/replacement.rs`). The server exits if there is no other server, or if the disk loses
 //! a chunk again. A chunk that the newest snapshot does not have is not needed, even if a client
-//! reads it: it is of a deleted file, which the state forgets when it is restored.
+//! reads it: it holds deleted data, which the state forgets when it is restored.
 //!
 //! A lost list of chunks is not repaired, because it also said where in the log they are. The
 //! snapshot is replaced at once.

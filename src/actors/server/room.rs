@@ -2,8 +2,8 @@
 //!
 //! Once the disks of a majority are full, everything waits behind the entry that does not fit
 //! (`disk_space.rs`). So each server tells the others how much room its disk has, and the leader
-//! takes a large command only if a majority has room for it. An upload that cannot fit then fails at
-//! one of its chunks, and is discarded. Any server can also tell in advance that it would.
+//! takes a large command only if a majority has room for it. From the same reports, any server can
+//! tell in advance that a content would not fit.
 
 use std::time::Duration;
 
@@ -12,19 +12,20 @@ use jangada_raft::{Configuration, Index, RoleKind, ServerId, Time};
 
 use super::Server;
 
-/// A command of this size is large. So are the chunks of an upload, except for the last.
+/// A command of at least this size is refused if a majority has no room for it.
 const LARGE_COMMAND: usize = 16 << 10;
 /// How often a server measures its disk, which others may fill, too.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// It does so sooner when its log has grown by this part of the room, but by this many bytes at least.
+/// A server measures its disk sooner when its log has grown by this part of the room, but by this
+/// many bytes at least.
 const GROWTH: (u64, u64) = (64, 256 << 10);
 /// With less room than this, the space of what is deleted is freed at once.
 const LITTLE_ROOM: u64 = 256 << 20;
-/// That is worth it for this part of the room, but for this many bytes at least.
+/// Freeing space at once is worth it for this part of the room, but for this many bytes at least.
 const WORTH_FREEING: (u64, u64) = (16, 1 << 20);
 /// A server that has neither appended much nor deleted much for this long may shrink its log.
 const QUIET_TIME: Duration = Duration::from_secs(1);
-/// It tries that again after this long: a follower may have needed the log.
+/// A server tries to shrink its log again after this long: a follower may have needed the log.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(10);
 /// However little room there is, the log may grow by this much between two snapshots.
 const MIN_UNSAVED_BYTES: u64 = 1 << 20;
@@ -136,8 +137,8 @@ impl Server {
     }
 }
 
-/// Returns the voters whose disks have no room for this many bytes, if a majority is up but has none
-/// without them. A server whose room is unknown counts as having enough.
+/// Returns the voters whose disks have no room for this many bytes, if a majority is up but has
+/// none without them. A server whose room is unknown counts as having enough.
 pub(crate) fn too_full(
     members: &Configuration,
     is_up: impl Fn(ServerId) -> bool,

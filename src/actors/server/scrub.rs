@@ -1,4 +1,5 @@
-//! Reads all chunks once in a given time, to find damage while the others still have a copy.
+//! Scrubs the disk: the server slowly reads all chunks of its snapshots, over and over, to find
+//! damage while other servers still have a copy. `repair.rs` mends what it finds.
 //!
 //! It follows what the disk stores, not what the snapshot names: a chunk that a thousand copies
 //! share is read once.
@@ -36,7 +37,8 @@ impl Scrub {
         Self { period, due: Time::default(), cursor: first, named: Vec::new() }
     }
 
-    /// Returns the next chunk or list, unless that is gone. `snapshot` is what the latest one names.
+    /// Returns the next chunk or list, unless that is gone. `snapshot` is what the latest one
+    /// names.
     fn advance(&mut self, snapshot: &[ChunkId], storage: &dyn Storage) -> Option<ChunkId> {
         if storage.list_length().is_some() {
             return storage.next_chunk(&mut self.cursor);

@@ -1,3 +1,6 @@
+//! Tests that a server votes, follows and leads through its typed handlers, with the test as its
+//! only peer.
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;

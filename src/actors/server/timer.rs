@@ -1,4 +1,5 @@
-//! The one timer of a server: for elections, heartbeats and the disk.
+//! Runs the one timer of a server. It is set to the earliest deadline of the node, the disk and the
+//! scrubber, and so drives elections, heartbeats and all periodic work.
 
 use actix::prelude::{AsyncContext, Context, Handler};
 use jangada_raft::{Input, RoleKind, Time};
@@ -91,7 +92,8 @@ impl Server {
         if let Some(restart) = self.node.reprieve(self.local.at(now), self.busy_links()) {
             self.step_once(now, restart, InputData::Nothing);
         }
-        // A leader would hand over if its machine stood still while it encodes or hashes a large state.
+        // A leader would hand over if its machine stood still while it encodes or hashes a large
+        // state.
         if self.node.role() == RoleKind::Leader
             && self.controls.as_ref().is_some_and(|controls| controls.is_pausing())
         {

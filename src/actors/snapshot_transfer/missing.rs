@@ -1,4 +1,5 @@
-//! Which chunks of a snapshot a server lacks, found by descending into its lists.
+//! Finds out which chunks of a snapshot a server must download. A large snapshot is a tree, whose
+//! inner nodes are lists of chunks, and this module descends into them.
 //!
 //! A list is stored only when everything in it is. So a list that the server has need not be looked
 //! into, and a download costs what has changed, also after another one was overtaken by a newer
@@ -22,7 +23,7 @@ pub(super) struct Missing {
     /// What is yet to be requested: chunks, and lists, of which the next one is the last.
     chunks: VecDeque<ChunkId>,
     lists: Vec<ChunkId>,
-    /// These, and what was requested and has not arrived.
+    /// Everything that has not arrived, whether it was requested or not.
     wanted: BTreeSet<ChunkId>,
     wanted_lists: usize,
     /// The lists that have arrived, and are not stored.

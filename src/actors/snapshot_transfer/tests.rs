@@ -1,4 +1,4 @@
-//! Downloads whose parts are answered by hand.
+//! Tests of downloading a snapshot, in which the test plays the sender.
 
 use jangada_raft::{Configuration, Index, PersistentState, ServerId, Term};
 use jangada_storage::{DiskKind, Identity, ServerDisk, list_id};

@@ -1,4 +1,6 @@
-//! What a server asks about a state machine that may be busy on another thread.
+//! Two traits through which a server consults a typed machine without waiting for it, since the
+//! machine may be busy on another thread. [`MachineControls`] prepares its commands, and a [`Gate`]
+//! keeps the server from serving until the state is known to be right.
 
 use std::fmt;
 
@@ -10,7 +12,7 @@ use crate::clock::Timestamp;
 /// Prepares the entries of a machine, and says what it waits for. No method blocks.
 #[doc(hidden)]
 pub trait MachineControls: Send + Sync {
-    /// Makes of a client's command what a leader proposes. `date` reads the leader's clock.
+    /// Turns a client's command into what a leader proposes. `date` reads the leader's clock.
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
 
     /// Returns a command that a leader is to propose at a certain time, if there is one.
@@ -20,12 +22,14 @@ pub trait MachineControls: Send + Sync {
     fn is_pausing(&self) -> bool;
 }
 
-/// Keeps a server from serving until the state of its machine is known to be right. No method blocks.
+/// Keeps a server from serving until the state of its machine is known to be right. No method
+/// blocks.
 ///
-/// While the gate is closed, the server votes and replicates. But it takes no command, answers no query,
-/// takes no snapshot, and has no part in the comparison of states. Once open, it stays open.
+/// While the gate is closed, the server votes and replicates. But it takes no command, answers no
+/// query, takes no snapshot, and has no part in the comparison of states. Once open, it stays open.
 #[doc(hidden)]
 pub trait Gate: Send + Sync {
+    /// Whether the server may serve.
     fn is_open(&self) -> bool;
 
     /// Returns why it is closed, for an operator.
@@ -41,8 +45,8 @@ pub trait Gate: Send + Sync {
     /// Answers a query that is not for the machine, while it is closed.
     fn answer(&self, query: &Bytes) -> Option<Bytes>;
 
-    /// Whether the server is wrong if its state differs from that of this leader, whatever the majority
-    /// has. This is asked while the gate is open.
+    /// Whether the server is wrong if its state differs from that of this leader, whatever the
+    /// majority has. This is asked while the gate is open.
     fn yields_to(&self, leader: ServerId) -> bool;
 
     /// Returns the last entry whose reply may be sent. This is asked while the gate is open, too.

@@ -1,4 +1,5 @@
-//! Faults short of a crash: pauses, and slow or wrong disks, clocks and state machines.
+//! Injects the faults that are short of a crash: the supervisor pauses servers, slows their state
+//! machines, damages their disks, and makes their clocks wrong.
 
 use std::time::Duration;
 

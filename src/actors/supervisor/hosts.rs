@@ -1,4 +1,5 @@
-//! The life of a server: created, started from its disk, ended, and started again.
+//! Creates, ends and restarts the servers of a sandbox. A [`Host`] stands for the computer of a
+//! server: it has the disk and the clock, which are all that survives a crash.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The orders that only a sandbox can carry out.
+//! Carries out interventions, the orders that reach into the timers, the messages or the code of a
+//! sandbox's servers. The supervisor remembers what they have changed, so that it also holds after
+//! a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -33,7 +35,7 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    /// Returns the orders that would bring it about.
+    /// Returns the orders that would make these changes.
     pub(crate) fn interventions(&self) -> impl Iterator<Item = Intervention> {
         let servers = Servers::Only(self.held_timers.iter().copied().collect());
         let timers = Intervention::Timer { servers, action: TimerAction::Hold };

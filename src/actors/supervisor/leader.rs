@@ -1,4 +1,5 @@
-//! Orders that the leader has to agree to: about the members, and about who leads.
+//! Passes orders about the members and the leadership on to the leader. The supervisor cannot carry
+//! these out itself, because they go through Raft, and the leader may refuse them.
 
 use jangada_raft::{Change, ChangeRequest, ServerId};
 use tokio::sync::oneshot;

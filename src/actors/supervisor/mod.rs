@@ -1,5 +1,5 @@
-//! The supervisor of a sandbox: creates the servers, and slows, pauses, isolates, crashes and
-//! restarts them as ordered.
+//! The [`Supervisor`] is the actor in charge of a sandbox. It creates the servers, and slows,
+//! pauses, isolates, crashes and restarts them as ordered. It takes no part in Raft.
 
 mod faults;
 mod hosts;

@@ -1,4 +1,5 @@
-//! What the supervisor reports about its servers: their status, logs and states.
+//! Answers a sandbox's questions about its servers: their status, the entries of their logs, and
+//! the digests of their states.
 
 use actix::prelude::{Context, Handler, Message as ActixMessage, MessageResult, ResponseFuture};
 use jangada_raft::{Entry, Index, Payload, ServerId};

@@ -1,4 +1,5 @@
-//! Which servers an order means, and whether they are in a condition to take it.
+//! Resolves the servers that an order names, such as `leader` or `all`, to those that are in a
+//! condition to take it.
 
 use jangada_raft::ServerId;
 

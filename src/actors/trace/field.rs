@@ -1,4 +1,5 @@
-//! Parses the values in a line of a trace.
+//! Parses the single values in a line of a trace, such as servers, terms and reasons. Each parser
+//! is the inverse of the value's `Display`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The kinds of lines in a trace, each with its text.
+//! Defines every kind of line that a trace can have. One text for each kind yields both its printer
+//! and its parser.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Parses messages between servers from a trace.
+//! Parses a Raft message from its text in a trace, which the `Display` of [`Message`] has written.
 
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, ChunkId, Fetched, ForcedBy, Index,

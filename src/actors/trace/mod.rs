@@ -1,4 +1,5 @@
-//! The lines of a trace as values. Only this module parses them.
+//! A trace is the text record of a run, with one line for every message, order and event. This
+//! module has those lines as values, and is the only one that parses them.
 //!
 //! `kind` has the text of every kind of line, from which it is both printed and parsed; `field` and
 //! `message` parse the values in it.
@@ -24,8 +25,8 @@ use crate::{Event, EventKind};
 /// object: `at` in nanoseconds, `kind` in snake case, and the fields of the kind.
 ///
 /// The line leaves out what a reader does not need: all but four bytes of a chunk's id, and the
-/// applied index in an `AppendEntriesReply`. It has `\n` or `\r` for a line break in a text, so that
-/// no text can begin a line of its own.
+/// applied index in an `AppendEntriesReply`. It has `\n` or `\r` for a line break in a text, so
+/// that no text can begin a line of its own.
 ///
 /// ```
 /// use jangada_actors::{TraceEvent, TraceKind};

@@ -1,3 +1,5 @@
+//! Tests that the lines of a trace are parsed as they were printed.
+
 use std::fmt::Debug;
 use std::sync::Arc;
 

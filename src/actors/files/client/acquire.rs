@@ -1,4 +1,5 @@
-//! Takes locks, with or without waiting, and releases them.
+//! The client's methods that take a lock, with or without waiting, and release it. `guard.rs`
+//! builds locks that renew themselves on them.
 
 use std::time::Duration;
 
@@ -13,8 +14,11 @@ use crate::client::{MAX_RETRY_DELAY, NotDone, Timeout};
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct LockRequest<'a> {
+    /// The name of the file.
     pub name: &'a str,
+    /// The content of the file, by which others know the holder.
     pub value: &'a [u8],
+    /// How long the file outlives the last renewal.
     pub ttl: Duration,
     /// Whether it takes the place of a file with this name.
     pub replace: bool,
@@ -72,7 +76,7 @@ impl Client {
             };
             let pause = match error {
                 _ if wait.has_expired() => return Err(error),
-                // Another was faster: join the queue.
+                // Another client was faster: join the queue.
                 ClientError::Refused(Refusal::NameExists { .. }) => Duration::from_millis(1),
                 ClientError::NotDone(_) => MAX_RETRY_DELAY,
                 _ => return Err(error),

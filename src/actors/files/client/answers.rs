@@ -1,8 +1,8 @@
-//! Makes the first answer to a change stand when a later attempt fails before the store has looked
-//! up its key.
+//! Makes sure that every attempt at a change with an idempotency key gets the first answer, even an
+//! attempt that fails before the store has looked up the key.
 //!
-//! A failure that is final is [declined](Client::decline): it is logged under the key, unless the key
-//! has an answer already. A failure that says "try again" may leave no room in the log, so the
+//! A failure that is final is [declined](Client::decline): it is logged under the key, unless the
+//! key has an answer already. A failure that says "try again" may leave no room in the log, so the
 //! answer is only [recalled](Client::recall), with a query.
 
 use jangada_files::{Answer, Query, Refusal};

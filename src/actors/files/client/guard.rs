@@ -1,4 +1,5 @@
-//! Locks that renew themselves, and tell when they are lost.
+//! A [`Lock`] is the guard of a lock that a client holds. A background task renews the lock, tells
+//! the guard when it is lost, and releases it when the guard is dropped.
 
 use std::time::Duration;
 

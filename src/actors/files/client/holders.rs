@@ -1,4 +1,5 @@
-//! Tells who holds a lock, who has won an election, and who is present.
+//! The client's methods that tell who holds a lock. Elections and presence are locks, too, so these
+//! also tell who has won and who is alive.
 
 use std::time::Duration;
 

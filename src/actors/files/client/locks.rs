@@ -1,8 +1,9 @@
-//! The single requests of which holding a lock consists.
+//! The client's single requests about locks: renewing one, waiting for a turn, and fencing a change
+//! with a token. `acquire.rs` and `guard.rs` combine them.
 
 use std::time::Duration;
 
-use jangada_files::{Answer, FeatureLevel, LockToken, Query};
+use jangada_files::{Answer, LockToken, Query};
 use jangada_net::{Consistency, Request};
 
 use super::{Client, ClientError, ClientResponse};
@@ -52,14 +53,5 @@ impl Client {
                 return Ok(());
             }
         }
-    }
-
-    /// Raises the cluster's feature level.
-    ///
-    /// # Errors
-    /// As [`ClientError`] says.
-    #[doc(hidden)]
-    pub async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
-        self.call(Request::Write(jangada_files::raise_level(level)), None).await.into_response()
     }
 }

@@ -1,4 +1,9 @@
-//! The client of the replicated file store, which has every change applied exactly once.
+//! The native [`Client`] of the file store, which has every change applied exactly once. The HTTP
+//! and S3 interfaces reach the store through it, too.
+//!
+//! This file has the client and its two basic requests, [`change`](Client::change) and
+//! [`query`](Client::query). `session.rs` numbers the changes, `staged.rs` uploads contents, and
+//! the other modules add the methods for files, locks and settings.
 
 mod acquire;
 mod answers;
@@ -82,7 +87,7 @@ pub struct Client {
     conditions: Vec<Condition>,
     /// The bucket that must exist for a change to be made, or a query to be answered.
     bucket: Option<Rc<str>>,
-    /// The keys, buckets and rights that both need.
+    /// The rights that access keys must have in buckets, for changes and for queries.
     grants: Vec<(Rc<str>, Rc<str>, Access)>,
     /// The lock that must be held for a change to be made.
     fence: Option<LockToken>,
@@ -97,7 +102,7 @@ pub struct Client {
 struct Shared {
     requester: Requester,
     session: Arc<Session>,
-    /// Works for it in the background, where its own thread cannot.
+    /// The client on the background thread that runs this one's tasks, if its own thread cannot.
     twin: OnceCell<Twin>,
 }
 
@@ -144,9 +149,9 @@ pub enum ClientError {
     /// The content is not as long as was announced when the load began.
     #[error("the content changed while it was read: expected {expected} bytes, found {found}")]
     SizeChanged {
-        /// As announced.
+        /// The size that was announced.
         expected: u64,
-        /// As read.
+        /// The bytes that were read.
         found: u64,
     },
     /// The content that was read does not have the file's hash.

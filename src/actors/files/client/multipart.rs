@@ -1,4 +1,5 @@
-//! Uploads in parts, which any client can continue through any server.
+//! The client's methods for uploads in parts, as in S3. Such an upload belongs to no session, so
+//! any client can continue it through any server.
 
 use std::ops::Range;
 

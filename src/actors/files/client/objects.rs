@@ -1,4 +1,5 @@
-//! Files with their attributes, and buckets. All names here are exact, and never taken for a uuid.
+//! The client's methods for files with attributes, and for buckets. Most send one command or query
+//! and unpack its answer. All names here are exact, and never taken for a uuid.
 
 use std::ops::Range;
 

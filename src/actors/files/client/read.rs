@@ -1,4 +1,5 @@
-//! Reads contents and lists of files, page by page.
+//! The client's methods that read a content or the list of files. One answer is limited in size, so
+//! they ask page by page.
 
 use std::io;
 use std::ops::Range;
@@ -125,8 +126,8 @@ impl Client {
         }
     }
 
-    /// Returns every file, by name. If there are more than [`MAX_PAGE`](jangada_files::MAX_PAGE), some may
-    /// be slightly older than others.
+    /// Returns every file, by name. If there are more than [`MAX_PAGE`](jangada_files::MAX_PAGE),
+    /// some may be slightly older than others.
     ///
     /// # Errors
     /// As [`ClientError`] says.

@@ -1,5 +1,5 @@
-//! Sessions and serial numbers, by which a change is made once however often it is sent (Raft
-//! thesis, section 6.3).
+//! Sends each change with a session and a serial number. By these, the store recognises a change
+//! that is sent again, and applies it only once (Raft thesis, section 6.3).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ impl Client {
         let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials);
         let payload = serial.encode(session, command, key, data.as_ref());
-        // The payload has a copy.
+        // The payload has a copy of the data, which need not stay in memory twice.
         drop(data);
         let outcome = self.call(payload, permit).await;
         if let Some(lost) = &self.chunk_lost {

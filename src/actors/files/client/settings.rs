@@ -1,8 +1,10 @@
-//! What an operator sets for all servers: the limits of the store, and access keys.
+//! The client's methods for the settings that are replicated to all servers: the limits of the
+//! store, access keys, and the feature level.
 
-use jangada_files::{AccessKey, Answer, Command, Query, Usage};
+use jangada_files::{AccessKey, Answer, Command, FeatureLevel, Query, Usage};
+use jangada_net::Request;
 
-use super::{Client, ClientError, answer};
+use super::{Client, ClientError, ClientResponse, answer};
 
 impl Client {
     /// Returns the limits of the store, and how full it is.
@@ -76,5 +78,14 @@ impl Client {
     #[doc(alias = "keys")]
     pub async fn access_keys(&self) -> Result<Vec<AccessKey>, ClientError> {
         answer!(self.query(Query::AccessKeys { id: None }).await?, Answer::AccessKeys(keys) => keys)
+    }
+
+    /// Raises the cluster's feature level.
+    ///
+    /// # Errors
+    /// As [`ClientError`] says.
+    #[doc(hidden)]
+    pub async fn raise_level(&self, level: FeatureLevel) -> Result<ClientResponse, ClientError> {
+        self.call(Request::Write(jangada_files::raise_level(level)), None).await.into_response()
     }
 }

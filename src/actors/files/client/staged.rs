@@ -1,5 +1,8 @@
-//! Content that is sent first, and becomes a file or a part only by a later step. Whoever streams it
-//! can verify it in between.
+//! Uploads a content in two steps, for the native client, HTTP and S3 alike.
+//!
+//! First the content is sent, and becomes a [`Staged`], which nobody sees. Then one change commits
+//! it as a file, an append or a part. In between, whoever streams it can verify it. A content of at
+//! most one chunk is only read in the first step, and travels with the change.
 
 use std::collections::VecDeque;
 use std::{io, mem};
@@ -18,11 +21,12 @@ pub struct Staged {
     pub(super) size: u64,
     /// The offset at which it is expected, if it is a part.
     pub(super) at: u64,
-    /// All of it, if it fits into one command; otherwise it is an upload.
+    /// The whole content if it fits into one command, and otherwise nothing.
     data: Bytes,
     /// The uuid of the upload, for as long as this value must see to it that it is discarded.
     pub(super) upload: Option<Uuid>,
-    /// If it could not be uploaded, but the change with its client's key was made before: the answer.
+    /// The earlier answer to the change with the client's key, if the upload has failed and there
+    /// is one.
     pub(super) first_answer: Option<Box<ClientResponse>>,
 }
 
@@ -41,7 +45,8 @@ struct Chunks<'a, S> {
 }
 
 impl Staged {
-    /// Keeps a small content, which travels with its change. Fails unless it has the `expected` size.
+    /// Keeps a small content, which travels with its change. Fails unless it has the `expected`
+    /// size.
     pub(super) fn inline(
         client: &Client,
         data: Bytes,
@@ -109,8 +114,8 @@ impl Client {
         self.upload_chunks(size, source, async || Ok(chunk)).await
     }
 
-    /// Does the same for [`put_part`](Self::put_part). `at` is the offset that the part is expected
-    /// to have in the file: see [`Command::PutPart`].
+    /// [Uploads](Self::upload) content for [`put_part`](Self::put_part). `at` is the offset that
+    /// the part is expected to have in the file: see [`Command::PutPart`].
     ///
     /// # Errors
     /// As for [`upload`](Self::upload).
@@ -126,7 +131,8 @@ impl Client {
         Ok(staged)
     }
 
-    /// Does the same for [`append_staged`](Self::append_staged) to the file with this name.
+    /// [Uploads](Self::upload) content for [`append_staged`](Self::append_staged) to the file with
+    /// this name.
     ///
     /// # Errors
     /// As for [`upload`](Self::upload).
@@ -143,8 +149,8 @@ impl Client {
         self.upload_chunks(size, source, chunks).await
     }
 
-    /// Makes the change that uses content. `command` is given its size, and its upload if it is one.
-    /// If the change is not made, the upload is discarded.
+    /// Makes the change that uses content. `command` is given its size, and its upload if it is
+    /// one. If the change is not made, the upload is discarded.
     #[doc(hidden)]
     pub async fn commit(
         &self,

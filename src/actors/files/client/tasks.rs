@@ -1,4 +1,5 @@
-//! Work that goes on after a call has returned: renewing locks, and discarding uploads.
+//! Runs the work of a client that goes on after a call has returned: renewing locks, and discarding
+//! uploads.
 //!
 //! In an actor system, that is a task of the client's thread. Elsewhere there may be no place for a
 //! task that is not `Send`. There the client has a twin on the [`Background`] thread, with the same

@@ -1,5 +1,5 @@
-//! When the holder of a lock renews it, and when it must take it for lost. The guards of all
-//! clients follow this rule.
+//! Decides when the holder of a lock renews it, and when it must take it for lost. The guards of
+//! all clients follow this rule.
 
 use std::time::Duration;
 
@@ -26,10 +26,11 @@ pub struct Tenure {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Renewal {
+    /// The cluster has renewed the lock.
     Confirmed,
     /// The cluster says that the lock is gone.
     Refused,
-    /// It says neither.
+    /// The cluster has neither confirmed nor refused it.
     Failed,
 }
 

@@ -1,4 +1,5 @@
-//! Uploads: contents of more than one chunk, which are sent before the change that uses them.
+//! Sends the chunks of a large [`Staged`] content, each as an entry of the log. An upload that no
+//! change will use takes space on every server, so this module also has such uploads discarded.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -20,7 +21,7 @@ use crate::client::NotDone;
 /// Uploads that nobody will use, but that may be in the cluster.
 #[derive(Default)]
 pub(super) struct Abandoned {
-    /// Each with the time since when that is known.
+    /// The uploads, each with the time at which it was abandoned.
     uploads: VecDeque<(Time, Uuid)>,
     /// Whether a task is discarding them.
     has_task: bool,

@@ -1,4 +1,5 @@
-//! Loads and appends contents: small ones in one command, large ones as an upload.
+//! The client's methods that load or append a content of known size in one call, and the [`Source`]
+//! from which every upload reads. They take both steps of `staged.rs`.
 
 use std::io;
 

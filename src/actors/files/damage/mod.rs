@@ -1,4 +1,6 @@
-//! Finds out what the file store lacks on a disk that has lost chunks, and saves the rest.
+//! Finds out which files are damaged on a disk that has lost chunks, and saves the rest. This works
+//! on the disk of a server that is not running; a running one gets lost chunks from its peers
+//! (`server/repair.rs`).
 
 use std::collections::BTreeSet;
 
@@ -28,7 +30,8 @@ impl ChunkReader for WithLost {
     }
 }
 
-/// Returns what is missing or damaged after the last entry of a storage that has `lost` these chunks.
+/// Returns what is missing or damaged after the last entry of a storage that has `lost` these
+/// chunks.
 ///
 /// # Errors
 /// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
@@ -37,9 +40,9 @@ pub fn find_damage(storage: &dyn Storage, lost: &[ChunkId]) -> Result<Damage, St
     Ok(replay(storage, lost)?.2)
 }
 
-/// Does the same, and replaces the snapshot and the log by a snapshot from which a server can start.
-/// Damaged files and parts stay in it, for an operator to delete. Sessions that have staged damaged
-/// contents are closed, which no operator could do.
+/// Finds the damage as [`find_damage`] does, and replaces the snapshot and the log by a snapshot
+/// from which a server can start. Damaged files and parts stay in it, for an operator to delete.
+/// Sessions that have staged damaged contents are closed, which no operator could do.
 ///
 /// # Errors
 /// As for [`find_damage`], or if the snapshot cannot be written.

@@ -1,3 +1,6 @@
+//! Tests which files, parts and uploads are named as damaged when a disk has lost a chunk, and that
+//! the others are recovered.
+
 use jangada_files::{
     Command, Completion, FeatureLevel, FileName, Multipart, PartLabel, Request, open_session,
 };

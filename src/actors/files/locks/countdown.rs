@@ -27,7 +27,7 @@ const AGE_STEP: Duration = Duration::from_millis(100);
 /// The time that each lock has left, on the server's own clock.
 #[derive(Default)]
 pub(crate) struct Countdown {
-    /// By the indexes of the tokens, at most [`jangada_files::MAX_LOCKS`].
+    /// The count of each lock by the index of its token, at most [`jangada_files::MAX_LOCKS`].
     counts: BTreeMap<u64, Count>,
     /// The same indexes, by when they are due.
     due: BTreeSet<(Time, u64)>,

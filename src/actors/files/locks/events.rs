@@ -1,5 +1,5 @@
-//! What an entry did to locks, for the monitor. Where the command and the answer tell that, the
-//! table of locks is not asked: it is what is being checked.
+//! Tells the monitor of a sandbox what an entry has done to locks. Wherever possible, that is read
+//! from the command and its answer, because the store's table of locks is what the monitor checks.
 
 use bytes::Bytes;
 use jangada_files::{Answer, ChangeKind, Command, FileStore, command_of};
@@ -16,7 +16,7 @@ pub(crate) fn lock_events(
     let mut events = Vec::new();
     match Answer::decode(answer) {
         Ok(Answer::Renewed(lock)) => events.push(LockEvent::Renewed { token: lock.token.index() }),
-        // The answer only counts them.
+        // The answer only counts the expired locks, so the store has to name them.
         Ok(Answer::Expired { .. }) => {
             let gone = store.touched_locks().filter(|(_, lock)| lock.is_none());
             events.extend(gone.map(|(token, _)| LockEvent::Expired { token }));

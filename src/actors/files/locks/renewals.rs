@@ -1,4 +1,4 @@
-//! Lets renewals of locks share their way to the disks.
+//! Batches the renewals of locks on the leader, so that many share one sync of the disks.
 //!
 //! Thousands of holders renew at unrelated times. If each were proposed when it arrives, all disks
 //! would sync without a pause, for requests that have seconds to spare. So a renewal that follows
@@ -22,7 +22,7 @@ const MAX_WAITING: usize = 4096;
 pub(crate) struct Renewals {
     clock: Clock,
     waiting: Vec<Call>,
-    /// When they are proposed at the latest.
+    /// When the waiting renewals are proposed at the latest.
     due: Time,
     /// Whether a timer was set for that.
     has_timer: bool,

@@ -1,4 +1,4 @@
-//! The clients that wait for their turn to acquire a name.
+//! Queues the clients that wait for a lock, and wakes them in turn when its name is free.
 //!
 //! A waiter is a query whose answer is held back. It holds nothing in the replicated state, so
 //! nothing has to be cleaned up when it or the server goes away. When a name is free, it is offered

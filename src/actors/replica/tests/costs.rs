@@ -1,4 +1,5 @@
-//! What a server reads and keeps follows what it really stores.
+//! Tests that a server frees the space of deleted files, and that scrubbing costs no more than what
+//! the disk really stores.
 
 use jangada_files::{Attributes, Span};
 
@@ -180,7 +181,8 @@ fn scrubber_keeps_its_period_with_many_small_chunks() {
     const PERIOD: Duration = Duration::from_millis(200);
     with_hub(async |hub| {
         let others = [0, 1].map(|place| Host::new(&hub, VOTERS[place], &VOTERS, None));
-        // The records of files rot, too, and each damaged chunk takes a step of its own. So there is one file.
+        // The records of files rot, too, and each damaged chunk takes a step of its own. So there
+        // is one file.
         let client = others[0].client();
         client.load_bytes("file", "").await.unwrap();
         let load = async |bytes: std::ops::Range<u8>| {

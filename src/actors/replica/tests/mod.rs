@@ -1,3 +1,5 @@
+//! Tests of replicas that run in one process, and reach each other through a hub in place of TCP.
+
 mod costs;
 mod replacement;
 mod vanished;

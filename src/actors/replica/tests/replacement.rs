@@ -1,4 +1,5 @@
-//! A server whose disk has lost a chunk that no other server has gets another snapshot.
+//! Tests that a server gets another snapshot when its disk has lost a chunk that no other server
+//! has.
 
 use jangada_storage::{DiskFault, DiskKind, ServerDisk};
 

@@ -1,4 +1,5 @@
-//! A leader whose machine vanishes: nothing more arrives, and no connection is closed.
+//! Tests what clients do when the leader's computer vanishes: nothing more arrives, and no
+//! connection is closed.
 
 use super::*;
 

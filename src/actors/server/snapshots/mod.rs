@@ -1,8 +1,10 @@
-//! Snapshots: taken from the state machine, sent to followers, fetched from the leader, restored.
+//! Manages the snapshots of a server, which let it compact its log (section 7 of the Raft paper). A
+//! server takes them from its state machine, sends them to followers that lag, fetches them from
+//! its leader, and restores its state from them.
 //!
 //! Everything is done chunk by chunk, with one message for each, so that other work gets its turn
 //! in between: large contents delay neither heartbeats nor writes. What is saved in one step is the
-//! top of a tree of lists, which is short however large the file store is.
+//! top of a tree of lists, which is short however large the state is.
 //!
 //! A small state is saved sooner, because its log would otherwise take many times its memory. An
 //! idle server takes a snapshot, too: otherwise the latest writes would stay in memory, and each
@@ -51,7 +53,7 @@ const MIN_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 15, bytes: 4 <
 /// each start.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// How often a leader takes a snapshot for a server whose full disk has no space for the latest
-/// one. It may be smaller, if files were deleted.
+/// one. It may be smaller, if data was deleted.
 const FULL_PEER_INTERVAL: Duration = Duration::from_secs(10);
 /// For an idle server, one of this many parts of the growth that the policy allows is enough.
 const IDLE_POLICY_STEPS: u64 = 32;
@@ -178,12 +180,13 @@ impl Snapshots {
         self.fetching.as_ref().is_some_and(|it| it.fetch.has_requested(part))
     }
 
-    /// This chunk was put beside all snapshots, to be durable before the next is saved.
+    /// Records the write of a repaired chunk, which must be durable before the next snapshot is
+    /// saved.
     pub(super) fn add_unsynced(&mut self, write: ChunkWrite, bytes: usize, now: Time) {
         self.unsynced.put(write, bytes, now);
     }
 
-    /// The state machine has no state, and so nothing to take a snapshot of or to restore.
+    /// Stops taking or restoring a snapshot, because the state machine has discarded its state.
     pub(super) fn suspend(&mut self) {
         (self.taking, self.restoring) = (None, None);
     }
@@ -284,8 +287,8 @@ impl Snapshots {
     }
 }
 
-/// Whether a snapshot has this chunk, or a list that cannot be read. This visits all its lists, each
-/// once, and is only asked about a chunk that the disk has lost.
+/// Whether a snapshot has this chunk, or a list that cannot be read. This visits all its lists,
+/// each once, and is only asked about a chunk that the disk has lost.
 fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> bool {
     let (mut walk, mut entered) = (ChunkWalk::new(Arc::clone(&snapshot.chunks)), BTreeSet::new());
     while let Some(id) = walk.advance() {

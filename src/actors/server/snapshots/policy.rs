@@ -1,4 +1,5 @@
-//! When a server takes a snapshot.
+//! The settings that say how far a log may grow before its server takes a snapshot. `take.rs` acts
+//! on them.
 
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ const WAIT_PER_STATE: (u64, u64) = (24 << 20, 32);
 /// these since the last one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotPolicy {
-    /// Entries.
+    /// The number of entries.
     pub entries: u64,
-    /// Bytes of their payloads.
+    /// The bytes of the entries' payloads.
     pub bytes: u64,
 }
 
@@ -25,8 +26,8 @@ impl Default for SnapshotPolicy {
     }
 }
 
-/// Spreads out the snapshots of a machine that stands still for each, as one in memory does. The default
-/// changes nothing.
+/// Spreads out the snapshots of a machine that stands still for each, as one in memory does. The
+/// default changes nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SnapshotPace {
     /// Differs between the servers of a cluster of up to five: from 0 to 4.

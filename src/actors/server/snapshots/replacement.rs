@@ -1,10 +1,10 @@
 //! Replaces the latest snapshot if the disk has lost a chunk of it that no other server has.
 //!
-//! Servers take their snapshots at different times, so the blocks with the records of files that
-//! have changed in between differ. The server therefore gets the latest snapshot of another one,
-//! which covers at least as many entries, and restores the state from it. Only the chunks that it
-//! lacks are sent. If the lost one is among them, the other server must have it by now: the same
-//! snapshot would be replaced again and again.
+//! Servers take their snapshots at different times, so the chunks with data that has changed in
+//! between differ. The server therefore gets the latest snapshot of another one, which covers at
+//! least as many entries, and restores the state from it. Only the chunks that it lacks are sent.
+//! If the lost one is among them, the other server must have it by now: the same snapshot would be
+//! replaced again and again.
 //!
 //! Nothing that other servers rely on is replaced: the term, the vote and the log stay, and the
 //! server goes on voting and acknowledging entries meanwhile. The other snapshot is saved like one
@@ -14,7 +14,7 @@
 //!
 //! The state machine may still have a whole state, for example if only a follower needs the chunk.
 //! It uses that until everything else is ready: the other servers may be down, and may have less.
-//! If none of them ever has a snapshot, an operator can delete the file that needs the chunk, and
+//! If none of them ever has a snapshot, an operator can delete the data that needs the chunk, and
 //! order one of the state without it.
 
 use std::collections::BTreeSet;
@@ -46,12 +46,12 @@ pub(super) struct Replacement {
 }
 
 impl Snapshots {
-    /// Whether the latest one is being replaced, so that its chunks need no repair.
+    /// Whether the latest snapshot is being replaced, so that its chunks need no repair.
     pub(in super::super) fn is_being_replaced(&self) -> bool {
         self.replacement.is_some()
     }
 
-    /// Returns the chunk because of which the latest one is being replaced.
+    /// Returns the chunk because of which the latest snapshot is being replaced.
     pub(super) fn lost_chunk(&self) -> Option<ChunkId> {
         self.replacement.as_ref().map(|replacement| replacement.lost)
     }

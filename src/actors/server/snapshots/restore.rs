@@ -1,4 +1,6 @@
-//! Installs a snapshot, and feeds its chunks to the state machine.
+//! Rebuilds the state from a snapshot: when the server starts, when it installs the leader's
+//! snapshot, and after a repair. The state machine asks for one chunk at a time, and the server
+//! reads it from the disk.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Decides when to take a snapshot, and saves the state machine's chunks.
+//! Decides when a server takes a snapshot, and writes the chunks that its state machine returns.
+//! Once all of them are durable, the node is told, and compacts the log.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ impl Server {
         if *unsupported || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
             return;
         }
-        // It would be given up as too large at once, and begun again, without end.
+        // A snapshot would be given up as too large at once, and begun again, without end.
         if applied < clears && self.storage.is_full() && self.snapshots.unsynced.is_stalled(now) {
             return;
         }
@@ -96,8 +97,8 @@ impl Server {
         begins
     }
 
-    /// Makes sure that a node which has a snapshot sends that to a new member, and not the whole log: its
-    /// program may no longer have the rules for the first entries.
+    /// Makes sure that a node which has a snapshot sends that to a new member, and not the whole
+    /// log: its program may no longer have the rules for the first entries.
     pub(in crate::server) fn drop_first_entries(&mut self, now: Time) {
         if self.shared.has_gate()
             && self.node.log_base().index == Index(0)

@@ -86,7 +86,7 @@ impl Server {
                     bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
                 let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
                 if self.snapshots.latest.as_ref().is_some_and(needs) {
-                    // It is asked for again.
+                    // The follower will ask for the chunk again.
                     self.repair(id);
                 } else if self.snapshots.previous.as_ref().is_some_and(needs) {
                     self.snapshots.retire_previous();

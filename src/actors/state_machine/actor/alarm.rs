@@ -1,5 +1,5 @@
-//! Wakes a machine at the time that it has asked for: the leader proposes an entry then. While no alarm
-//! is set, there is no timer.
+//! Wakes a machine at the time that it has asked for: the leader proposes an entry then. While no
+//! alarm is set, there is no timer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::state_machine::MachineControls;
 
 /// The date is read at least this often, because clocks are set.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// While an alarm is overdue, a leader proposes its entry again after this time, and any other server
-/// checks whether it has become the leader.
+/// While an alarm is overdue, a leader proposes its entry again after this time, and any other
+/// server checks whether it has become the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 pub(super) struct Alarm {

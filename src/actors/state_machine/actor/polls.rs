@@ -1,5 +1,5 @@
-//! Holds the long polls of clients until an entry is applied. A poll is answered with an index alone,
-//! so the machine never sees it.
+//! Holds the long polls with which the clients of a typed machine wait for the next applied entry.
+//! A poll is answered with an index alone, so the machine never sees it.
 
 use std::time::Duration;
 
@@ -17,13 +17,14 @@ use crate::messages::Query;
 const MAX_HOLD: Duration = Duration::from_secs(1);
 /// Most polls that are held.
 const MAX_POLLS: usize = 1 << 16;
-/// How a poll begins, which is a query of kind 4 in the format of typed machines. An index follows, in
-/// eight bytes, the least significant first.
+/// How a poll begins, which is a query of kind 4 in the format of typed machines. An index follows,
+/// in eight bytes, the least significant first.
 const HEAD: [u8; 3] = [0x7f, 1, 4];
 
 #[derive(Default)]
 pub(super) struct Polls {
-    /// Whether the machine is a typed one. To any other, the bytes of a poll may mean something else.
+    /// Whether the machine is a typed one. To any other, the bytes of a poll may mean something
+    /// else.
     are_known: bool,
     held: Vec<Reply>,
     /// The last entry that was applied when the first of them came.
@@ -54,7 +55,8 @@ impl StateMachineActor {
 }
 
 impl Base {
-    /// Answers a poll at once if an entry after this one is known to be committed, and else holds it.
+    /// Answers a poll at once if an entry after this one is known to be committed, and else holds
+    /// it.
     pub(super) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
         let applied = self.shared.applied();
         let index = query.index.max(applied);

@@ -1,4 +1,6 @@
-//! Where a machine on disk has its directory, and where its worker runs.
+//! Gives a machine on disk its directory, and a place where its worker runs. A real server starts a
+//! thread for the worker. A sandbox uses a temporary directory and runs each job at once, so that
+//! the run stays repeatable.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -57,8 +59,9 @@ impl MachineHome {
                 let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
                 let (runtime, system) = (tokio::runtime::Handle::current(), System::try_current());
                 let work = move || {
-                    // A machine may spawn tasks, as it can on the thread of its server. Local ones run
-                    // between two jobs, and the jobs run outside the runtime, so that they may block.
+                    // A machine may spawn tasks, as it can on the thread of its server. Local ones
+                    // run between two jobs, and the jobs run outside the runtime, so that they may
+                    // block.
                     let (_runtime, local) = (runtime.enter(), LocalSet::new());
                     let _local = local.enter();
                     system.into_iter().for_each(System::set_current);

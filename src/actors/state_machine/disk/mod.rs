@@ -1,5 +1,5 @@
-//! A state machine that blocks, as one does that keeps its state on disk. The
-//! [`StateMachineActor`](super::StateMachineActor) decides what it does next, and has a
+//! The interface to a state machine that may block, as one does that keeps its state on disk. The
+//! [`StateMachineActor`](super::StateMachineActor) decides what the machine does next, and has a
 //! worker do it: on a thread of its own, or at once in a sandbox.
 //!
 //! The log and its snapshot have the whole state all the same. So the machine's directory may be
@@ -56,8 +56,8 @@ pub trait OpenMachine {
         None
     }
 
-    /// Does work of its own between two jobs, when [asked to](crate::ReplicaHandle::tend_machine).
-    /// Its state is that after this entry.
+    /// Checks between two jobs whether its state is right, when [asked
+    /// to](crate::ReplicaHandle::tend_machine). Its state is that after this entry.
     fn tend(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }

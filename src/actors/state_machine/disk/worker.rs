@@ -1,4 +1,5 @@
-//! Does what blocks, one job at a time. It decides nothing.
+//! The worker owns a machine on disk, and makes all calls to it that may block. It does one [`Job`]
+//! at a time and answers with [`Report`]s; the state machine actor decides which job comes next.
 
 use actix::Message;
 use bytes::Bytes;

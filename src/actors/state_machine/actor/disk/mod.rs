@@ -54,9 +54,9 @@ pub(super) struct OnDisk {
     applying: VecDeque<(Entry, Option<Reply>)>,
     /// Replies that wait until other servers have confirmed them, by ascending index.
     unconfirmed: VecDeque<(Reply, Response)>,
-    /// When that job began, its size, and whether the server waits for it.
+    /// When the job that applies entries began, its size, and whether the server waits for it.
     batch: Option<(Instant, usize, bool)>,
-    /// Those whose queries the worker is answering.
+    /// The replies to the queries that the worker is answering.
     asking: VecDeque<Reply>,
     /// Whether a machine that was slowed down has waited for its next batch.
     has_waited: bool,
@@ -189,7 +189,7 @@ impl OnDisk {
     fn next_job(&mut self, ctx: &mut Context) -> Option<Job> {
         let job = self.restore_job();
         if self.snapshots.is_restoring() {
-            // The gate that holds a snapshot back moves only when the machine is tended.
+            // The gate that holds a snapshot back moves only when the machine checks its state.
             let tends = self.snapshots.is_held() && std::mem::take(&mut self.is_tending_due);
             return if tends { Some(Job::Tend) } else { job };
         }
@@ -286,7 +286,8 @@ impl OnDisk {
         Some(Job::Apply(entries))
     }
 
-    /// Returns the first command of the next batch that the gate does not let the machine apply yet.
+    /// Returns the first command of the next batch that the gate does not let the machine apply
+    /// yet.
     fn first_held_back(&self) -> Option<Index> {
         let (limit, batch) =
             (self.base.shared.closed_gate()?.applies_up_to(), self.base.queue.front()?);

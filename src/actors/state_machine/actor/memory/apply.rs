@@ -1,4 +1,5 @@
-//! Applies committed entries in their order, and answers the clients that wait for them.
+//! Applies committed entries to a machine in memory, in the order of the log, and answers the
+//! clients that wait for them.
 
 use std::time::Duration;
 
@@ -212,7 +213,7 @@ impl InMemory {
     }
 
     /// Returns what the monitor compares between the servers that are at `index`: now and then the
-    /// digest, which takes long, and otherwise the hash, which also covers sessions and uploads.
+    /// digest, which takes long, and otherwise the hash, which may also cover client sessions.
     pub(super) fn digest(&self, index: Index) -> Option<[u8; 32]> {
         if index.0.is_multiple_of(DIGEST_EVERY) {
             return Some(self.base.machine.digest());

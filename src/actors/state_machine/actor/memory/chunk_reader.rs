@@ -1,4 +1,6 @@
-//! Notices when a state machine cannot read a chunk of its state.
+//! Notices when a state machine cannot read a chunk of its state. A machine may leave large data in
+//! its snapshot and read it on demand; if that fails, the actor must stop applying until the chunk
+//! is repaired.
 
 use std::cell::Cell;
 use std::ops::Range;

@@ -27,7 +27,7 @@ use crate::seam::Upkeep;
 /// How long the state machine takes a snapshot, restores, releases, prepares, applies or answers
 /// queries before it pauses for other work: far less than the shortest election timeout.
 const TIME_SLICE: Duration = Duration::from_millis(20);
-/// How long it then pauses.
+/// How long the state machine pauses after a time slice.
 const YIELD_DELAY: Duration = Duration::from_millis(1);
 /// How often a state machine that was slowed down measures its work until a time slice is over.
 const MEASURED_PER_SLICE: u32 = 8;
@@ -40,7 +40,7 @@ pub(super) struct InMemory {
     upkeep_timer: Option<(Time, SpawnHandle)>,
     /// How long queries have taken since they last paused for other work.
     query_time: Duration,
-    /// Whether they pause now.
+    /// Whether queries are pausing for other work.
     queries_paused: bool,
     /// How long batches have taken since they last paused for other work.
     apply_time: Duration,
@@ -54,7 +54,7 @@ pub(super) struct InMemory {
     snapshot_requested: Option<Time>,
     /// A chunk that could not be read, until the server is told.
     lost: Rc<Cell<Option<ChunkId>>>,
-    /// The last applied index when that last happened: no older state is shown afterwards.
+    /// The last applied index when a chunk was last lost: no older state is shown afterwards.
     lost_at: Index,
     /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
     /// restored.

@@ -1,4 +1,5 @@
-//! Answers queries, each as soon as the state includes the entry that it waits for.
+//! Answers queries from a machine in memory. Each query comes with the index that the state must
+//! have reached for the read to be consistent, and waits until that entry is applied.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Takes snapshots of the state and restores it from them, chunk by chunk.
+//! Takes snapshots of a machine in memory, and restores it from them. The server has the disk, so
+//! the chunks travel between the two actors as messages, a few at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -180,7 +181,7 @@ impl InMemory {
         self.apply_queued(ctx);
     }
 
-    /// Frees a state that was replaced, a part at a time: millions of files take a second.
+    /// Frees a state that was replaced, a part at a time: millions of items take a second.
     fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context) {
         if machine.dismantle() {
             Self::run_later(ctx, YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
