@@ -18,6 +18,7 @@
 //! | [`End`] | sandbox | supervisor | a bug |
 //! | [`SnapshotRequest`], [`WouldRemove`] | server | state machine | a bug |
 //! | [`Applied`], [`SnapshotReply`], [`End`] | state machine | server | a bug |
+//! | [`CheckState`] | the handle of a replica | state machine | harmless: it is repeated |
 //! | `Report` | the thread of a machine on disk | state machine | a bug |
 
 use std::collections::BTreeSet;
@@ -220,7 +221,7 @@ pub struct Observation {
 /// Has a machine on its own thread check its state, and makes the actor look at its gate again.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Tend;
+pub(crate) struct CheckState;
 
 /// Whether a command would remove anything from the state as it is now.
 #[derive(Message)]

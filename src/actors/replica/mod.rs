@@ -40,8 +40,8 @@ use super::event::EventKind;
 use super::files::{Client, UploadWindow, check_disk_is_unnamed, claim_disk, name_of};
 use super::machine::StateMachineFactory;
 use super::messages::{
-    AdminCall, AdminRequest, End, Observation, Observe, PeerAudit, PeerGone, Synced, TakeSnapshot,
-    Tend,
+    AdminCall, AdminRequest, CheckState, End, Observation, Observe, PeerAudit, PeerGone, Synced,
+    TakeSnapshot,
 };
 use super::network::Network;
 use super::order::OrderError;
@@ -427,8 +427,8 @@ impl ReplicaHandle {
 
     /// Has a machine on its own thread check its state, and go on if its gate has moved.
     #[doc(hidden)]
-    pub fn tend_machine(&self) {
-        self.0.state_machine.do_send(Tend);
+    pub fn request_state_check(&self) {
+        self.0.state_machine.do_send(CheckState);
     }
 
     /// Returns why the gate of its machine is closed, if it is.

@@ -46,7 +46,7 @@ pub(crate) fn attend(proof: Arc<Proof>, handle: &ReplicaHandle) {
             loop {
                 sleep(COMPLETE_EVERY).await;
                 if proof.is_incomplete.load(SeqCst) {
-                    own.tend_machine();
+                    own.request_state_check();
                 }
             }
         });
@@ -81,14 +81,14 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
             is_leaderless: now >= led_until + LEADERLESS_AFTER,
         };
         lock(&proof.inquiry).consider(&view);
-        handle.tend_machine();
+        handle.request_state_check();
         if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
             log::warn!(server = id.0; "{id} does not serve yet: {}", proof.reason());
         }
         sleep(LOOK_EVERY).await;
     }
     // A gate that has opened holds nothing back any more.
-    handle.tend_machine();
+    handle.request_state_check();
 }
 
 /// Asks one node until there is enough evidence.

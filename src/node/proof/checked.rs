@@ -379,7 +379,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         self.advance(index.0).map(|()| outcome)
     }
 
-    fn tend(&mut self, applied: Index) -> Result<(), String> {
+    fn check_state(&mut self, applied: Index) -> Result<(), String> {
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
             return Err(format!(
                 "after entry {index}, its state or its replies differ from those of {elder}, which runs \

@@ -130,7 +130,7 @@ impl Rollout {
         let yields = self.yields_to(other);
         if yields {
             self.refuted.get_or_init(|| (index, other));
-            handle.tend_machine();
+            handle.request_state_check();
         }
         yields
     }
@@ -183,7 +183,7 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         };
         if has_changed {
             rollout.has_applied.notify_one();
-            handle.tend_machine();
+            handle.request_state_check();
         }
         rollout.controls.get().into_iter().for_each(|it| it.set_elder(rollout.has_elder()));
         match (seen.raft.leader.filter(|_| was_open), elders.first()) {
@@ -243,7 +243,7 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
         let Some(seen) = handle.observe().await else { return };
         if is_confirmed(mark, &seen.raft.configuration, rollout, &handle).await {
             rollout.confirmed.store(mark.index, SeqCst);
-            handle.tend_machine();
+            handle.request_state_check();
         } else {
             sleep(PAUSE).await;
         }

@@ -56,9 +56,9 @@ pub trait OpenMachine {
         None
     }
 
-    /// Checks between two jobs whether its state is right, when [asked
-    /// to](crate::ReplicaHandle::tend_machine). Its state is that after this entry.
-    fn tend(&mut self, _applied: Index) -> Result<(), String> {
+    /// Checks whether its state, which is that after this entry, is right. This is called between
+    /// two jobs, [on request](crate::ReplicaHandle::request_state_check).
+    fn check_state(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }
 

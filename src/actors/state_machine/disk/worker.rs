@@ -14,7 +14,7 @@ pub(crate) enum Job {
     Apply(Entries),
     Query(Vec<Bytes>),
     Commit,
-    Tend,
+    CheckState,
     /// Commit, and begin a snapshot.
     Export,
     NextChunk,
@@ -101,7 +101,7 @@ impl Worker {
                 self.commit()?;
                 report(Report::Committed);
             }
-            Job::Tend => self.machine.tend(self.applied)?,
+            Job::CheckState => self.machine.check_state(self.applied)?,
             Job::Export => {
                 self.export = None;
                 self.commit()?;

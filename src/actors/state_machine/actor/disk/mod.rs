@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::{Base, Context, DIGEST_EVERY, Driver, MAX_ANSWER, StateMachineActor};
 use crate::call::{Reply, answer};
-use crate::messages::{Applied, Apply, Inspection, Query, SnapshotReply, Tend};
+use crate::messages::{Applied, Apply, CheckState, Inspection, Query, SnapshotReply};
 use crate::state_machine::disk::{
     Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint,
 };
@@ -64,7 +64,7 @@ pub(super) struct OnDisk {
     uncommitted_bytes: u64,
     has_commit_timer: bool,
     is_commit_due: bool,
-    is_tending_due: bool,
+    is_check_due: bool,
     /// Entries, queries and the chunks of a snapshot take turns.
     turn: usize,
     snapshots: snapshots::Snapshots,
@@ -84,13 +84,13 @@ impl Handler<Report> for StateMachineActor {
     }
 }
 
-impl Handler<Tend> for StateMachineActor {
+impl Handler<CheckState> for StateMachineActor {
     type Result = ();
 
-    fn handle(&mut self, _: Tend, ctx: &mut Context) {
+    fn handle(&mut self, _: CheckState, ctx: &mut Context) {
         if let Driver::OnDisk(disk) = &mut self.driver {
             disk.send_confirmed();
-            disk.is_tending_due = true;
+            disk.is_check_due = true;
             disk.work(ctx);
         }
     }
@@ -114,7 +114,7 @@ impl OnDisk {
             uncommitted_bytes: 0,
             has_commit_timer: false,
             is_commit_due: false,
-            is_tending_due: false,
+            is_check_due: false,
             turn: 0,
             snapshots: snapshots::Snapshots::default(),
         }
@@ -190,15 +190,15 @@ impl OnDisk {
         let job = self.restore_job();
         if self.snapshots.is_restoring() {
             // The gate that holds a snapshot back moves only when the machine checks its state.
-            let tends = self.snapshots.is_held() && std::mem::take(&mut self.is_tending_due);
-            return if tends { Some(Job::Tend) } else { job };
+            let checks = self.snapshots.is_held() && std::mem::take(&mut self.is_check_due);
+            return if checks { Some(Job::CheckState) } else { job };
         }
         self.pass_applied();
         if std::mem::take(&mut self.is_commit_due) {
             return Some(Job::Commit);
         }
-        if std::mem::take(&mut self.is_tending_due) {
-            return Some(Job::Tend);
+        if std::mem::take(&mut self.is_check_due) {
+            return Some(Job::CheckState);
         }
         (0..3).find_map(|_| {
             self.turn = (self.turn + 1) % 3;
@@ -343,7 +343,7 @@ impl OnDisk {
             Report::Exporting => self.begin_export(),
             Report::Chunk(chunk) => {
                 // A node notes what it has learned about its types before the snapshot is complete.
-                self.is_tending_due |= self.base.shared.has_gate();
+                self.is_check_due |= self.base.shared.has_gate();
                 self.send_chunk(chunk);
             }
             Report::Imported(index, hash) => {
