@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jangada_actors::ReplicaHandle;
 use jangada_files::{FileStore, HistoryLimits};
 use jangada_host::internal::{
-    Config, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,
+    Config, Environment, Hosted, LocalFuture, Port, Responder, ServerError, Services, Worker,
 };
 use jangada_net::tls::Https;
 use jangada_raft::MachineName;
@@ -33,10 +33,14 @@ pub(crate) fn file_store() -> Hosted {
 }
 
 fn load_services(
+    environment: &Environment,
     config: &Config,
     s3_tls: Option<Arc<Https>>,
 ) -> Result<Arc<dyn Services>, ServerError> {
-    let s3 = config.s3.as_ref().map(|settings| S3Port::load(settings, s3_tls));
+    let s3 = config
+        .s3
+        .as_ref()
+        .map(|settings| S3Port::load(environment.files.clone(), settings, s3_tls));
     Ok(Arc::new(FileServices { s3: s3.transpose()?.map(Arc::new) }))
 }
 

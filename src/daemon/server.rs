@@ -6,7 +6,8 @@ use std::thread::JoinHandle;
 
 use jangada_actors::ReplicaHandle;
 use jangada_host::internal::{
-    ConfigError, Control, ServerError, Settings, run_in_foreground, spawn, unexpected_end,
+    ConfigError, Control, Environment, ServerError, Settings, run_in_foreground, spawn,
+    unexpected_end,
 };
 use jangada_raft::{RoleKind, ServerId, Term};
 use tokio::sync::oneshot;
@@ -120,7 +121,7 @@ impl Config {
     /// # Errors
     /// Why the server would not start.
     pub fn check(&self) -> Result<(), ServerError> {
-        self.clone().into_host().check(&file_store())
+        self.clone().into_host().check(&Environment::system(), &file_store())
     }
 
     /// Does what [`serve`] does, with all settings.

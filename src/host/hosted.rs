@@ -9,6 +9,7 @@ use jangada_raft::MachineName;
 use prometheus_client::registry::Registry;
 
 use crate::config::Config;
+use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::http::admin::MachineAdmin;
 use crate::http::server::{LocalFuture, Port, Responder};
@@ -26,7 +27,8 @@ pub struct Hosted {
 }
 
 /// Creates the [`Services`] of a machine from the settings and the certificate of the S3 port.
-type LoadServices = fn(&Config, Option<Arc<Https>>) -> Result<Arc<dyn Services>, ServerError>;
+type LoadServices =
+    fn(&Environment, &Config, Option<Arc<Https>>) -> Result<Arc<dyn Services>, ServerError>;
 
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
 /// methods add nothing, which leaves the routes that administer the cluster.
@@ -64,7 +66,7 @@ impl Hosted {
             name,
             make: Box::new(make),
             admin: None,
-            load_services: |_, _| Ok(Arc::new(NoServices)),
+            load_services: |_, _, _| Ok(Arc::new(NoServices)),
         }
     }
 

@@ -5,11 +5,15 @@
 //! starts the actors and their connections (`serve`). While it runs, it keeps track of the other
 //! servers (`members`), reports on itself (`monitoring`), and takes the orders of operators (`admin`)
 //! through an HTTP server (`http`), to which the state machine can add routes (`hosted`).
+//!
+//! The process gets its network, files, clock, random numbers and threads from an `environment`. The
+//! module `run` starts it in that of the real machine.
 
 #![forbid(unsafe_code)]
 
 mod admin;
 mod config;
+mod environment;
 mod error;
 mod founding;
 mod hosted;
@@ -31,6 +35,10 @@ pub mod internal {
         Config, ConfigError, HttpSettings, KEYS, Key, Layers, LogFormat, Settings, is_stream,
         read_text,
     };
+    pub use crate::environment::network::{
+        Acceptor, ClientSocket, ConnectionService, Network, StopSignal, Workers,
+    };
+    pub use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
     pub use crate::error::{ServerError, rejoin_instructions, unexpected_end};
     pub use crate::founding::bootstrap::{
         BootstrapError, bootstrap, bootstrap_if_missing, join, rejoin,
@@ -46,7 +54,7 @@ pub mod internal {
     pub use crate::http::message::query::{self, parse_json, percent_decode};
     pub use crate::http::message::response::{HeadBody, PAGE_BYTES, json, to_json, without_body};
     pub use crate::http::metrics::{HttpMetrics, Labels, durations, status_class};
-    pub use crate::http::problem::{Code, Details, Problem, raw_response};
+    pub use crate::http::problem::{Code, Details, Problem, RawResponse};
     pub use crate::http::routes::cluster::{AdminParameters, HandOver, Health, Version, Why};
     pub use crate::http::routes::file_paths::file_operation;
     pub use crate::http::routes::operation::{

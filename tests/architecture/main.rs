@@ -20,6 +20,16 @@ const FORBIDDEN_WORDS: &[(&str, &[&str])] = &[
     ("actors/server", FILE_STORE),
     ("actors/state_machine", FILE_STORE),
     ("actors/supervisor", FILE_STORE),
+    ("host", OUTSIDE_WORLD),
+    ("host/environment/system", &[]),
+    ("daemon", OUTSIDE_WORLD),
+    // These start a server on the real machine, or read its settings before that.
+    ("host/run", &[]),
+    ("host/config", OUTSIDE_WORLD.split_at(1).1),
+    ("daemon/server", &[]),
+    // These are an operator's commands for the directory of a server that does not run.
+    ("host/founding/bootstrap", &[]),
+    ("daemon/salvage", &[]),
     ("why", PURE),
     ("lab/diagram", PURE),
     ("lab/explore", PURE),
@@ -37,6 +47,32 @@ const FILE_STORE: &[&str] = &[
     "LockFact",
     "Upload",
     "upload",
+];
+
+/// A running server gets all this from the `Environment` that it was given. The first word is how
+/// code chooses the real one.
+const OUTSIDE_WORLD: &[&str] = &[
+    "Environment::system",
+    "std::fs",
+    "fs::",
+    "std::os",
+    "rustix",
+    "DataDir::",
+    "BlackBox::open",
+    "jangada_text::read",
+    ".metadata()",
+    ".exists()",
+    "Tcp",
+    "UdpSocket",
+    "ToSocketAddrs",
+    "socket2",
+    "tokio::net",
+    "Server::build",
+    "SystemTime::now",
+    "new_v4",
+    "std::thread",
+    "thread::",
+    "spawn_blocking",
 ];
 
 /// No runtime, files or sockets.

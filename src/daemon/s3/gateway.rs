@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures_core::Stream;
 use jangada_actors::{Client, Consistency};
 use jangada_host::internal::{
-    Body, Code, HeadBody, InFlight, LocalFuture, Problem, RefusalFormat, RequestTracker, Responder,
-    raw_response, without_body,
+    Body, Code, HeadBody, InFlight, LocalFuture, Problem, RawResponse, RefusalFormat,
+    RequestTracker, Responder, without_body,
 };
 use jangada_net::lock;
 use jangada_s3::{Answer, Direction, Host, Refusal, RequestBody, Reservation, Service, slow_down};
@@ -223,13 +223,8 @@ impl Host for StoreClients {
         Box::pin(StoreClients::full_disks(self))
     }
 
-    #[expect(
-        clippy::disallowed_types,
-        clippy::disallowed_methods,
-        reason = "signatures expire, and objects are dated, by the wall clock"
-    )]
     fn now(&self) -> Duration {
-        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
+        self.shared.config.environment.now()
     }
 }
 
@@ -290,7 +285,7 @@ impl MessageBody for Outgoing {
 }
 
 /// What S3 answers to a request that has this problem with its headers, before it disconnects.
-fn raw_refusal(problem: &Problem, is_head: bool) -> Bytes {
+fn raw_refusal(problem: &Problem) -> RawResponse {
     let code = match problem.code {
         Code::TooSlow => "RequestTimeout",
         Code::HeadersTooLarge => "RequestHeaderSectionTooLarge",
@@ -298,7 +293,7 @@ fn raw_refusal(problem: &Problem, is_head: bool) -> Bytes {
         _ => "BadRequest",
     };
     let body = error_document(code, &problem.detail);
-    raw_response(StatusCode::BAD_REQUEST, XML, body.as_bytes(), is_head)
+    RawResponse { status: StatusCode::BAD_REQUEST, kind: XML, body: body.into_bytes() }
 }
 
 /// An error as S3 writes it. The message must be the server's own text: it is not escaped.

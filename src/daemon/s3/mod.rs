@@ -10,7 +10,7 @@ mod secret;
 
 use std::sync::{Arc, Mutex};
 
-use jangada_host::internal::{S3Settings, ServerError};
+use jangada_host::internal::{FileSystem, S3Settings, ServerError};
 use jangada_net::LogLimiter;
 use jangada_net::tls::Https;
 use metrics::S3Metrics;
@@ -31,11 +31,12 @@ pub(crate) struct S3Port {
 impl S3Port {
     /// Reads the port's secret. `tls` is the certificate with which the host serves the port.
     pub(crate) fn load(
+        files: Arc<dyn FileSystem>,
         settings: &S3Settings,
         tls: Option<Arc<Https>>,
     ) -> Result<Self, ServerError> {
         Ok(Self {
-            secret: Secret::read(&settings.secret)?,
+            secret: Secret::read(files, &settings.secret)?,
             tls,
             metrics: S3Metrics::new(),
             domains: settings.domains.clone(),

@@ -3,11 +3,11 @@
 //! The log has only the id of a key, its rights, and a hash by which a server can tell whether it
 //! has the secret that the key was made with.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use jangada_files::AccessKey;
-use jangada_host::internal::{ConfigError, is_stream, read_text};
+use jangada_host::internal::{ConfigError, FileSystem, read_text};
 use jangada_text::{expand_home, name, trim};
 
 use super::gateway::{RootKey, root_key};
@@ -18,12 +18,13 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub(crate) struct Secret {
     pub(super) root: RootKey,
     path: PathBuf,
+    files: Arc<dyn FileSystem>,
 }
 
 impl Secret {
     /// Reads the file. Blanks around its text, and its encoding, make no difference.
-    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = read_text(path, MAX_FILE_BYTES)?;
+    pub(super) fn read(files: Arc<dyn FileSystem>, path: &Path) -> Result<Self, ConfigError> {
+        let text = read_text(&*files, path, MAX_FILE_BYTES)?;
         let text = trim(&text);
         if text.chars().count() < MIN_CHARACTERS {
             let why = format!(
@@ -35,7 +36,7 @@ impl Secret {
         let root = root_key(text.as_bytes()).ok_or_else(|| {
             ConfigError::in_file(path, "this program was built without the feature `s3`")
         })?;
-        Ok(Self { root, path: path.to_owned() })
+        Ok(Self { root, path: path.to_owned(), files })
     }
 
     /// A key without rights.
@@ -72,16 +73,16 @@ impl Secret {
 
     /// A warning if every user can read the file.
     pub(super) fn exposure(&self) -> Option<String> {
-        let mode = expand_home(&self.path).metadata().ok()?.permissions().mode();
-        (mode & 0o004 != 0 && !is_stream(&self.path)).then(|| {
+        let mode = self.files.status(&expand_home(&self.path))?.mode;
+        (mode & 0o004 != 0 && !self.files.is_stream(&self.path)).then(|| {
             let path = name(&self.path);
             format!("every user can read {path} (`s3-secret`): restrict it with `chmod 600`")
         })
     }
 }
 
-#[cfg(test)]
 #[cfg(feature = "s3")]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -90,7 +91,7 @@ mod tests {
     fn read(text: &str) -> Result<Secret, ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        Secret::read(file.path())
+        Secret::read(jangada_host::internal::Environment::system().files, file.path())
     }
 
     #[test]

@@ -22,8 +22,8 @@ use jangada_net::Role;
 use jangada_net::tls::{IdentityFiles, TlsFiles};
 use jangada_raft::{ServerId, Timing};
 use jangada_script::parse_duration;
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
-use jangada_text::{boolean, expand_home, is_standard, name, plain_blanks};
+use jangada_storage::{DataDirError, ExpectedIdentity};
+use jangada_text::{boolean, name, plain_blanks};
 use peers::{PeerAddresses, parse_address, server_id, server_ids};
 use s3::S3Settings;
 use uuid::Uuid;
@@ -32,6 +32,7 @@ use values::{
     positive_u32, scrub_period, size, timeouts, toml_string, uuid, whole, workers,
 };
 
+use crate::environment::{Environment, FileSystem};
 use crate::http::config::Limits;
 
 /// One setting.
@@ -491,7 +492,12 @@ impl Layers {
     /// The number that the data directory has, if one is set, and `id` is not.
     fn id_on_disk(&self) -> Option<Result<ServerId, DataDirError>> {
         let data = self.get("data", path).ok()?.filter(|_| !self.0.contains_key("id"))?;
-        Some(DataDir::identify(&data, ExpectedIdentity::default()).map(|found| found.server))
+        Some(
+            Environment::system()
+                .files
+                .identify(&data, ExpectedIdentity::default())
+                .map(|found| found.server),
+        )
     }
 
     /// Adds the addresses to listen on, unless they are set, or the server's number is not valid.
@@ -688,7 +694,7 @@ const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
 
 /// Reads the configuration file, with each value as a flag would give it.
 fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
-    let text = plain_blanks(&read_text(path, MAX_FILE_BYTES)?);
+    let text = plain_blanks(&read_text(&*Environment::system().files, path, MAX_FILE_BYTES)?);
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
@@ -713,14 +719,15 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, (String, String)>, ConfigEr
 }
 
 /// Reads a text file of at most `limit` bytes that a setting names.
-pub fn read_text(path: &Path, limit: u64) -> Result<String, ConfigError> {
-    jangada_text::read(path, limit)
+pub fn read_text(files: &dyn FileSystem, path: &Path, limit: u64) -> Result<String, ConfigError> {
+    files
+        .read_text(path, limit)
         .map_err(|error| ConfigError(format!("cannot read {}: {error}", name(path))))
 }
 
 /// Whether this is standard input, a pipe or a device, which can be read only once.
 pub fn is_stream(path: &Path) -> bool {
-    is_standard(path) || expand_home(path).metadata().is_ok_and(|it| !it.is_file())
+    Environment::system().files.is_stream(path)
 }
 
 /// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as

@@ -1,6 +1,6 @@
 //! The settings that follow from the name of a pod, so that one manifest serves a whole StatefulSet.
 
-use std::net::{Ipv6Addr, UdpSocket};
+use std::net::Ipv6Addr;
 use std::path::Path;
 
 use jangada_raft::ServerId;
@@ -9,6 +9,7 @@ use jangada_text::trim;
 use super::peers::{PeerAddresses, parse_address};
 use super::values::path;
 use super::{ConfigError, Layers, read_text};
+use crate::environment::{Environment, FileSystem};
 
 /// Each pod has an address of its own, so all have the same ports.
 const HTTP_PORT: u16 = 3000;
@@ -50,7 +51,8 @@ impl Layers {
     /// The pod and the number of replicas, if `pod` is set.
     pub(super) fn pod(&self) -> Result<Option<(Pod, u64)>, ConfigError> {
         let Some(pod) = self.get("pod", Pod::parse)? else { return Ok(None) };
-        let replicas = read_replicas(&self.required("replicas-file", path)?)?;
+        let replicas =
+            read_replicas(&*Environment::system().files, &self.required("replicas-file", path)?)?;
         if pod.id.0 > replicas {
             // The others would not know of this pod, and could found a cluster without asking it.
             return Err(ConfigError(format!(
@@ -67,7 +69,7 @@ impl Layers {
         let Ok(Some((pod, replicas))) = self.pod() else { return };
         let peers = (1..=replicas).map(ServerId).map(|id| (id, pod.address_of(id, PEER_PORT)));
         // `[::]` takes IPv4, too, but some kernels have no IPv6.
-        let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+        let has_ipv6 = Environment::system().network.is_local((Ipv6Addr::UNSPECIFIED, 0).into());
         let everywhere = if has_ipv6 { "[::]" } else { "0.0.0.0" };
         for (key, value) in [
             ("id", pod.id.0.to_string()),
@@ -90,8 +92,8 @@ impl Layers {
 /// The largest file with the number of replicas.
 const MAX_FILE_BYTES: u64 = 1 << 10;
 
-pub(crate) fn read_replicas(file: &Path) -> Result<u64, ConfigError> {
-    let number = jangada_text::trim(&read_text(file, MAX_FILE_BYTES)?).parse().ok();
+pub(crate) fn read_replicas(files: &dyn FileSystem, file: &Path) -> Result<u64, ConfigError> {
+    let number = jangada_text::trim(&read_text(files, file, MAX_FILE_BYTES)?).parse().ok();
     number.and_then(ServerId::from_number).map(|last| last.0).ok_or_else(|| {
         let wanted = format!("expected the number of replicas, from 1 to {}", ServerId::MAX_NUMBER);
         ConfigError::in_file(file, wanted)

@@ -6,6 +6,7 @@ use jangada_text::{boolean, expand_home, name, resolve};
 
 use super::peers::server_id;
 use super::{KEYS, Layers, is_stream};
+use crate::environment::Environment;
 
 impl Layers {
     /// With `portable`, makes the paths that come from this file absolute, and gives `data` its
@@ -29,7 +30,7 @@ impl Layers {
         let state = state.and_then(|all| all.split(':').next()).filter(|it| !it.is_empty());
         // A server that was run by hand first must not get a second disk.
         let (data, origin) = match (state, self.required("id", server_id)) {
-            (Some(state), Ok(id)) if !beside.exists() => {
+            (Some(state), Ok(id)) if Environment::system().files.status(&beside).is_none() => {
                 (Path::new(state).join(id.0.to_string()), "STATE_DIRECTORY")
             }
             _ => (beside, "from `portable`"),

@@ -10,6 +10,7 @@ use jangada_text::{expand_home, list, trim};
 use uuid::Uuid;
 
 use super::LogFormat;
+use crate::environment::Environment;
 
 /// Writes a text as a string of TOML. What cannot be seen, or a terminal would obey, is escaped.
 pub fn toml_string(text: &str) -> String {
@@ -72,7 +73,7 @@ pub(super) fn workers(text: &str) -> Result<usize, String> {
     const MOST: usize = 256;
     if is_word(text, "auto") {
         // Every request takes time on the server's own thread, too.
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let processors = Environment::system().threads.processors();
         return Ok((processors / 2).clamp(1, 4));
     }
     Some(positive_u32(text)? as usize)

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use jangada_raft::{Configuration, PersistentState, ServerId};
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity, NEWEST_FORMAT};
+use jangada_raft::ServerId;
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use uuid::Uuid;
+
+use super::{create_founder, existing};
+use crate::environment::Environment;
 
 /// Why a data directory was not created. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +44,7 @@ pub fn bootstrap(
     voters: &[ServerId],
 ) -> Result<(), BootstrapError> {
     ensure_voter(identity.server, voters)?;
-    Ok(create_founder(data, identity, voters, false)?)
+    Ok(create_founder(&*Environment::system().files, data, identity, voters, false)?)
 }
 
 /// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
@@ -58,45 +61,18 @@ pub fn bootstrap_if_missing(
     voters: &[ServerId],
 ) -> Result<(Uuid, bool), BootstrapError> {
     ensure_voter(server, voters)?;
-    if let Some(found) = existing(data, server, cluster)? {
+    let environment = Environment::system();
+    if let Some(found) = existing(&*environment.files, data, server, cluster)? {
         return Ok((found.cluster, false));
     }
     let cluster = match (cluster, voters) {
-        (None, [_]) => Uuid::new_v4(),
+        (None, [_]) => environment.new_uuid(),
         (None, _) => return Err(BootstrapError::NoCluster),
         (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
         (Some(cluster), _) => cluster,
     };
-    create_founder(data, &Identity { cluster, server }, voters, true)?;
+    create_founder(&*environment.files, data, &Identity { cluster, server }, voters, true)?;
     Ok((cluster, true))
-}
-
-/// The identity of a data directory, which must be this server's; `None` if there is none yet.
-pub(crate) fn existing(
-    data: &Path,
-    server: ServerId,
-    cluster: Option<Uuid>,
-) -> Result<Option<Identity>, DataDirError> {
-    match DataDir::identify(data, ExpectedIdentity { cluster, server: Some(server) }) {
-        Err(DataDirError::NotFound { .. }) => Ok(None),
-        found => Ok(Some(found?).filter(|_| !DataDir::is_unfinished(data))),
-    }
-}
-
-/// Creates the data directory of one of the voters. If the founding is to be `unanimous`, it takes
-/// all of them.
-pub(crate) fn create_founder(
-    data: &Path,
-    identity: &Identity,
-    voters: &[ServerId],
-    unanimous: bool,
-) -> Result<(), DataDirError> {
-    // This may be a repetition after the disk was lost, and nothing here can tell.
-    let founding = PersistentState {
-        recovering: true,
-        ..PersistentState::founding(Configuration::new(voters.iter().copied()))
-    };
-    DataDir::create_founder(data, identity, &founding, NEWEST_FORMAT, unanimous)
 }
 
 fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapError> {
@@ -109,7 +85,7 @@ fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapEr
 /// # Errors
 /// If there is a data directory already, or it cannot be written.
 pub fn join(data: &Path, identity: &Identity) -> Result<(), BootstrapError> {
-    Ok(DataDir::create(data, identity, &PersistentState::joining())?)
+    Ok(Environment::system().files.create_joining(data, identity)?)
 }
 
 /// Replaces the damaged log of a server that cannot start, so that it rejoins its cluster. The old

@@ -11,20 +11,22 @@ pub(crate) mod level;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use bootstrap::{create_founder, existing};
 use jangada_actors::ReplicaHandle;
 use jangada_net::{Attachment, Delivery, Founding, FoundingError, Peers, lock};
 use jangada_raft::{
-    Index, Message, PersistentState, Position, RequestVote, ServerId, Timing, VoteRefusal,
+    Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
+    VoteRefusal,
 };
-use jangada_storage::{DataDir, DataDirError, Identity};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::config::{Config, ConfigError, Settings};
+use crate::environment::FileSystem;
 use crate::error::ServerError;
 
 /// How often it is checked whether the server has founded the cluster, or recovered.
@@ -34,10 +36,13 @@ const REMINDER: Duration = Duration::from_secs(30);
 const FIRST_REMINDER: Duration = Duration::from_secs(2);
 
 /// Creates the data directory of a server with the setting `founders`, unless it has one.
-pub(crate) fn create_if_missing(config: &Config) -> Result<(), ServerError> {
+pub(crate) fn create_if_missing(
+    files: &dyn FileSystem,
+    config: &Config,
+) -> Result<(), ServerError> {
     let Config { settings, founders, .. } = config;
     let Settings { id, data, peers, .. } = settings;
-    if !config.creates_directory() || existing(data, *id, settings.cluster)?.is_some() {
+    if !config.creates_directory() || existing(files, data, *id, settings.cluster)?.is_some() {
         return Ok(());
     }
     let identity = Identity { cluster: cluster_of(settings)?, server: *id };
@@ -45,12 +50,42 @@ pub(crate) fn create_if_missing(config: &Config) -> Result<(), ServerError> {
     let has_grown = founders.len() == 1 && peers.0.keys().any(|peer| peer != id);
     if founders.contains(id) && !has_grown {
         log::info!(server = id.0; "{id} has no data: the cluster is new if no founder has any");
-        create_founder(data, &identity, founders, true)?;
+        create_founder(files, data, &identity, founders, true)?;
     } else {
         log::info!(server = id.0; "{id} has no data: it joins the cluster of its peers");
-        DataDir::create(data, &identity, &PersistentState::joining())?;
+        files.create_joining(data, &identity)?;
     }
     Ok(())
+}
+
+/// The identity of a data directory, which must be this server's; `None` if there is none yet.
+pub(crate) fn existing(
+    files: &dyn FileSystem,
+    data: &Path,
+    server: ServerId,
+    cluster: Option<Uuid>,
+) -> Result<Option<Identity>, DataDirError> {
+    match files.identify(data, ExpectedIdentity { cluster, server: Some(server) }) {
+        Err(DataDirError::NotFound { .. }) => Ok(None),
+        found => Ok(Some(found?).filter(|_| !files.is_unfinished(data))),
+    }
+}
+
+/// Creates the data directory of one of the voters. If the founding is to be `unanimous`, it takes
+/// all of them.
+pub(crate) fn create_founder(
+    files: &dyn FileSystem,
+    data: &Path,
+    identity: &Identity,
+    voters: &[ServerId],
+    unanimous: bool,
+) -> Result<(), DataDirError> {
+    // This may be a repetition after the disk was lost, and nothing here can tell.
+    let founding = PersistentState {
+        recovering: true,
+        ..PersistentState::founding(Configuration::new(voters.iter().copied()))
+    };
+    files.create_founder(data, identity, &founding, unanimous)
 }
 
 /// The cluster of a server that has no data directory.

@@ -7,9 +7,12 @@ use jangada_net::tls::Https;
 use jangada_raft::{MachineName, ServerId};
 
 use super::access::tokens::Tokens;
+use crate::environment::Environment;
 
 /// The configuration of the HTTP server.
 pub struct HttpConfig {
+    /// The network, the clock and the random numbers of the server.
+    pub environment: Environment,
     /// The server that it belongs to, which answers stale reads and watches.
     pub server: ServerId,
     /// The name of its state machine, unless that is the file store.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::time::{Duration, UNIX_EPOCH};
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -180,20 +181,28 @@ const MEDIA_TYPE: &str = "application/problem+json";
 /// needs no token for that, and need not read the response.
 const MAX_DETAIL: usize = 4096;
 
-/// A response as it is sent, after which the connection is closed. That to `HEAD` has no body.
-pub fn raw_response(status: StatusCode, kind: &str, body: &[u8], is_head: bool) -> Bytes {
-    #[expect(
-        clippy::disallowed_types,
-        clippy::disallowed_methods,
-        reason = "HTTP demands the date (RFC 9110, section 6.6.1), and nothing depends on it"
-    )]
-    let date = HttpDate::from(std::time::SystemTime::now());
-    let head = format!(
-        "HTTP/1.1 {status}\r\ncontent-length: {}\r\ncontent-type: {kind}\r\n\
+/// A response that is written past actix-web, after which the connection is closed.
+pub struct RawResponse {
+    /// Its status.
+    pub status: StatusCode,
+    /// The media type of its body.
+    pub kind: &'static str,
+    /// Its body.
+    pub body: Vec<u8>,
+}
+
+impl RawResponse {
+    /// Returns the bytes to send at this Unix time. The response to `HEAD` has no body.
+    pub(crate) fn encode(&self, now: Duration, is_head: bool) -> Bytes {
+        let Self { status, kind, body } = self;
+        let date = HttpDate::from(UNIX_EPOCH + now);
+        let head = format!(
+            "HTTP/1.1 {status}\r\ncontent-length: {}\r\ncontent-type: {kind}\r\n\
          x-content-type-options: nosniff\r\ndate: {date}\r\nconnection: close\r\n\r\n",
-        body.len()
-    );
-    [head.as_bytes(), if is_head { &[] } else { body }].concat().into()
+            body.len()
+        );
+        [head.as_bytes(), if is_head { &[] } else { body }].concat().into()
+    }
 }
 
 impl Code {
@@ -363,10 +372,10 @@ impl Problem {
         StatusCode::from_u16(self.status).unwrap_or(self.code.status())
     }
 
-    /// The problem as a [`raw_response`].
-    pub(crate) fn to_raw_response(&self, is_head: bool) -> Bytes {
+    /// Returns the problem as the response to a request that actix-web has not parsed.
+    pub(crate) fn to_raw_response(&self) -> RawResponse {
         let body = serde_json::to_vec(self).expect("invariant: problems serialize");
-        raw_response(self.status(), MEDIA_TYPE, &body, is_head)
+        RawResponse { status: self.status(), kind: MEDIA_TYPE, body }
     }
 
     pub(crate) fn response(&self) -> HttpResponse {

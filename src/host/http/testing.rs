@@ -12,6 +12,7 @@ use super::admin::{Admin, AdminFuture, HealthResult, Leader};
 use super::config::{HttpConfig, Limits};
 use super::problem::{Code, Problem};
 use super::worker::shared::Shared;
+use crate::environment::Environment;
 
 /// Refuses all operations. It is ready until a test says otherwise.
 #[derive(Default)]
@@ -47,6 +48,7 @@ pub fn shared(limits: Limits) -> Arc<Shared> {
 /// Returns the state that workers share, with these limits and this stub.
 pub fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
     let config = HttpConfig {
+        environment: Environment::system(),
         server: ServerId(1),
         machine: None,
         tls: None,

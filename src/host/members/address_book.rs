@@ -5,9 +5,6 @@
 //! a head start: without it, a server learns the addresses from the first other one that it meets.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,11 +13,11 @@ use jangada_net::{Peers, lock};
 use jangada_raft::ServerId;
 
 use crate::config::peers::{parse_address, server_id};
+use crate::environment::Environment;
 
 type Addresses = BTreeMap<ServerId, String>;
 
 const FILE: &str = "addresses";
-const NEW_FILE: &str = "addresses.new";
 /// The first line. Each further one has the number of a server and its address.
 const FORMAT: &str = "format 1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
@@ -30,7 +27,8 @@ const EVERY: Duration = Duration::from_millis(500);
 /// Writes down what the connections of a server know. Clones write the same file.
 #[derive(Clone)]
 pub(crate) struct AddressBook {
-    data: PathBuf,
+    environment: Environment,
+    path: PathBuf,
     peers: Peers,
     /// What was last written, or failed to be. Locked while the file is written.
     written: Arc<Mutex<Addresses>>,
@@ -39,10 +37,9 @@ pub(crate) struct AddressBook {
 impl AddressBook {
     /// Gives the connections the addresses in this data directory, except of those servers for
     /// which they have one: the settings are how an operator corrects an address.
-    pub(crate) fn open(data: &Path, peers: Peers) -> Self {
-        let path = data.join(FILE);
-        let text = path.exists().then(|| jangada_text::read(&path, MAX_FILE_BYTES));
-        let read = text.map(|text| decode(&text.map_err(|error| error.to_string())?));
+    pub(crate) fn open(environment: Environment, data: &Path, peers: Peers) -> Self {
+        let (path, files) = (data.join(FILE), &environment.files);
+        let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
             log::warn!("the addresses in {} are ignored: {why}", path.display());
             Addresses::new()
@@ -50,7 +47,7 @@ impl AddressBook {
         for (id, address) in stored.iter().filter(|(id, _)| peers.address(**id).is_none()) {
             peers.set_address(*id, address.as_str());
         }
-        Self { data: data.to_owned(), peers, written: Arc::new(Mutex::new(stored)) }
+        Self { environment, path, peers, written: Arc::new(Mutex::new(stored)) }
     }
 
     /// Saves every change. Runs until it is dropped.
@@ -62,11 +59,9 @@ impl AddressBook {
     }
 
     /// Returns when the addresses that are known now are durable, or that has failed.
-    #[expect(clippy::disallowed_methods, reason = "no heartbeat may wait for the disk")]
     pub(crate) async fn save(&self) {
         let this = self.clone();
-        // Fails if the server is ending.
-        let _ = tokio::task::spawn_blocking(move || this.write_changes()).await;
+        self.environment.threads.run_blocking(Box::new(move || this.write_changes())).await;
     }
 
     fn write_changes(&self) {
@@ -74,22 +69,12 @@ impl AddressBook {
         let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
         let known: Addresses = self.peers.known().into_iter().filter_map(of).collect();
         if known != *written {
-            if let Err(error) = write(&self.data, &encode(&known)) {
-                log::warn!("cannot write {}: {error}", self.data.join(FILE).display());
+            if let Err(error) = self.environment.files.replace(&self.path, &encode(&known)) {
+                log::warn!("cannot write {}: {error}", self.path.display());
             }
             *written = known;
         }
     }
-}
-
-fn write(data: &Path, text: &str) -> io::Result<()> {
-    let new = data.join(NEW_FILE);
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, data.join(FILE))?;
-    File::open(data)?.sync_all()
 }
 
 fn encode(addresses: &Addresses) -> String {

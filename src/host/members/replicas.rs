@@ -14,12 +14,18 @@ use jangada_net::Peers;
 use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 
 use crate::config::pod::read_replicas;
+use crate::environment::FileSystem;
 
 /// The time between two checks.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Changes the voters while this server leads, if there is a file. Runs until it is dropped.
-pub(crate) async fn follow(file: Option<&Path>, handle: ReplicaHandle, peers: &Peers) {
+pub(crate) async fn follow(
+    files: &dyn FileSystem,
+    file: Option<&Path>,
+    handle: ReplicaHandle,
+    peers: &Peers,
+) {
     let Some(file) = file else { return std::future::pending().await };
     let mut last_problem = None;
     loop {
@@ -27,7 +33,7 @@ pub(crate) async fn follow(file: Option<&Path>, handle: ReplicaHandle, peers: &P
         if handle.cluster_view().leader != Some(handle.id()) {
             continue;
         }
-        let problem = adjust(file, &handle, peers).await.err();
+        let problem = adjust(files, file, &handle, peers).await.err();
         if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
             log::warn!("the voters do not follow the replicas yet: {why}");
         }
@@ -35,9 +41,14 @@ pub(crate) async fn follow(file: Option<&Path>, handle: ReplicaHandle, peers: &P
     }
 }
 
-async fn adjust(file: &Path, handle: &ReplicaHandle, peers: &Peers) -> Result<(), String> {
+async fn adjust(
+    files: &dyn FileSystem,
+    file: &Path,
+    handle: &ReplicaHandle,
+    peers: &Peers,
+) -> Result<(), String> {
     let Some(seen) = handle.observe().await else { return Ok(()) };
-    let replicas = read_replicas(file).map_err(|error| error.to_string())?;
+    let replicas = read_replicas(files, file).map_err(|error| error.to_string())?;
     let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
     let running = connected.chain([handle.id()]).collect();
     let voters = wanted_voters(&seen.raft.configuration, &running, replicas);

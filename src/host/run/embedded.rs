@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::run_in_system;
 use crate::admin::control::Control;
 use crate::config::Config;
+use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::serve::Process;
@@ -47,7 +48,7 @@ async fn run_server(
 ) -> Result<(), ServerError> {
     let (process, receivers) = tokio::select! {
         biased;
-        started = Process::start(config, machine) => started?,
+        started = Process::start(Environment::system(), config, machine) => started?,
         // It may wait minutes for a name.
         _ = &mut stopped => return Ok(()),
     };

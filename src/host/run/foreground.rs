@@ -4,6 +4,7 @@ use super::run_in_system;
 use super::signals::Signals;
 use super::system::{exit_if_disk_hangs, exit_on_signal, is_watched, notify, raise_file_limit};
 use crate::config::{Config, ConfigError};
+use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::serve::{DISK_RESERVE, Process, SHUTDOWN_RESERVE};
@@ -30,7 +31,7 @@ async fn run_server(
     let starting = exit_on_signal();
     // Before certificates and tokens are read: a SIGHUP after that says that they have changed.
     let mut signals = Signals::new()?;
-    let (process, receivers) = Process::start(config, machine).await?;
+    let (process, receivers) = Process::start(Environment::system(), config, machine).await?;
     drop(starting);
     process.announce();
     notify("READY=1");

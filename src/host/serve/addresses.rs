@@ -1,12 +1,13 @@
 //! The addresses of a server: waiting for its names, and whether others can reach it there.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use crate::config::Settings;
+use crate::environment::network::Network;
 use crate::error::ServerError;
 
 /// How long a server waits for its own name. Name servers remember for a minute or so that there
@@ -25,8 +26,8 @@ pub(super) fn is_named(address: &str) -> bool {
 }
 
 /// The addresses of `HOST:PORT`: at least one.
-pub(super) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let mut found: Vec<_> = address.to_socket_addrs()?.collect();
+pub(super) fn resolve(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
+    let mut found = network.resolve(address)?;
     found.dedup();
     match found.is_empty() {
         true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
@@ -35,25 +36,22 @@ pub(super) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Those addresses of `HOST:PORT` that this machine has: at least one.
-fn resolve_here(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let all = resolve(address)?;
-    let here: Vec<_> = all.iter().copied().filter(is_here).collect();
+fn resolve_here(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
+    let all = resolve(network, address)?;
+    let here: Vec<_> = all.iter().copied().filter(|it| network.is_local(*it)).collect();
     let elsewhere = || io::Error::other(format!("{} is not of this machine", all[0].ip()));
     if here.is_empty() { Err(elsewhere()) } else { Ok(here) }
 }
 
-fn is_here(address: &SocketAddr) -> bool {
-    let mut any_port = *address;
-    any_port.set_port(0);
-    UdpSocket::bind(any_port).is_ok()
-}
-
 /// The addresses at which to listen for `HOST:PORT`. The name of a new container or machine may not
 /// resolve yet, or still lead to its predecessor, so that is waited for.
-pub(super) async fn to_listen_at(address: &str) -> Result<Vec<SocketAddr>, ServerError> {
+pub(super) async fn to_listen_at(
+    network: &dyn Network,
+    address: &str,
+) -> Result<Vec<SocketAddr>, ServerError> {
     match address.parse() {
         Ok(literal) => Ok(vec![literal]),
-        Err(_) => wait_for_name(address, resolve_here).await,
+        Err(_) => wait_for_name(address, |name| resolve_here(network, name)).await,
     }
 }
 
@@ -82,6 +80,7 @@ async fn wait_for_name<T>(
 /// How a server looks from the other servers that its settings name. Finding out asks name servers,
 /// and sends nothing to the others.
 pub(super) struct Surroundings<'a> {
+    network: &'a dyn Network,
     settings: &'a Settings,
     /// One that is on another machine.
     remote: Option<SocketAddr>,
@@ -91,19 +90,22 @@ pub(super) struct Surroundings<'a> {
 }
 
 impl<'a> Surroundings<'a> {
-    pub(super) fn of(settings: &'a Settings) -> Self {
+    pub(super) fn of(network: &'a dyn Network, settings: &'a Settings) -> Self {
         let others = settings.peers.0.iter().filter(|(id, _)| **id != settings.id);
-        let others: Vec<_> = others.filter_map(|(_, at)| Some(resolve(at).ok()?[0])).collect();
-        let remote = others.iter().copied().find(|it| !it.ip().is_loopback() && !is_here(it));
-        let mut sources: Vec<_> = others.iter().filter_map(|to| source_for(*to).ok()).collect();
+        let others: Vec<_> =
+            others.filter_map(|(_, at)| Some(resolve(network, at).ok()?[0])).collect();
+        let remote =
+            others.iter().copied().find(|it| !it.ip().is_loopback() && !network.is_local(*it));
+        let mut sources: Vec<_> =
+            others.iter().filter_map(|to| network.source_for(*to).ok()).collect();
         if sources.is_empty() {
             let own = settings.advertise.as_ref().unwrap_or(&settings.listen);
-            sources.extend(resolve(own).map(|own| own[0].ip()));
+            sources.extend(resolve(network, own).map(|own| own[0].ip()));
             sources.retain(|own| !own.is_unspecified());
         }
         sources.sort_unstable();
         sources.dedup();
-        Self { settings, remote, sources }
+        Self { network, settings, remote, sources }
     }
 
     /// The hosts that HTTP clients use, or are sent to, if this is the advertised address.
@@ -125,12 +127,13 @@ impl<'a> Surroundings<'a> {
     pub(super) fn warnings(&self) -> Vec<String> {
         let Settings { id, listen, http, advertise, advertise_http, peers, .. } = self.settings;
         let mut warnings = Vec::new();
-        let mut look_up = |setting: &str, address: &str, how: fn(&str) -> io::Result<_>| {
-            how(address).unwrap_or_else(|error| {
-                warnings.push(format!("nobody reaches {address} (`{setting}`): {error}"));
-                Vec::new()
-            })
-        };
+        let mut look_up =
+            |setting: &str, address: &str, how: fn(&dyn Network, &str) -> io::Result<_>| {
+                how(self.network, address).unwrap_or_else(|error| {
+                    warnings.push(format!("nobody reaches {address} (`{setting}`): {error}"));
+                    Vec::new()
+                })
+            };
         let listening = look_up("listen", listen, resolve_here);
         let serving = look_up("http", http, resolve_here);
         let [advertised, advertised_http, in_peers] = [
@@ -145,7 +148,8 @@ impl<'a> Surroundings<'a> {
         }
         for (setting, told) in [("advertise", &advertised), ("peers", &in_peers)] {
             let is_deaf = |at: &SocketAddr| {
-                is_here(at) && !listening.iter().any(|own| own.port() == 0 || overlap(own, at))
+                self.network.is_local(*at)
+                    && !listening.iter().any(|own| own.port() == 0 || overlap(own, at))
             };
             if let Some(told @ [first, ..]) = told.as_deref()
                 && !listening.is_empty()
@@ -192,13 +196,20 @@ impl<'a> Surroundings<'a> {
 }
 
 /// Why a server with these settings could not listen for S3 clients at this address.
-pub(super) fn unusable_for_s3(settings: &Settings, address: &str) -> Option<String> {
-    let own = match resolve_here(address) {
+pub(super) fn unusable_for_s3(
+    network: &dyn Network,
+    settings: &Settings,
+    address: &str,
+) -> Option<String> {
+    let own = match resolve_here(network, address) {
         Ok(own) => own,
         Err(error) => return Some(format!("nobody reaches {address} (`s3`): {error}")),
     };
     let is_taken = |other: &str| {
-        resolve(other).unwrap_or_default().iter().any(|one| own.iter().any(|it| overlap(one, it)))
+        resolve(network, other)
+            .unwrap_or_default()
+            .iter()
+            .any(|one| own.iter().any(|it| overlap(one, it)))
     };
     let others = [("listen", &settings.listen), ("http", &settings.http)];
     let (setting, _) = others.into_iter().find(|(_, other)| is_taken(other))?;
@@ -206,21 +217,14 @@ pub(super) fn unusable_for_s3(settings: &Settings, address: &str) -> Option<Stri
 }
 
 /// The addresses of `HOST:PORT`, to which others are to connect.
-fn resolve_target(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let mut found = resolve(address)?;
+fn resolve_target(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
+    let mut found = resolve(network, address)?;
     if found[0].port() == 0 {
         return Err(io::Error::other("there is no port 0"));
     }
     // Debian gives a machine's own name this address, which says nothing about what others get.
     found.retain(|it| !is_named(address) || it.ip() != Ipv4Addr::new(127, 0, 1, 1));
     Ok(found)
-}
-
-/// The address of this machine from which it connects to this one.
-fn source_for(to: SocketAddr) -> io::Result<IpAddr> {
-    let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
-    socket.connect(to)?;
-    Ok(socket.local_addr()?.ip())
 }
 
 /// Whether a connection can be meant for both addresses.
@@ -239,6 +243,7 @@ mod tests {
     use jangada_raft::ServerId;
 
     use super::*;
+    use crate::environment::Environment;
 
     #[tokio::test(start_paused = true)]
     async fn a_name_is_waited_for_but_not_for_ever() {
@@ -258,7 +263,8 @@ mod tests {
         (settings.listen, settings.http) = ("0.0.0.0:1".into(), "0.0.0.0:2".into());
         change(&mut settings);
         let (remote, sources) = ("192.0.2.2:1".parse().ok(), vec![source.parse().unwrap()]);
-        Surroundings { settings: &settings, remote, sources }.warnings()
+        let network = &*Environment::system().network;
+        Surroundings { network, settings: &settings, remote, sources }.warnings()
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Checks the settings of a server, for `jangada serve --check`.
 
-use jangada_storage::{DataDir, DataDirError, ExpectedIdentity};
+use jangada_storage::{DataDirError, ExpectedIdentity};
 
 use super::credentials::Credentials;
 use super::listeners::check_listeners;
 use super::replica::warn_if_shared;
 use crate::config::Config;
+use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::founding::cluster_of;
 use crate::hosted::Hosted;
@@ -15,12 +16,12 @@ impl Config {
     ///
     /// # Errors
     /// Why the server would not start.
-    pub fn check(&self, machine: &Hosted) -> Result<(), ServerError> {
-        let settings = &self.settings;
+    pub fn check(&self, environment: &Environment, machine: &Hosted) -> Result<(), ServerError> {
+        let (settings, files) = (&self.settings, &*environment.files);
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
-        let cluster = match DataDir::identify(&settings.data, expected) {
+        let cluster = match files.identify(&settings.data, expected) {
             Ok(identity) => {
-                DataDir::expect_machine(&settings.data, machine.name())?;
+                files.expect_machine(&settings.data, machine.name())?;
                 Some(identity.cluster)
             }
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
@@ -33,13 +34,13 @@ impl Config {
             }
             Err(error) => return Err(error.into()),
         };
-        warn_if_shared(&settings.data);
+        warn_if_shared(files, &settings.data);
         let cluster = match (cluster, &settings.tls) {
             (None, Some(files)) => files.cluster()?,
             _ => cluster,
         };
-        let credentials = Credentials::load(self, cluster.unwrap_or_default())?;
-        let services = (machine.load_services)(self, credentials.s3.clone())?;
-        check_listeners(self, &credentials, &*services)
+        let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
+        let services = (machine.load_services)(environment, self, credentials.s3.clone())?;
+        check_listeners(&*environment.network, self, &credentials, &*services)
     }
 }

@@ -9,6 +9,8 @@ use uuid::Uuid;
 
 use super::addresses::Surroundings;
 use crate::config::{Config, ConfigError, Settings, read_text};
+use crate::environment::FileSystem;
+use crate::environment::network::Network;
 use crate::error::ServerError;
 use crate::hosted::Services;
 use crate::http::access::tokens::Tokens;
@@ -24,7 +26,11 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub(crate) fn load(config: &Config, cluster: Uuid) -> Result<Self, ServerError> {
+    pub(crate) fn load(
+        files: &dyn FileSystem,
+        config: &Config,
+        cluster: Uuid,
+    ) -> Result<Self, ServerError> {
         let Settings { id, tls, tokens, http_settings, .. } = &config.settings;
         let load = |files| Tls::load_quietly(files, cluster, Role::Server(*id));
         let tls = tls.clone().map(load).transpose()?;
@@ -33,7 +39,8 @@ impl Credentials {
         if http_settings.secure && https.is_none() {
             return Err(ConfigError::https_without_certificate().into());
         }
-        let tokens = tokens.as_deref().map(read_tokens).transpose()?.map(Arc::new);
+        let tokens =
+            tokens.as_deref().map(|path| read_tokens(files, path)).transpose()?.map(Arc::new);
         let s3 = match &config.s3 {
             Some(s3) => Https::load(None, s3.certificate.clone())?.or(https.clone()),
             None => None,
@@ -51,11 +58,12 @@ impl Credentials {
     /// soon. `advertised` is its address for HTTP clients. May wait for name servers.
     pub(crate) fn warnings(
         &self,
+        network: &dyn Network,
         settings: &Settings,
         advertised: &str,
         services: &dyn Services,
     ) -> Vec<String> {
-        let around = Surroundings::of(settings);
+        let around = Surroundings::of(network, settings);
         let mut warnings = around.warnings();
         warnings.extend(self.tls.iter().flat_map(|tls| tls.warnings()));
         let hosts = around.client_hosts(advertised);
@@ -77,7 +85,7 @@ impl Credentials {
     }
 }
 
-pub(crate) fn read_tokens(path: &Path) -> Result<Tokens, ConfigError> {
-    let tokens = Tokens::parse(&read_text(path, Tokens::MAX_FILE_BYTES)?);
+pub(crate) fn read_tokens(files: &dyn FileSystem, path: &Path) -> Result<Tokens, ConfigError> {
+    let tokens = Tokens::parse(&read_text(files, path, Tokens::MAX_FILE_BYTES)?);
     tokens.map_err(|error| ConfigError::in_file(path, error))
 }

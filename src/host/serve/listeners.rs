@@ -5,21 +5,23 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use jangada_net::{PeersConfig, Role, Security, TokenCheck};
+use jangada_net::{BoxFuture, PeersConfig, Role, Security, TokenCheck};
 use jangada_storage::DataDir;
-use rustix::process::{Resource, getrlimit};
 
 use super::addresses::{host, is_named, resolve, unusable_for_s3};
 use super::credentials::Credentials;
 use crate::admin::AdminService;
 use crate::config::{Config, ConfigError, HttpSettings, Settings};
+use crate::environment::Environment;
+use crate::environment::network::{Acceptor, Network};
 use crate::error::ServerError;
 use crate::hosted::Services;
 use crate::http::config::HttpConfig;
-use crate::http::server::{self, Http, Listeners};
+use crate::http::server::{self, HttpAddresses};
 
 /// The configuration of the connections to other servers, without the HTTP address.
 pub(super) fn peers_config(
+    network: &dyn Network,
     settings: &Settings,
     directory: &DataDir,
     credentials: &Credentials,
@@ -28,6 +30,7 @@ pub(super) fn peers_config(
     let security = tls.map_or(Security::Insecure, Security::Tls);
     let (cluster, role) = (directory.identity().cluster, Role::Server(settings.id));
     let mut config = PeersConfig::new(cluster, role, security);
+    config.transport = network.transport();
     config.listen = Some(settings.listen.clone());
     config.advertise.peers = settings.advertise.clone();
     config.peers = settings.peers.0.clone();
@@ -39,21 +42,23 @@ pub(super) fn peers_config(
 }
 
 pub(super) fn start_http(
+    environment: &Environment,
     settings: &Settings,
-    listeners: [Listeners; 2],
+    listeners: (Box<dyn Acceptor>, HttpAddresses),
     credentials: &Credentials,
     control: Arc<AdminService>,
     services: Arc<dyn Services>,
-) -> io::Result<Http> {
+) -> io::Result<BoxFuture<'static, ()>> {
     let Credentials { https: tls, tokens, s3: s3_tls, .. } = credentials.clone();
     let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
-    let files = getrlimit(Resource::Nofile).current;
+    let files = environment.files.open_file_limit();
     limits.connections = limit_connections(limits.connections, files);
     let handle = control.handle.clone();
     let own = settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
     // Other servers forward requests to one of these.
     let certified: Vec<_> = tls.iter().flat_map(|tls| tls.names()).collect();
     let config = HttpConfig {
+        environment: environment.clone(),
         server: settings.id,
         machine: control.machine,
         tls,
@@ -103,37 +108,26 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
     ServerError::Http { address: address.to_string(), error }
 }
 
-/// Listens for HTTP clients at these addresses, of which there is at least one.
+/// Listens at the `wanted` addresses, and returns the acceptor with the actual ones. The S3 port may
+/// face any network, because it serves no anonymous requests.
 pub(super) fn listen_for_http(
+    network: &dyn Network,
     settings: &Settings,
-    addresses: Vec<SocketAddr>,
-) -> Result<Listeners, ServerError> {
-    check_access(settings, &addresses)?;
-    listen(settings, addresses, listen_error)
-}
-
-/// Listens for S3 clients at these addresses, if any. They need no guard: nothing is anonymous.
-pub(super) fn listen_for_s3(
-    settings: &Settings,
-    addresses: Vec<SocketAddr>,
-) -> Result<Listeners, ServerError> {
-    listen(settings, addresses, |at, error| ServerError::S3 { address: at.to_string(), error })
-}
-
-fn listen(
-    settings: &Settings,
-    mut addresses: Vec<SocketAddr>,
-    failure: fn(SocketAddr, io::Error) -> ServerError,
-) -> Result<Listeners, ServerError> {
-    if addresses.first().is_some_and(|first| first.port() == 0) {
-        // It would be a different port for each address.
-        addresses.truncate(1);
-    }
-    let listen = |address| {
-        let listener = server::listen(address, settings.http_settings.limits.silence);
-        listener.map_err(|error| failure(address, error))
+    wanted: HttpAddresses,
+) -> Result<(Box<dyn Acceptor>, HttpAddresses), ServerError> {
+    check_access(settings, &wanted.api)?;
+    let (mut acceptor, silence) = (network.acceptor(), settings.http_settings.limits.silence);
+    let mut listen = |mut addresses: Vec<SocketAddr>, failure: fn(SocketAddr, io::Error) -> _| {
+        if addresses.first().is_some_and(|first| first.port() == 0) {
+            // The system would choose a different port for each address.
+            addresses.truncate(1);
+        }
+        let listen = |at| acceptor.listen(at, silence).map_err(|error| failure(at, error));
+        addresses.into_iter().map(listen).collect::<Result<_, ServerError>>()
     };
-    addresses.into_iter().map(listen).collect()
+    let api = listen(wanted.api, listen_error)?;
+    let s3 = listen(wanted.s3, |at, error| ServerError::S3 { address: at.to_string(), error })?;
+    Ok((acceptor, HttpAddresses { api, s3 }))
 }
 
 /// Fails if anyone who reaches one of these addresses would have full access.
@@ -151,16 +145,17 @@ fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), Con
 
 /// Checks that HTTP would not be open to everyone, and logs the warnings of a server that starts.
 pub(crate) fn check_listeners(
+    network: &dyn Network,
     Config { settings, s3, .. }: &Config,
     credentials: &Credentials,
     services: &dyn Services,
 ) -> Result<(), ServerError> {
-    let addresses = resolve(&settings.http)
+    let addresses = resolve(network, &settings.http)
         .map_err(|error| ServerError::Name { address: settings.http.clone(), error })?;
     check_access(settings, &addresses)?;
     let advertised = advertised_http(settings, credentials, addresses[0]);
-    let mut warnings = credentials.warnings(settings, &advertised, services);
-    warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(settings, &s3.address)));
+    let mut warnings = credentials.warnings(network, settings, &advertised, services);
+    warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(network, settings, &s3.address)));
     warnings.iter().for_each(|it| log::warn!("{it}"));
     Ok(())
 }

@@ -7,6 +7,8 @@ mod listeners;
 mod reload;
 mod replica;
 mod sole_founder;
+#[cfg(test)]
+mod tests;
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -15,27 +17,25 @@ use std::time::Duration;
 use addresses::to_listen_at;
 use credentials::Credentials;
 use jangada_actors::Replica;
-use jangada_net::Peers;
+use jangada_net::{BoxFuture, Peers};
 use jangada_storage::DataDir;
-use listeners::{
-    advertised_http, listen_error, listen_for_http, listen_for_s3, peers_config, start_http,
-};
+use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use reload::{Files, Reloader};
+use reload::{Reloader, WatchedFiles};
 use replica::{open_directory, start_server, watch_failures};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::admin::jobs::{self, Job, run_jobs};
 use crate::admin::why::initial_members;
 use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
+use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
 use crate::founding::{self, Unanimity, level};
 use crate::hosted::{Hosted, Services};
-use crate::http::server::Http;
+use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
 use crate::members::relay::{self, Relay};
 use crate::members::{replicas, stale_peers};
@@ -49,7 +49,10 @@ pub(crate) struct Process {
     directory: DataDir,
     pub(crate) server: Replica,
     pub(crate) admin: Arc<AdminService>,
-    http: Http,
+    http: HttpAddresses,
+    /// Stops the HTTP server when it is awaited.
+    stop_http: BoxFuture<'static, ()>,
+    environment: Environment,
     services: Arc<dyn Services>,
     /// What it was started with.
     config: Config,
@@ -73,47 +76,48 @@ pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 impl Process {
     /// Starts the server, its connections and the HTTP API.
     pub(crate) async fn start(
+        environment: Environment,
         mut config: Config,
         machine: Hosted,
     ) -> Result<(Self, Receivers), ServerError> {
         let settings = config.settings.clone();
+        let (files, network) = (&*environment.files, &*environment.network);
         let began = Instant::now();
-        let seed = Uuid::new_v4().as_u64_pair().0;
+        let seed = environment.new_uuid().as_u64_pair().0;
         let (own_machine, machine_admin) = (machine.own_name(), machine.admin.clone());
         if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
             let why = format!("`s3` serves files, which `{name}` does not have: remove it");
             return Err(ConfigError(why).into());
         }
         if let Some(name) = own_machine
-            && sole_founder::is_called(&config, name).await?
+            && sole_founder::is_called(&environment, &config, name).await?
         {
             config.founders.clear();
         }
-        founding::create_if_missing(&config)?;
-        let directory = open_directory(&settings, machine.name(), seed)?;
+        founding::create_if_missing(files, &config)?;
+        let directory = open_directory(files, &settings, machine.name(), seed)?;
         let cluster = directory.identity().cluster;
-        let files = Files::of(&config);
-        let credentials = Credentials::load(&config, cluster)?;
-        let services = (machine.load_services)(&config, credentials.s3.clone())?;
-        to_listen_at(&settings.listen).await?;
-        let http_addresses = to_listen_at(&settings.http).await?;
-        let s3_addresses = match &config.s3 {
-            Some(s3) => to_listen_at(&s3.address).await?,
+        let watched = WatchedFiles::of(&environment, &config);
+        let credentials = Credentials::load(files, &config, cluster)?;
+        let services = (machine.load_services)(&environment, &config, credentials.s3.clone())?;
+        to_listen_at(network, &settings.listen).await?;
+        let api = to_listen_at(network, &settings.http).await?;
+        let s3 = match &config.s3 {
+            Some(s3) => to_listen_at(network, &s3.address).await?,
             None => Vec::new(),
         };
         let mut registry = Registry::with_prefix("jangada");
         let (name, own_founding) = (machine.name(), founding::of_directory(&directory)?);
-        let server = start_server(&settings, &directory, machine, seed, &mut registry)?;
+        let server = start_server(files, &settings, &directory, machine, seed, &mut registry)?;
         let levels = level::track(&server, &directory, own_machine.is_none());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
         let initial = server.handle().observe().await;
 
-        let listeners = listen_for_http(&settings, http_addresses)?;
-        let s3_listeners = listen_for_s3(&settings, s3_addresses)?;
-        let own_http = advertised_http(&settings, &credentials, listeners[0].0);
-        let mut of_peers = peers_config(&settings, &directory, &credentials);
+        let (acceptor, http) = listen_for_http(network, &settings, HttpAddresses { api, s3 })?;
+        let own_http = advertised_http(&settings, &credentials, http.api[0]);
+        let mut of_peers = peers_config(network, &settings, &directory, &credentials);
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
@@ -121,7 +125,7 @@ impl Process {
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
         let relay = own_machine.map(|_| {
-            let book = AddressBook::open(directory.path(), peers.clone());
+            let book = AddressBook::open(environment.clone(), directory.path(), peers.clone());
             actix_rt::spawn(book.clone().follow());
             let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
             actix_rt::spawn(relay.clone().serve(orders));
@@ -140,8 +144,14 @@ impl Process {
         let help = "What is wrong with the certificates, tokens and addresses; the log says what";
         registry.register("setup_warnings", help, warnings.clone());
         let own = (settings.clone(), links.http.clone());
-        let reloader =
-            Reloader::start(files, credentials.clone(), services.clone(), own, warnings)?;
+        let reloader = Reloader::start(
+            &environment,
+            watched,
+            credentials.clone(),
+            services.clone(),
+            own,
+            warnings,
+        )?;
         services.register_metrics(&mut registry);
         let health = HealthMonitor::default();
         registry.register_collector(Box::new(StateCollector {
@@ -169,20 +179,23 @@ impl Process {
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
         });
-        let http = start_http(
+        let stop_http = start_http(
+            &environment,
             &settings,
-            [listeners, s3_listeners],
+            (acceptor, http.clone()),
             &credentials,
             admin.clone(),
             services.clone(),
         );
-        let http = http.map_err(|error| listen_error(&settings.http, error))?;
+        let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
         let process = Self {
             settings,
             directory,
             server,
             admin,
             http,
+            stop_http,
+            environment,
             services,
             config,
             reloader,
@@ -202,11 +215,11 @@ impl Process {
             "id": id.0,
             "cluster": self.directory.identity().cluster.to_string(),
             "peers": self.admin.links.peers.local_address().map(|address| address.to_string()),
-            "http": self.http.addresses().iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "http": self.http.api.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "pid": std::process::id(),
         });
         if self.config.s3.is_some() {
-            line["s3"] = self.http.s3_addresses().iter().map(ToString::to_string).collect();
+            line["s3"] = self.http.s3.iter().map(ToString::to_string).collect();
         }
         // Standard output may be closed.
         let mut out = io::stdout().lock();
@@ -222,7 +235,8 @@ impl Process {
     ) -> ServerError {
         let Receivers { failed, jobs } = receivers;
         let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
-        let replicas_file = self.config.replicas_file.as_deref();
+        let (files, replicas_file) =
+            (&*self.environment.files, self.config.replicas_file.as_deref());
         let failure = tokio::select! {
             // First, because it has the reason: the others only notice that the actors ended.
             biased;
@@ -230,7 +244,7 @@ impl Process {
             () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(handle.clone()) => None,
-            () = replicas::follow(replicas_file, handle.clone(), peers) => None,
+            () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
@@ -259,7 +273,7 @@ impl Process {
         let (patience, began) = (self.settings.shutdown_timeout, Instant::now());
         self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
         let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
-        if tokio::time::timeout(rest, self.http.stop()).await.is_err() {
+        if tokio::time::timeout(rest, self.stop_http).await.is_err() {
             log::warn!("some HTTP requests were not answered in time");
         }
         self.server.end(DISK_RESERVE).await;
@@ -275,34 +289,5 @@ impl Process {
     /// for ever if that hangs.
     pub(crate) async fn abandon(self) {
         self.server.end(Duration::ZERO).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::founding::bootstrap::bootstrap;
-    use crate::run::run_in_system;
-    use jangada_files::FileStore;
-    use jangada_raft::MachineName;
-    use jangada_raft::ServerId;
-    use jangada_storage::{ExpectedIdentity, Identity};
-
-    /// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
-    #[test]
-    fn a_failed_server_releases_its_disk_before_the_process_ends() {
-        let folder = tempfile::tempdir().unwrap();
-        let (id, data) = (ServerId(1), folder.path().join("S1"));
-        bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
-        let mut settings = Settings::new(id, &data, None).unwrap();
-        (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
-        let ended = run_in_system(async move {
-            let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
-            let (process, _receivers) = Process::start(settings.into(), machine).await?;
-            process.abandon().await;
-            DataDir::open(&data, ExpectedIdentity::default())?;
-            Ok(())
-        });
-        ended.unwrap();
     }
 }

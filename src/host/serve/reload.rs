@@ -4,17 +4,16 @@
 //! swapped further up the path, as in a secret of Kubernetes, and network file systems. It has a
 //! thread of its own, because such a file system, or a name server, may keep it waiting.
 
-use std::os::unix::fs::MetadataExt;
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
-use std::{fs, mem, thread};
 
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::credentials::{Credentials, read_tokens};
-use crate::config::{Config, Settings, is_stream};
+use crate::config::{Config, Settings};
+use crate::environment::{Environment, FileStatus, FileSystem, Trigger};
 use crate::error::ServerError;
 use crate::hosted::Services;
 
@@ -24,10 +23,10 @@ const EVERY: Duration = Duration::from_secs(1);
 const LOOKS_PER_REVIEW: u64 = 60;
 
 /// Watches the files until it is dropped.
-pub(super) struct Reloader(SyncSender<()>);
+pub(super) struct Reloader(Trigger);
 
 /// The files of a server, as they were before it read them.
-pub(super) struct Files {
+pub(super) struct WatchedFiles {
     tls: Watched,
     https: Watched,
     s3: Watched,
@@ -36,50 +35,47 @@ pub(super) struct Files {
 
 /// Files that are read together.
 struct Watched {
+    files: Arc<dyn FileSystem>,
     what: &'static str,
     paths: Vec<PathBuf>,
     /// How they were when they were last read, and when they were last looked at.
-    read: Vec<Stamp>,
-    seen: Vec<Stamp>,
+    read: Vec<Option<FileStatus>>,
+    seen: Vec<Option<FileStatus>>,
     /// Why what they have is not in use.
     error: Option<String>,
 }
 
-/// What changes when a file is written, replaced or made readable; `None` if there is none.
-type Stamp = Option<(u64, u64, [i64; 4])>;
-
-fn stamp(path: &Path) -> Stamp {
-    let it = fs::metadata(path).ok()?;
-    Some((it.ino(), it.len(), [it.mtime(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()]))
-}
-
-impl Files {
-    pub(super) fn of(Config { settings, https, s3, .. }: &Config) -> Self {
+impl WatchedFiles {
+    pub(super) fn of(
+        environment: &Environment,
+        Config { settings, https, s3, .. }: &Config,
+    ) -> Self {
         let authority = settings.tls.iter().map(|tls| &tls.authority);
         let own = settings.tls.iter().flat_map(|tls| &tls.identity);
         let of_tls = authority.chain(own.flat_map(|it| [&it.certificate, &it.key]));
         let of_https = https.iter().flat_map(|it| [&it.certificate, &it.key]);
         let of_s3 = s3.iter().flat_map(|s3| &s3.certificate);
         Self {
-            tls: Watched::new("certificates", of_tls),
-            https: Watched::new("certificates for HTTPS", of_https),
+            tls: Watched::new(environment, "certificates", of_tls),
+            https: Watched::new(environment, "certificates for HTTPS", of_https),
             s3: Watched::new(
+                environment,
                 "certificates for S3",
                 of_s3.flat_map(|it| [&it.certificate, &it.key]),
             ),
-            tokens: Watched::new("tokens", &settings.tokens),
+            tokens: Watched::new(environment, "tokens", &settings.tokens),
         }
     }
 
     /// Reloads what has changed, or everything if `asked`. Returns whether there is news.
-    fn poll(&mut self, credentials: &Credentials, asked: bool) -> bool {
+    fn poll(&mut self, files: &dyn FileSystem, credentials: &Credentials, asked: bool) -> bool {
         let Credentials { tls, https, tokens, s3 } = credentials;
         let news = [
             self.tls.poll(asked, |_| tls.iter().try_for_each(|it| it.reload_quietly())),
             self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
             self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
             self.tokens.poll(asked, |path| {
-                read_tokens(path).map(|read| tokens.iter().for_each(|it| it.replace(&read)))
+                read_tokens(files, path).map(|read| tokens.iter().for_each(|it| it.replace(&read)))
             }),
         ];
         news.contains(&true)
@@ -92,13 +88,18 @@ impl Files {
 }
 
 impl Watched {
-    fn new<'a>(what: &'static str, paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
+    fn new<'a>(
+        environment: &Environment,
+        what: &'static str,
+        paths: impl IntoIterator<Item = &'a PathBuf>,
+    ) -> Self {
+        let files = environment.files.clone();
         let mut paths: Vec<_> = paths.into_iter().cloned().collect();
-        if paths.iter().any(|path| is_stream(path)) {
+        if paths.iter().any(|path| files.is_stream(path)) {
             paths.clear();
         }
-        let seen: Vec<_> = paths.iter().map(|path| stamp(path)).collect();
-        Self { what, paths, read: seen.clone(), seen, error: None }
+        let seen: Vec<_> = paths.iter().map(|path| files.status(path)).collect();
+        Self { files, what, paths, read: seen.clone(), seen, error: None }
     }
 
     /// Calls `reload` with the first path if it is `asked` to, or the files have changed and then
@@ -110,7 +111,7 @@ impl Watched {
         reload: impl FnOnce(&Path) -> Result<(), E>,
     ) -> bool {
         let Some(first) = self.paths.first() else { return false };
-        let now = self.paths.iter().map(|path| stamp(path)).collect();
+        let now = self.paths.iter().map(|path| self.files.status(path)).collect();
         let has_settled = mem::replace(&mut self.seen, now) == self.seen;
         let is_due = self.seen != self.read || self.error.is_some();
         if !(asked || has_settled && is_due) {
@@ -133,48 +134,35 @@ impl Reloader {
     /// Logs the warnings about a server with this `advertised` HTTP address, and keeps their number
     /// in `count`, together with that of the files that could not be reloaded.
     pub(super) fn start(
-        mut files: Files,
+        environment: &Environment,
+        mut watched: WatchedFiles,
         credentials: Credentials,
         services: Arc<dyn Services>,
         (settings, advertised): (Settings, String),
         count: Gauge,
     ) -> Result<Self, ServerError> {
-        let (ask, asks) = sync_channel(1);
-        let watch = move || {
-            let (mut logged, mut asked) = (Vec::new(), false);
-            for looks in 0_u64.. {
-                let is_news = files.poll(&credentials, asked);
-                if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
-                    let warnings = credentials.warnings(&settings, &advertised, &*services);
-                    // That of an expiry has the days left, and so is logged daily.
-                    for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
-                        log::warn!("{warning}");
-                    }
-                    count.set((warnings.len() + files.failures()) as i64);
-                    logged = warnings;
+        let Environment { files, network, .. } = environment.clone();
+        let (mut logged, mut looks) = (Vec::new(), 0_u64);
+        let look = move |asked| {
+            let is_news = watched.poll(&*files, &credentials, asked);
+            if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
+                let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
+                // That of an expiry has the days left, and so is logged daily.
+                for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
+                    log::warn!("{warning}");
                 }
-                let Some(by_signal) = wait(&asks) else { return };
-                asked = by_signal;
+                count.set((warnings.len() + watched.failures()) as i64);
+                logged = warnings;
             }
+            looks += 1;
         };
-        let started = thread::Builder::new().name("jangada-reload".to_owned()).spawn(watch);
-        started.map_err(|error| ServerError::System { what: "a thread", error })?;
-        Ok(Self(ask))
+        let started = environment.threads.repeat("jangada-reload", EVERY, Box::new(look));
+        started.map(Self).map_err(|error| ServerError::System { what: "a thread", error })
     }
 
     /// Reads all files again, whether they have changed or not.
     pub(super) fn reload(&self) {
-        // Fails if that has been asked for already.
-        let _ = self.0.try_send(());
-    }
-}
-
-/// Waits for the next look, and returns whether it was asked for. `None` if the server has ended.
-fn wait(asks: &Receiver<()>) -> Option<bool> {
-    match asks.recv_timeout(EVERY) {
-        Ok(()) => Some(true),
-        Err(RecvTimeoutError::Timeout) => Some(false),
-        Err(RecvTimeoutError::Disconnected) => None,
+        (self.0)();
     }
 }
 
@@ -186,9 +174,9 @@ mod tests {
     fn a_file_is_read_when_it_has_settled_and_until_that_succeeds() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tokens");
-        let write = |text| fs::write(&path, text).unwrap();
+        let write = |text| std::fs::write(&path, text).unwrap();
         write("");
-        let mut watched = Watched::new("tokens", [&path]);
+        let mut watched = Watched::new(&Environment::system(), "tokens", [&path]);
         // Whether it was read, and whether that is news.
         let mut look = |outcome: Result<(), &str>| {
             let mut read = false;
@@ -211,7 +199,8 @@ mod tests {
     #[test]
     fn a_pipe_is_not_read_again() {
         for path in ["-", "/dev/null"] {
-            let mut watched = Watched::new("tokens", [&PathBuf::from(path)]);
+            let mut watched =
+                Watched::new(&Environment::system(), "tokens", [&PathBuf::from(path)]);
             assert!(!watched.poll(true, |_| Err("it was read")));
         }
     }

@@ -1,6 +1,5 @@
 //! Starts the actors of a server from its disk, and watches for their failure.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -13,12 +12,14 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::config::{ConfigError, Settings};
+use crate::environment::FileSystem;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::Metrics;
 
 pub(super) fn open_directory(
+    files: &dyn FileSystem,
     settings: &Settings,
     machine: MachineName,
     seed: u64,
@@ -27,20 +28,23 @@ pub(super) fn open_directory(
     let (id, data) = (settings.id, settings.data.display().to_string());
     // This may take minutes, in which the server answers nobody.
     log::info!(server = id.0, data; "{id} reads its disk");
-    let directory = open_for(&settings.data, expected, machine)?;
+    // Opening may repair the log, so a directory that names another machine is refused before that.
+    files.expect_machine(&settings.data, machine)?;
+    let directory = files.open(&settings.data, expected)?;
+    claim_disk(&*directory.storage(), machine).map_err(DataDirError::from)?;
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
     if let Some(tail) = directory.torn() {
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
-    warn_if_shared(&settings.data);
+    warn_if_shared(files, &settings.data);
     Ok(directory)
 }
 
 /// Warns if others than its owner have access to a data directory. That is no error, because
 /// platforms set the modes of a volume at each mount.
-pub(crate) fn warn_if_shared(data: &Path) {
-    let mode = data.metadata().map_or(0, |it| it.permissions().mode() & 0o777);
+pub(crate) fn warn_if_shared(files: &dyn FileSystem, data: &Path) {
+    let mode = files.status(data).map_or(0, |it| it.mode);
     if mode & 0o077 != 0 {
         log::warn!(
             "users other than its owner have access to {data} (mode {mode:03o}). Unless a platform \
@@ -52,6 +56,7 @@ pub(crate) fn warn_if_shared(data: &Path) {
 
 /// Starts the actors, without connections yet.
 pub(super) fn start_server(
+    files: &dyn FileSystem,
     settings: &Settings,
     directory: &DataDir,
     machine: Hosted,
@@ -60,7 +65,7 @@ pub(super) fn start_server(
 ) -> Result<Replica, ServerError> {
     let cluster = directory.identity().cluster;
     let has_files = machine.own_name().is_none();
-    let black_box = start_recording(settings, cluster, seed);
+    let black_box = start_recording(files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
     let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
     let server = Replica::start(ReplicaOptions {
@@ -93,19 +98,24 @@ pub(super) fn start_server(
 }
 
 /// Begins to record the inputs of the Raft core. If that fails, the server runs all the same.
-fn start_recording(settings: &Settings, cluster: Uuid, seed: u64) -> Option<BlackBox> {
+fn start_recording(
+    files: &dyn FileSystem,
+    settings: &Settings,
+    cluster: Uuid,
+    seed: u64,
+) -> Option<BlackBox> {
     let folder = settings.data.join(blackbox::FOLDER);
-    let limit = settings.black_box?.min(largest_recording(&settings.data).unwrap_or(u64::MAX));
-    let opened = BlackBox::open(&folder, cluster, seed, limit);
+    let limit =
+        settings.black_box?.min(largest_recording(files, &settings.data).unwrap_or(u64::MAX));
+    let opened = files.open_black_box(&folder, cluster, seed, limit);
     let failed = |error| log::warn!("cannot record in {}: {error}", folder.display());
     opened.map_err(failed).ok()
 }
 
 /// Returns how many bytes the recording may take, if the disk has less than 1 GiB: a sixteenth of
 /// it. It would otherwise take most of the room for files, even on an idle server.
-fn largest_recording(data: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(data).ok()?;
-    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+fn largest_recording(files: &dyn FileSystem, data: &Path) -> Option<u64> {
+    let size = files.disk_size(data)?;
     (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
 }
 
@@ -132,16 +142,4 @@ pub(super) fn watch_failures(
         }
     });
     failed
-}
-
-/// Opens a directory unless it belongs to another machine. One that says so by name is not touched.
-fn open_for(
-    data: &Path,
-    expected: ExpectedIdentity,
-    machine: MachineName,
-) -> Result<DataDir, DataDirError> {
-    DataDir::expect_machine(data, machine)?;
-    let directory = DataDir::open(data, expected)?;
-    claim_disk(&*directory.storage(), machine)?;
-    Ok(directory)
 }

@@ -11,30 +11,37 @@ use tokio::sync::Notify;
 use super::addresses::to_listen_at;
 use super::credentials::Credentials;
 use crate::config::Config;
+use crate::environment::Environment;
 use crate::error::ServerError;
-use crate::founding::bootstrap::existing;
-use crate::founding::cluster_of;
+use crate::founding::{cluster_of, existing};
 
 /// For connecting, beside the delay between two attempts and an election timeout.
 const MARGIN: Duration = Duration::from_millis(250);
 
 /// Whether this server would found a cluster alone, although a server of it has entries.
-pub(super) async fn is_called(config: &Config, machine: MachineName) -> Result<bool, ServerError> {
+pub(super) async fn is_called(
+    environment: &Environment,
+    config: &Config,
+    machine: MachineName,
+) -> Result<bool, ServerError> {
     let settings = &config.settings;
     let id = settings.id;
     // Nobody knows a port that the system has yet to choose.
     let is_known = !settings.listen.ends_with(":0");
     if config.founders != [id]
         || !is_known
-        || existing(&settings.data, id, settings.cluster)?.is_some()
+        || existing(&*environment.files, &settings.data, id, settings.cluster)?.is_some()
     {
         return Ok(false);
     }
     let cluster = cluster_of(settings)?;
-    let security =
-        Credentials::load(config, cluster)?.tls.map_or(Security::Insecure, Security::Tls);
+    let security = Credentials::load(&*environment.files, config, cluster)?
+        .tls
+        .map_or(Security::Insecure, Security::Tls);
     let mut of_peers = PeersConfig::new(cluster, Role::Server(id), security);
-    to_listen_at(&settings.listen).await?;
+    to_listen_at(&*environment.network, &settings.listen).await?;
+    of_peers.transport = environment.network.transport();
+    of_peers.seed = environment.new_uuid().as_u64_pair().0;
     of_peers.listen = Some(settings.listen.clone());
     of_peers.advertise.peers.clone_from(&settings.advertise);
     let patience = of_peers.max_backoff + settings.timing.election_timeout_max + MARGIN;

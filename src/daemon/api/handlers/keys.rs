@@ -28,10 +28,10 @@ impl FileApi {
         let reader = self.store.reader(Consistency::Linearizable);
         let mut keys = reader.access_keys().await?;
         let port = self.port_for(&keys);
+        let new_uuid = || self.shared.config.environment.new_uuid();
         // A retry knows the key of an earlier attempt by the front of its id. The rest is drawn
         // anew, so that no request can bring back a key that was revoked.
-        let of_request =
-            sender.request_id.map_or_else(Uuid::new_v4, |id| id.uuid_for_lock("", &body));
+        let of_request = sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
         let front = format!("JG{}", letters(of_request));
         let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
         if !keys.iter().any(is_own) {
@@ -43,7 +43,7 @@ impl FileApi {
             match port.clone().and_then(|port| if is_taken { Err(name_exists()) } else { Ok(port) })
             {
                 Ok(port) => {
-                    let id = format!("{front}{}", letters(Uuid::new_v4()));
+                    let id = format!("{front}{}", letters(new_uuid()));
                     let mut key = port.secret.new_key(&id);
                     (key.grants, key.label) = (wanted.grants(), wanted.name);
                     let put = Command::PutAccessKey { key, replace: false };

@@ -123,7 +123,10 @@ impl FileApi {
             None => find(&first, file.clone(), offset, limit).await?,
         };
         let File { uuid, revision, size, hash, .. } = stat.file;
-        let (version, date) = ((uuid, revision), LastModified::of(stat.attributes.modified));
+        let (version, date) = (
+            (uuid, revision),
+            LastModified::of(stat.attributes.modified, self.shared.config.environment.now()),
+        );
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
         if conditions.evaluate(version, date)? {
@@ -149,7 +152,7 @@ impl FileApi {
             response.status(StatusCode::PARTIAL_CONTENT);
             response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
         }
-        attributes::insert_headers(&mut response, request.headers(), &stat.attributes);
+        attributes::insert_headers(&mut response, request.headers(), &stat.attributes, date);
         response.insert_header((ACCEPT_RANGES, "bytes"));
         if let Some(hash) = &hash {
             response.insert_header((HASH, hash.as_str()));
@@ -232,7 +235,10 @@ impl FileApi {
         let version = (stat.file.uuid, stat.file.revision);
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
-        if conditions.evaluate(version, LastModified::of(stat.attributes.modified))? {
+        if conditions.evaluate(
+            version,
+            LastModified::of(stat.attributes.modified, self.shared.config.environment.now()),
+        )? {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
         // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by

@@ -364,7 +364,7 @@ impl FileApi {
         request: &HttpRequest,
         payload: Payload,
         token: Option<&Token>,
-        mut change: ContentChange,
+        change: ContentChange,
         checked: Result<(), Problem>,
     ) -> Result<ClientResponse, Problem> {
         let mut body = Body::content(request, payload, &self.shared.config.limits)?;

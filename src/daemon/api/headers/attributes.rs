@@ -76,9 +76,10 @@ pub(crate) fn insert_headers(
     response: &mut HttpResponseBuilder,
     request: &HeaderMap,
     attributes: &Attributes,
+    date: Option<LastModified>,
 ) {
     insert_type(response, request, attributes.content_type.as_deref());
-    if let Some(date) = LastModified::of(attributes.modified) {
+    if let Some(date) = date {
         response.insert_header((LAST_MODIFIED, date.to_string()));
     }
     if let Some(modified) = attributes.modified {

@@ -1,12 +1,7 @@
 //! The times of files as HTTP has them: in whole seconds (RFC 9110, section 5.6.7).
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "dates of HTTP are `SystemTime`, and no answer may name one in the future"
-)]
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use actix_web::http::header::{HeaderMap, HeaderName, HttpDate};
 use jangada_files::Timestamp;
@@ -23,9 +18,9 @@ pub(crate) struct LastModified {
 impl LastModified {
     /// `None` if the file has no time, or one before 1970. A time in the future counts as the
     /// present (section 8.8.2.1).
-    pub(crate) fn of(modified: Option<Timestamp>) -> Option<Self> {
+    pub(crate) fn of(modified: Option<Timestamp>, now: Duration) -> Option<Self> {
         let seconds = Some(modified?.seconds()).filter(|seconds| *seconds >= 0)?;
-        let now = since_epoch(SystemTime::now())?;
+        let now = i64::try_from(now.as_secs()).ok()?;
         Some(Self { seconds: seconds.min(now), is_strong: seconds < now })
     }
 }
@@ -44,6 +39,7 @@ pub(crate) fn date_in(headers: &HeaderMap, name: &HeaderName) -> Option<i64> {
     since_epoch(value.to_str().ok()?.parse::<HttpDate>().ok()?.into())
 }
 
-fn since_epoch(time: SystemTime) -> Option<i64> {
+#[expect(clippy::disallowed_types, reason = "an `HttpDate` converts to nothing else")]
+fn since_epoch(time: std::time::SystemTime) -> Option<i64> {
     time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok()
 }

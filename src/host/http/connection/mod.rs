@@ -27,12 +27,12 @@ use bytes::{Buf, Bytes};
 use permit::ConnectionPermit;
 use read_pace::ReadPace;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::problem::{Code, Problem};
+use super::problem::{Code, Problem, RawResponse};
+use crate::environment::network::ClientSocket;
 
 /// A client's connection, with timeouts for reading and writing.
 pub(crate) struct Connection {
@@ -55,13 +55,13 @@ pub(crate) struct Connection {
     /// The problem that is being sent, in place of a bare response of actix-web or because the
     /// headers are too large.
     replacement: Bytes,
-    /// Writes such a problem for the clients of this port, and for `HEAD` or not.
+    /// Writes such a problem for the clients of this port.
     pub(crate) refusal_format: RefusalFormat,
-    _permit: ConnectionPermit,
+    permit: ConnectionPermit,
 }
 
-/// Encodes a problem as a whole response. The flag says whether the request was `HEAD`.
-pub type RefusalFormat = fn(&Problem, bool) -> Bytes;
+/// Puts a problem into the form that the clients of a port understand.
+pub type RefusalFormat = fn(&Problem) -> RawResponse;
 
 /// The beginning of a request that actix-web may never pass on.
 #[derive(Default)]
@@ -71,7 +71,8 @@ struct Arriving {
 }
 
 /// A socket, or TLS over one.
-pub(crate) type MaybeTlsStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub(crate) type MaybeTlsStream =
+    Either<Box<dyn ClientSocket>, Box<TlsStream<Box<dyn ClientSocket>>>>;
 
 /// The state of the requests of one connection, shared between the stream below HTTP and the
 /// handlers above it.
@@ -164,7 +165,7 @@ impl Connection {
             arriving: Arriving::default(),
             replacement: Bytes::new(),
             refusal_format: Problem::to_raw_response,
-            _permit: permit,
+            permit,
         }
     }
 
@@ -178,7 +179,7 @@ impl Connection {
                 Either::Right(tls) => tls.get_ref().0,
             };
             // If that fails, the connection has ended.
-            let _ = limit_unacknowledged(&socket2::SockRef::from(socket), timeout);
+            let _ = socket.limit_unacknowledged(timeout);
         }
         self.requests.on_written();
     }
@@ -260,6 +261,12 @@ impl Connection {
         let header_bytes = self.requests.header_bytes.get();
         self.arriving.has_first_line |= header_bytes > 0 && input.contains(&b'\n');
         header_bytes > MAX_HEADER_BYTES
+    }
+
+    /// Queues a refusal as the only response to the request that is arriving.
+    fn refuse_with(&mut self, problem: &Problem) {
+        let now = self.permit.shared.config.environment.now();
+        self.replacement = (self.refusal_format)(problem).encode(now, self.arriving.is_head);
     }
 
     fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -410,22 +417,6 @@ fn problem_for_bare_response(answer: &[u8]) -> Option<Problem> {
     bare.then(|| Problem::new(*code, *detail))
 }
 
-/// Has the system close a connection if the client does not accept sent data for this long.
-#[cfg(target_os = "linux")]
-pub(crate) fn limit_unacknowledged(socket: &socket2::Socket, limit: Duration) -> io::Result<()> {
-    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
-    /// when less than half of this is unsent.
-    const NOTSENT_LOWAT: u32 = 32 * 1024;
-    socket.set_tcp_user_timeout(Some(limit.min(Duration::from_millis(i32::MAX as u64))))?;
-    // Keep the kernel's send buffer small, so that a slow client is noticed.
-    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn limit_unacknowledged(_: &socket2::Socket, _: Duration) -> io::Result<()> {
-    Ok(())
-}
-
 fn too_slow() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the client is too slow")
 }
@@ -450,7 +441,7 @@ impl AsyncRead for Connection {
                         true => Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE),
                         false => Problem::new(Code::UriTooLong, "the URL is too long"),
                     };
-                    this.replacement = (this.refusal_format)(&problem, this.arriving.is_head);
+                    this.refuse_with(&problem);
                 }
             } else if this.requests.is_watch.get() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
@@ -481,7 +472,7 @@ impl AsyncWrite for Connection {
             && let Some(problem) = problem_for_bare_response(buffer)
         {
             // actix-web only flushes after this. That sends the replacement.
-            this.replacement = (this.refusal_format)(&problem, this.arriving.is_head);
+            this.refuse_with(&problem);
             return Poll::Ready(Ok(buffer.len()));
         }
         ready!(this.poll_replacement(context))?;
@@ -529,6 +520,7 @@ mod tests {
     use actix_web::dev::AppConfig;
     use actix_web::{App, HttpRequest, web};
     use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpStream;
 
     use super::*;
     use crate::http::config::Limits;
@@ -545,7 +537,7 @@ mod tests {
         io::Write::write_all(&mut client, sent).unwrap();
         let permit =
             ConnectionPermit::acquire(testing::shared(Limits::default()), address.ip()).unwrap();
-        (Connection::new(MaybeTlsStream::Left(socket), permit), client)
+        (Connection::new(MaybeTlsStream::Left(Box::new(socket)), permit), client)
     }
 
     /// The number of bytes passed on until the reader has to wait.
@@ -614,10 +606,13 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn the_system_is_as_patient_with_a_slow_reader() {
-        let (mut stream, _client) = connected(b"").await;
+        let (mut stream, socket) = connected(b"").await;
+        // The connection takes over the end of which the test has a handle.
+        socket.set_nonblocking(true).unwrap();
+        stream.io =
+            Either::Left(Box::new(TcpStream::from_std(socket.try_clone().unwrap()).unwrap()));
         stream.on_written(1 << 20);
-        let Either::Left(socket) = &stream.io else { unreachable!() };
-        let timeout = socket2::SockRef::from(socket).tcp_user_timeout().unwrap().unwrap();
+        let timeout = socket2::SockRef::from(&socket).tcp_user_timeout().unwrap().unwrap();
         let now = Instant::now();
         assert!(now + timeout >= stream.pace.deadline(now) && timeout > Limits::default().silence);
     }

@@ -12,7 +12,6 @@ use jangada_client::HttpConnection;
 use jangada_client::api::NewLevel;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::http::admin::{HealthResult, Leader};
@@ -202,12 +201,10 @@ impl Worker {
         server: ServerId,
         address: &str,
     ) -> io::Result<(HttpConnection, String)> {
-        let socket = TcpStream::connect(address).await?;
-        let Some(tls) = &self.shared.config.tls else {
-            return Ok((HttpConnection::plain(socket), address.to_owned()));
-        };
-        let (name, config) = tls.client_of(server);
-        Ok((HttpConnection::secure(socket, &name, config).await?, name))
+        let config = &self.shared.config;
+        let tls = config.tls.as_ref().map(|tls| tls.client_of(server));
+        let host = tls.as_ref().map_or(address, |(name, _)| name).to_owned();
+        Ok((config.environment.network.connect_http(address, tls).await?, host))
     }
 
     /// Sends the request to the same path of another server, and returns its response.

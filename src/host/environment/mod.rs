@@ -1,0 +1,137 @@
+//! A server reaches the outside world only through an [`Environment`]: its network, its files, the
+//! wall clock, random numbers and further threads. `system` implements these with the operating
+//! system, and a test or a simulation can replace any of them.
+//!
+//! Timers and tasks are not part of it, because they come from the tokio runtime in which the server
+//! is started, whose clock may be virtual. Certificates are read by `jangada-net`.
+
+pub(crate) mod network;
+mod system;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jangada_invariants::blackbox::BlackBox;
+use jangada_net::BoxFuture;
+use jangada_raft::{MachineName, PersistentState};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use network::Network;
+use uuid::Uuid;
+
+/// Everything that a server gets from outside. Clones share their parts.
+#[derive(Clone)]
+pub struct Environment {
+    /// Carries the connections to other servers and to HTTP clients.
+    pub network: Arc<dyn Network>,
+    /// Holds the data directory, and the files that the settings name.
+    pub files: Arc<dyn FileSystem>,
+    /// Returns the time of the wall clock, counted from the Unix epoch.
+    pub clock: Arc<dyn Fn() -> Duration + Send + Sync>,
+    /// Returns a new random uuid. A server derives its seed from one.
+    pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
+    /// Runs work that may block.
+    pub threads: Arc<dyn Threads>,
+}
+
+impl Environment {
+    /// Returns the time of the wall clock, counted from the Unix epoch.
+    pub fn now(&self) -> Duration {
+        (self.clock)()
+    }
+
+    /// Draws a random uuid.
+    pub fn new_uuid(&self) -> Uuid {
+        (self.random)()
+    }
+}
+
+/// The files of a server. Every method may block.
+pub trait FileSystem: Send + Sync {
+    /// Reads a text file of at most `limit` bytes, or says why that failed.
+    fn read_text(&self, path: &Path, limit: u64) -> Result<String, String>;
+
+    /// Replaces a file atomically and durably. Only its owner may read the new one.
+    fn replace(&self, path: &Path, text: &str) -> io::Result<()>;
+
+    /// Describes what is at a path, following links; `None` if there is nothing.
+    fn status(&self, path: &Path) -> Option<FileStatus>;
+
+    /// Returns the size in bytes of the disk that holds this path, if that is known.
+    fn disk_size(&self, path: &Path) -> Option<u64>;
+
+    /// Returns how many files and sockets the process may have open; `None` if there is no limit.
+    fn open_file_limit(&self) -> Option<u64>;
+
+    /// Reads whose data directory this is, and fails if the owner is not the expected one.
+    fn identify(&self, data: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError>;
+
+    /// Whether the creation of this data directory was interrupted.
+    fn is_unfinished(&self, data: &Path) -> bool;
+
+    /// Fails if the data directory names another state machine than this one.
+    fn expect_machine(&self, data: &Path, machine: MachineName) -> Result<(), DataDirError>;
+
+    /// Creates the data directory of a server that joins a cluster.
+    fn create_joining(&self, data: &Path, identity: &Identity) -> Result<(), DataDirError>;
+
+    /// Creates the data directory of a founder. A `unanimous` founding takes all voters of `state`.
+    fn create_founder(
+        &self,
+        data: &Path,
+        identity: &Identity,
+        state: &PersistentState,
+        unanimous: bool,
+    ) -> Result<(), DataDirError>;
+
+    /// Locks a data directory, recovers its log, and starts whatever writes to it.
+    fn open(&self, data: &Path, expected: ExpectedIdentity) -> Result<DataDir, DataDirError>;
+
+    /// Begins a recording of the Raft core's inputs, which may grow to `limit` bytes.
+    fn open_black_box(
+        &self,
+        folder: &Path,
+        cluster: Uuid,
+        seed: u64,
+        limit: u64,
+    ) -> io::Result<BlackBox>;
+
+    /// Whether this is standard input, a pipe or a device, which can be read only once.
+    fn is_stream(&self, path: &Path) -> bool {
+        jangada_text::is_standard(path)
+            || self.status(&jangada_text::expand_home(path)).is_some_and(|it| !it.is_file)
+    }
+}
+
+/// The metadata of a file or a folder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FileStatus {
+    /// Whether it is a regular file.
+    pub is_file: bool,
+    /// Its Unix permissions.
+    pub mode: u32,
+    /// A number that changes whenever it is written, replaced or made readable.
+    pub version: u64,
+}
+
+/// Runs work that may block, so that no heartbeat waits for a disk or a name server.
+pub trait Threads: Send + Sync {
+    /// Returns how many threads can run at the same time.
+    fn processors(&self) -> usize;
+
+    /// Runs a job once. The future completes when the job has ended.
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+
+    /// Runs a job at once, and then after each pause of `interval`, until the returned trigger is
+    /// dropped. The job is told whether the trigger has cut the pause short.
+    fn repeat(
+        &self,
+        name: &str,
+        interval: Duration,
+        job: Box<dyn FnMut(bool) + Send>,
+    ) -> io::Result<Trigger>;
+}
+
+/// Makes a [repeated](Threads::repeat) job run now.
+pub type Trigger = Box<dyn Fn()>;

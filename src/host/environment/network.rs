@@ -1,0 +1,78 @@
+//! The network as a server sees it: name resolution, the connections between servers, and the sockets
+//! of its HTTP server.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_http::error::DispatchError;
+use actix_service::boxed::BoxServiceFactory;
+use jangada_client::HttpConnection;
+use jangada_net::{BoxFuture, Transport};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::rustls::ClientConfig;
+
+/// The network of a server.
+pub trait Network: Send + Sync {
+    /// Returns what carries the connections of other servers and of native clients.
+    fn transport(&self) -> Arc<dyn Transport>;
+
+    /// Returns the addresses of `HOST:PORT`. It may block while it asks a name server.
+    fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>>;
+
+    /// Whether this machine has the IP address of this socket address.
+    fn is_local(&self, address: SocketAddr) -> bool;
+
+    /// Returns the address from which this machine would connect to `to`, without sending anything.
+    fn source_for(&self, to: SocketAddr) -> io::Result<IpAddr>;
+
+    /// Connects to the HTTP port of another server. `tls` has the name in its certificate.
+    fn connect_http<'a>(
+        &'a self,
+        address: &'a str,
+        tls: Option<(String, Arc<ClientConfig>)>,
+    ) -> BoxFuture<'a, io::Result<HttpConnection>>;
+
+    /// Returns an acceptor for HTTP clients that listens nowhere yet.
+    fn acceptor(&self) -> Box<dyn Acceptor>;
+}
+
+/// Listens for HTTP clients, and spreads their connections over workers. Dropping it before it has
+/// started frees its addresses.
+pub trait Acceptor {
+    /// Listens at one more address, and returns it with the actual port in place of port 0. A client
+    /// may fail to acknowledge what it is sent for as long as `silence`.
+    fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr>;
+
+    /// Begins to accept connections. Awaiting the returned future stops that, and waits for the open
+    /// connections.
+    fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>>;
+}
+
+/// The workers that serve the connections of an [`Acceptor`].
+pub struct Workers {
+    /// How many there are.
+    pub count: usize,
+    /// How many connections each one serves at a time. Further clients have to wait.
+    pub connections: usize,
+    /// How long they wait for open connections when the acceptor stops.
+    pub shutdown_timeout: Duration,
+    /// Each worker calls this on its own thread, once for each address that is listened at.
+    pub service: Arc<dyn Fn(SocketAddr, StopSignal) -> ConnectionService + Send + Sync>,
+}
+
+/// Serves a connection, given with the address of its client, until it is closed.
+pub type ConnectionService =
+    BoxServiceFactory<(), (Box<dyn ClientSocket>, SocketAddr), (), DispatchError, ()>;
+
+/// Returns a future that completes when the acceptor begins to stop.
+pub type StopSignal = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
+
+/// An accepted connection of an HTTP client.
+pub trait ClientSocket: AsyncRead + AsyncWrite + Unpin {
+    /// Has the network close the connection if the client accepts no data for this long.
+    fn limit_unacknowledged(&self, limit: Duration) -> io::Result<()>;
+}

@@ -1,0 +1,66 @@
+//! The environment of a real server, which the operating system provides.
+
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "this is where a server gets the real clock and real threads"
+)]
+
+mod files;
+mod network;
+
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{io, thread};
+
+use jangada_net::BoxFuture;
+use uuid::Uuid;
+
+use super::{Environment, Threads, Trigger};
+
+pub(super) struct OperatingSystem;
+
+impl Environment {
+    /// Returns the environment of the machine on which this program runs.
+    pub fn system() -> Self {
+        Self {
+            network: Arc::new(OperatingSystem),
+            files: Arc::new(OperatingSystem),
+            clock: Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
+            random: Arc::new(Uuid::new_v4),
+            threads: Arc::new(OperatingSystem),
+        }
+    }
+}
+
+impl Threads for OperatingSystem {
+    fn processors(&self) -> usize {
+        thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        // The job is dropped if the runtime is shutting down.
+        Box::pin(async { _ = tokio::task::spawn_blocking(job).await })
+    }
+
+    fn repeat(
+        &self,
+        name: &str,
+        interval: Duration,
+        mut job: Box<dyn FnMut(bool) + Send>,
+    ) -> io::Result<Trigger> {
+        let (trigger, triggers) = sync_channel(1);
+        thread::Builder::new().name(name.to_owned()).spawn(move || {
+            job(false);
+            loop {
+                match triggers.recv_timeout(interval) {
+                    Err(RecvTimeoutError::Disconnected) => return,
+                    received => job(received.is_ok()),
+                }
+            }
+        })?;
+        // If the channel is full, the job is about to run anyway.
+        Ok(Box::new(move || _ = trigger.try_send(())))
+    }
+}

@@ -1,0 +1,143 @@
+//! Implements [`Network`] with TCP. HTTP connections are accepted by actix-server, which gives each
+//! worker a thread.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_http::error::DispatchError;
+use actix_service::{ServiceFactoryExt, fn_service};
+use actix_web::dev::Server;
+use jangada_client::HttpConnection;
+use jangada_net::{BoxFuture, Tcp, Transport};
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::ClientConfig;
+
+use super::OperatingSystem;
+use crate::environment::network::{Acceptor, ClientSocket, Network, StopSignal, Workers};
+
+/// The most connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
+
+struct TcpAcceptor(Vec<TcpListener>);
+
+impl Network for OperatingSystem {
+    fn transport(&self) -> Arc<dyn Transport> {
+        Arc::new(Tcp)
+    }
+
+    fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(address.to_socket_addrs()?.collect())
+    }
+
+    fn is_local(&self, mut address: SocketAddr) -> bool {
+        address.set_port(0);
+        UdpSocket::bind(address).is_ok()
+    }
+
+    fn source_for(&self, to: SocketAddr) -> io::Result<IpAddr> {
+        let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+        socket.connect(to)?;
+        Ok(socket.local_addr()?.ip())
+    }
+
+    fn connect_http<'a>(
+        &'a self,
+        address: &'a str,
+        tls: Option<(String, Arc<ClientConfig>)>,
+    ) -> BoxFuture<'a, io::Result<HttpConnection>> {
+        Box::pin(async move {
+            let socket = TcpStream::connect(address).await?;
+            match tls {
+                Some((name, config)) => HttpConnection::secure(socket, &name, config).await,
+                None => Ok(HttpConnection::plain(socket)),
+            }
+        })
+    }
+
+    fn acceptor(&self) -> Box<dyn Acceptor> {
+        Box::new(TcpAcceptor(Vec::new()))
+    }
+}
+
+impl Acceptor for TcpAcceptor {
+    fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr> {
+        let socket =
+            Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
+        socket.set_reuse_address(true)?;
+        if address.is_ipv6() {
+            // `[::]` takes IPv4, too, whatever the default of the system is.
+            socket.set_only_v6(false)?;
+        }
+        limit_unacknowledged(&socket, silence)?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        let listener = TcpListener::from(socket);
+        let address = listener.local_addr()?;
+        self.0.push(listener);
+        Ok(address)
+    }
+
+    fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>> {
+        let mut server = Server::build()
+            .workers(workers.count)
+            .max_concurrent_connections(workers.connections)
+            .shutdown_timeout(workers.shutdown_timeout.as_secs().max(1))
+            .disable_signals();
+        let stopping = server.graceful_shutdown_signal();
+        for listener in self.0 {
+            let address = listener.local_addr()?;
+            let (service, stopping) = (Arc::clone(&workers.service), stopping.clone());
+            server = server.listen("http", listener, move || {
+                let stopping = stopping.clone();
+                let signal: StopSignal = Rc::new(move || {
+                    let stopping = stopping.clone();
+                    Box::pin(async move { stopping.notified().await })
+                });
+                fn_service(prepare_socket).and_then(service(address, signal))
+            })?;
+        }
+        let server = server.run();
+        let handle = server.handle();
+        actix_web::rt::spawn(async move {
+            if let Err(error) = server.await {
+                log::error!("the HTTP server ended: {error}");
+            }
+        });
+        Ok(Box::pin(async move { handle.stop(true).await }))
+    }
+}
+
+async fn prepare_socket(
+    socket: TcpStream,
+) -> Result<(Box<dyn ClientSocket>, SocketAddr), DispatchError> {
+    let client = socket.peer_addr()?;
+    // If this fails, responses are only a little late.
+    let _ = socket.set_nodelay(true);
+    Ok((Box::new(socket), client))
+}
+
+impl ClientSocket for TcpStream {
+    fn limit_unacknowledged(&self, limit: Duration) -> io::Result<()> {
+        limit_unacknowledged(&SockRef::from(self), limit)
+    }
+}
+
+/// Has the system close a connection if the client does not accept sent data for this long.
+#[cfg(target_os = "linux")]
+fn limit_unacknowledged(socket: &Socket, limit: Duration) -> io::Result<()> {
+    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
+    /// when less than half of this is unsent.
+    const NOTSENT_LOWAT: u32 = 32 * 1024;
+    socket.set_tcp_user_timeout(Some(limit.min(Duration::from_millis(i32::MAX as u64))))?;
+    // Keep the kernel's send buffer small, so that a slow client is noticed.
+    socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn limit_unacknowledged(_: &Socket, _: Duration) -> io::Result<()> {
+    Ok(())
+}

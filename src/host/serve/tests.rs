@@ -1,0 +1,255 @@
+//! Starts whole processes inside a test, in the real environment and in a substituted one.
+
+use std::future::pending;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actix_service::{Service, ServiceFactory};
+use jangada_actors::{ClockKind, run};
+use jangada_client::HttpConnection;
+use jangada_files::FileStore;
+use jangada_invariants::blackbox::BlackBox;
+use jangada_net::{BoxFuture, ByteStream, Listener, Transport, lock};
+use jangada_raft::{MachineName, PersistentState, ServerId};
+use jangada_storage::{DataDir, DataDirError, ExpectedIdentity, Identity};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio_rustls::rustls::ClientConfig;
+use uuid::Uuid;
+
+use super::Process;
+use crate::config::{Config, Settings};
+use crate::environment::network::{Acceptor, ClientSocket, Network, Workers};
+use crate::environment::{Environment, FileStatus, FileSystem, Threads, Trigger};
+use crate::founding::bootstrap::bootstrap;
+use crate::hosted::Hosted;
+use crate::http::access::tokens::hash_token;
+use crate::run::run_in_system;
+
+/// Otherwise the process would wait for a disk that hangs when nothing ends it any more.
+#[test]
+fn a_failed_server_releases_its_disk_before_the_process_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let (id, data) = (ServerId(1), folder.path().join("S1"));
+    bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
+    let mut settings = Settings::new(id, &data, None).unwrap();
+    (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+    let ended = run_in_system(async move {
+        let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
+        let (process, _receivers) =
+            Process::start(Environment::system(), settings.into(), machine).await?;
+        process.abandon().await;
+        DataDir::open(&data, ExpectedIdentity::default())?;
+        Ok(())
+    });
+    ended.unwrap();
+}
+
+#[test]
+fn a_process_uses_the_environment_that_it_is_given() {
+    let folder = tempfile::tempdir().unwrap();
+    let fake = Fake { data: folder.path().join("elsewhere"), ..Fake::default() };
+    let environment = Environment {
+        network: Arc::new(fake.clone()),
+        files: Arc::new(fake.clone()),
+        clock: Arc::new(|| Duration::from_secs(86_400)),
+        random: Arc::new(|| Uuid::from_u64_pair(42, 0)),
+        threads: Arc::new(fake.clone()),
+    };
+    let data = folder.path().join("S1");
+    let mut settings = Settings::new(ServerId(1), &data, None).unwrap();
+    (settings.cluster, settings.tokens) = (Some(Uuid::from_u128(7)), Some(data.join("tokens")));
+    (settings.listen, settings.http) = ("localhost:0".to_owned(), "localhost:0".to_owned());
+    let config = Config { founders: vec![settings.id], ..settings.into() };
+    let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
+
+    let test = async {
+        let (process, _receivers) = Process::start(environment, config, machine).await.unwrap();
+        let request = "GET /v1/cluster HTTP/1.0\r\nAuthorization: Bearer secret\r\n\r\n";
+        let status = fake.exchange(request).await;
+        assert!(status.contains(&format!("\"peer\":\"{ADDRESS}\"")), "{status}");
+        let refusal = fake.exchange("not HTTP\r\n\r\n").await;
+        assert!(refusal.contains("date: Fri, 02 Jan 1970 00:00:00 GMT"), "{refusal}");
+        process.abandon().await;
+    };
+    run(ClockKind::Real, test).unwrap();
+    assert_eq!(*lock(&fake.calls), ["black box with seed 42", "thread jangada-reload"]);
+    assert!(fake.data.join("identity").exists() && !data.exists());
+}
+
+/// The only address of the [`Fake`] network.
+const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+
+/// An environment without sockets and threads. Every file contains one token, and the data directory
+/// is `data`, whatever the settings say.
+#[derive(Clone, Default)]
+struct Fake {
+    data: PathBuf,
+    workers: Arc<Mutex<Option<Workers>>>,
+    calls: Arc<Mutex<Vec<String>>>,
+}
+
+jangada_actors::impl_debug!(Fake);
+
+impl Fake {
+    /// Sends a request over a connection in memory, and returns the response.
+    async fn exchange(&self, request: &str) -> String {
+        let service = lock(&self.workers).as_ref().unwrap().service.clone();
+        let service = service(ADDRESS, Rc::new(|| Box::pin(pending()))).new_service(()).await;
+        let (mut client, socket) = duplex(1 << 16);
+        client.write_all(request.as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        // The service reports a malformed request as an error, after it has refused it.
+        let _ = service.unwrap().call((Box::new(socket), ADDRESS)).await;
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
+    }
+}
+
+impl ClientSocket for DuplexStream {
+    fn limit_unacknowledged(&self, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Network for Fake {
+    fn transport(&self) -> Arc<dyn Transport> {
+        Arc::new(self.clone())
+    }
+
+    fn resolve(&self, _: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(vec![ADDRESS])
+    }
+
+    fn is_local(&self, address: SocketAddr) -> bool {
+        address == ADDRESS
+    }
+
+    fn source_for(&self, _: SocketAddr) -> io::Result<IpAddr> {
+        Ok(ADDRESS.ip())
+    }
+
+    fn connect_http(
+        &self,
+        _: &str,
+        _: Option<(String, Arc<ClientConfig>)>,
+    ) -> BoxFuture<'_, io::Result<HttpConnection>> {
+        Box::pin(pending())
+    }
+
+    fn acceptor(&self) -> Box<dyn Acceptor> {
+        Box::new(self.clone())
+    }
+}
+
+impl Acceptor for Fake {
+    fn listen(&mut self, address: SocketAddr, _: Duration) -> io::Result<SocketAddr> {
+        Ok(address)
+    }
+
+    fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>> {
+        *lock(&self.workers) = Some(workers);
+        Ok(Box::pin(async {}))
+    }
+}
+
+impl Transport for Fake {
+    fn connect(&self, _: &str, _: Duration) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(pending())
+    }
+
+    fn listen(&self, _: &str) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async { Ok(Box::new(self.clone()) as Box<dyn Listener>) })
+    }
+}
+
+impl Listener for Fake {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
+        Box::pin(pending())
+    }
+
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        Ok(ADDRESS)
+    }
+}
+
+impl Threads for Fake {
+    fn processors(&self) -> usize {
+        1
+    }
+
+    fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        Box::pin(async { job() })
+    }
+
+    fn repeat(
+        &self,
+        name: &str,
+        _: Duration,
+        _: Box<dyn FnMut(bool) + Send>,
+    ) -> io::Result<Trigger> {
+        lock(&self.calls).push(format!("thread {name}"));
+        Ok(Box::new(|| {}))
+    }
+}
+
+impl FileSystem for Fake {
+    fn read_text(&self, _: &Path, _: u64) -> Result<String, String> {
+        Ok(format!("tester read {}", hash_token("secret")))
+    }
+
+    fn replace(&self, _: &Path, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn status(&self, _: &Path) -> Option<FileStatus> {
+        None
+    }
+
+    fn disk_size(&self, _: &Path) -> Option<u64> {
+        None
+    }
+
+    fn open_file_limit(&self) -> Option<u64> {
+        None
+    }
+
+    fn identify(&self, _: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
+        DataDir::identify(&self.data, expected)
+    }
+
+    fn is_unfinished(&self, _: &Path) -> bool {
+        DataDir::is_unfinished(&self.data)
+    }
+
+    fn expect_machine(&self, _: &Path, machine: MachineName) -> Result<(), DataDirError> {
+        DataDir::expect_machine(&self.data, machine)
+    }
+
+    fn create_joining(&self, _: &Path, identity: &Identity) -> Result<(), DataDirError> {
+        Environment::system().files.create_joining(&self.data, identity)
+    }
+
+    fn create_founder(
+        &self,
+        _: &Path,
+        identity: &Identity,
+        state: &PersistentState,
+        unanimous: bool,
+    ) -> Result<(), DataDirError> {
+        Environment::system().files.create_founder(&self.data, identity, state, unanimous)
+    }
+
+    fn open(&self, _: &Path, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
+        DataDir::open(&self.data, expected)
+    }
+
+    fn open_black_box(&self, _: &Path, _: Uuid, seed: u64, _: u64) -> io::Result<BlackBox> {
+        lock(&self.calls).push(format!("black box with seed {seed}"));
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
