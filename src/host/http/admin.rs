@@ -84,7 +84,7 @@ pub type HealthResult = Result<(), Vec<String>>;
 
 /// The leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Leader {
     /// The number of the server.
     pub id: u64,

@@ -25,7 +25,7 @@ macro_rules! codes {
     )+) => {
         /// The reason of an error. A code never changes its meaning, and is never reused.
         #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-        #[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
         #[serde(rename_all = "snake_case")]
         pub enum Code {
             $($(#[doc = $meaning])+ $code,)+
@@ -148,7 +148,7 @@ pub struct Problem(Box<Details>);
 
 /// Problem details (RFC 9457), sent as `application/problem+json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "testing", derive(utoipa::ToSchema), schema(as = Problem))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Problem))]
 pub struct Details {
     /// The code as a URN.
     #[serde(rename = "type")]

@@ -23,17 +23,17 @@ use crate::http::worker::Worker;
 
 /// The target of a leadership transfer.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct HandOver {
     /// The number of the new leader. Without it, the leader selects the best candidate.
-    #[cfg_attr(feature = "testing", schema(minimum = 1, maximum = 99))]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 99))]
     to: Option<u64>,
 }
 
 /// The health of the server.
 #[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Health {
     /// Always `ok`. If the server is not healthy, the response is a problem.
     status: String,
@@ -41,7 +41,7 @@ pub struct Health {
 
 /// The versions of the server.
 #[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "testing", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Version {
     /// The version of jangada.
     version: String,
