@@ -1,5 +1,5 @@
-//! The file API and the S3 port reach the file store through these clients. Each HTTP worker has its
-//! own, because a client stays on the thread that has created it.
+//! The file API and the S3 port reach the file store through these clients. Each HTTP worker has
+//! its own, because a client stays on the thread that has created it.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ const ROOM_DELAY: Duration = Duration::from_millis(600);
 /// longer, as on a large disk, the content is sent meanwhile.
 const ROOM_CHECKS: u32 = 8;
 
-/// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk, and
-/// those that one server has in flight.
+/// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk,
+/// and those that one server has in flight.
 const UPLOAD_ROOM: u64 = 5 << 20;
 
 /// The clients with which one worker reads and changes the file store.
@@ -72,7 +72,7 @@ impl StoreClients {
         for _ in 0..ROOM_CHECKS {
             tokio::time::sleep(ROOM_DELAY).await;
             let disks = admin.lack_of_room(length, false).await.ok()??;
-            // Otherwise it depends on how much the latest deletions free.
+            // Refuse only if the space that the latest deletions will free is not enough either.
             if admin.lack_of_room(length, true).await.ok()?.is_some() {
                 return Some(format!(
                     "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge \

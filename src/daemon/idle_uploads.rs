@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// of leader.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// The time between two checks.
-const EVERY: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Drops abandoned uploads whenever this server is the leader. Runs until it is dropped.
 pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
@@ -25,7 +25,7 @@ pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
     // A session that is used again has another `last_used`, and so counts as another one.
     let mut idle = BTreeMap::new();
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
         if handle.cluster_view().leader != Some(handle.id()) {
             idle.clear();
             continue;
@@ -83,7 +83,7 @@ mod tests {
             let Answer::Uploads(left) = left else { panic!("{left:?}") };
             assert_eq!(left.len(), 1, "{left:?}");
             assert_eq!((left[0].uploads, left[0].bytes), (1, 6 * CHUNK_BYTES as u64));
-            tokio::time::sleep(PATIENCE + 2 * EVERY).await;
+            tokio::time::sleep(PATIENCE + 2 * INTERVAL).await;
             assert_eq!(slow.query(Query::Uploads).await.unwrap().answer, Answer::Uploads(vec![]));
         })
         .unwrap();

@@ -1,9 +1,9 @@
 //! The file server: the process that `jangada serve` runs, and that [`Server`] embeds in another
 //! program.
 //!
-//! The crate `jangada-host` provides the process, with its settings, its data directory and its HTTP
-//! server. This crate gives it the file store as its state machine, and the two ways in which clients
-//! reach that over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
+//! The crate `jangada-host` provides the process, with its settings, its data directory and its
+//! HTTP server. This crate gives it the file store as its state machine, and the two ways in which
+//! clients reach that over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
 //!
 //! The server's two actors, its connections and signal handling share the main thread. The disk has
 //! its own thread, and so has each worker of the HTTP server. If the process ends for any other
@@ -35,8 +35,8 @@ pub use salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged}
 
 /// The limits and the tokens of the HTTP API.
 ///
-/// [`Server`] is a file server with this API, and [`client::Client`](jangada_client::Client) uses it.
-/// docs/http.md describes the API for its users.
+/// [`Server`] is a file server with this API, and [`client::Client`](jangada_client::Client) uses
+/// it. docs/http.md describes the API for its users.
 pub mod http {
     #[doc(inline)]
     pub use jangada_host::internal::{Limits, Tokens, hash_token};

@@ -1,4 +1,5 @@
-//! Makes a new cluster of the data of one server, and tells what its disk has lost.
+//! When a majority of the disks is lost, an operator can make a new cluster from the data of one
+//! server. This module does that for `jangada salvage`, and reports which files that disk has lost.
 
 use std::path::Path;
 
@@ -26,7 +27,7 @@ pub fn salvage(
     Ok((salvage, damage.missing_files, damage.files))
 }
 
-/// Does the same, and returns all that is missing or damaged.
+/// Salvages a directory as [`salvage`] does, and returns all that is missing or damaged.
 ///
 /// # Errors
 /// As for [`salvage`].

@@ -1,4 +1,5 @@
-//! The errors of a server process, and their exit codes.
+//! A [`ServerError`] says why a server could not start or had to stop. Its message tells the
+//! operator what to do, and its exit code tells a service manager whether a restart may help.
 
 use std::io;
 use std::path::{Path, PathBuf};

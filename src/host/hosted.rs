@@ -1,4 +1,5 @@
-//! The state machine that a server carries.
+//! A state machine plugs into the process through [`Hosted`]. The file server brings the file store
+//! and its [`Services`], and a node brings the machine of a program, with versions and backups.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,10 +16,7 @@ use crate::http::admin::MachineAdmin;
 use crate::http::server::{LocalFuture, Port, Responder};
 use crate::http::worker::Worker;
 
-/// A state machine for a server: the file store, or that of another program.
-///
-/// The commands and queries of the file store would be garbage to another machine. So whatever
-/// sends one by itself, or for an HTTP client, asks for `own_name` first.
+/// The state machine that a process is to replicate, with everything that it adds to the process.
 pub struct Hosted {
     name: MachineName,
     make: Box<dyn Fn() -> Box<dyn StateMachine> + Send>,
@@ -57,7 +55,7 @@ struct NoServices;
 impl Services for NoServices {}
 
 impl Hosted {
-    /// The machine of this name, which the server's thread makes.
+    /// Describes the machine with this name. The server calls `make` on its own thread.
     pub fn new(
         name: MachineName,
         make: impl Fn() -> Box<dyn StateMachine> + Send + 'static,
@@ -84,7 +82,7 @@ impl Hosted {
         self.name
     }
 
-    /// Its name, unless it is the file store.
+    /// Returns the name of the machine if it is a program's own, and `None` for the file store.
     pub(crate) fn own_name(&self) -> Option<MachineName> {
         Some(self.name).filter(|name| *name != MachineName::FILES)
     }

@@ -1,13 +1,14 @@
-//! The process of one jangada server, for any state machine. Programs do not use this crate directly:
-//! `jangada-daemon` makes a file server of it, and `jangada-node` a node for a machine of your own.
+//! The process of one jangada server, for any state machine. Programs do not use this crate
+//! directly: `jangada-daemon` makes a file server of it, and `jangada-node` a node for a machine of
+//! your own.
 //!
 //! The process reads its settings (`config`), creates or opens its data directory (`founding`), and
 //! starts the actors and their connections (`serve`). While it runs, it keeps track of the other
-//! servers (`members`), reports on itself (`monitoring`), and takes the orders of operators (`admin`)
-//! through an HTTP server (`http`), to which the state machine can add routes (`hosted`).
+//! servers (`members`), reports on itself (`monitoring`), and takes the orders of operators
+//! (`admin`) through an HTTP server (`http`), to which the state machine can add routes (`hosted`).
 //!
-//! The process gets its network, files, clock, random numbers and threads from an `environment`. The
-//! module `run` starts it in that of the real machine.
+//! The process gets its network, files, clock, random numbers and threads from an `environment`.
+//! The module `run` starts it in that of the real machine.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Response bodies: the contents of files, read page by page.
+//! Streams the content of a file as the body of a response. It fetches one page while the previous
+//! one is sent, so a download of any size takes little memory.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -152,7 +153,7 @@ impl Drop for PagedBody {
 }
 
 impl MessageBody for PagedBody {
-    /// After it, the connection is closed, before all of the content was sent.
+    /// After an error, the connection is closed, before all of the content was sent.
     type Error = String;
 
     fn size(&self) -> BodySize {

@@ -1,10 +1,11 @@
-//! The file API: files, uploads, locks, watches and access keys over HTTP. docs/http.md describes it
-//! for its users.
+//! The file API: files, uploads, locks, watches and access keys over HTTP. docs/http.md describes
+//! it for its users.
 //!
-//! `PUT /v1/files/NAME` shows the way of a request. `router` finds its row in the table of `routes`,
-//! and decodes the name. The host's [`Worker`] checks the sender and the parameters against that row.
-//! The row's handler, `put` in `handlers/writes.rs`, reads the body, sends a command to the file store
-//! through [`StoreClients`], and builds the response when the cluster has applied the command.
+//! `PUT /v1/files/NAME` shows the way of a request. `router` finds its row in the table of
+//! `routes`, and decodes the name. The host's [`Worker`] checks the sender and the parameters
+//! against that row. The row's handler, `put` in `handlers/writes.rs`, reads the body, sends a
+//! command to the file store through [`StoreClients`], and builds the response when the cluster has
+//! applied the command.
 
 mod answers;
 mod download;
@@ -76,8 +77,8 @@ impl FileApi {
         self.worker.respond(request, operation, handle).await
     }
 
-    /// Waits for a leader if the server knows none. Until it has had one, a new server knows neither
-    /// the founding of its cluster nor its feature level.
+    /// Waits for a leader if the server knows none. Until it has had one, a new server knows
+    /// neither the founding of its cluster nor its feature level.
     async fn await_founding(&self) -> Result<(), Problem> {
         if self.shared.admin.leader().is_none() {
             self.store.reader(Consistency::Linearizable).query(NOTHING).await?;

@@ -1,4 +1,5 @@
-//! The parameters of the operations, and the headers of their responses.
+//! Describes the parameters that the rows in `routes.rs` list. The descriptions are the text of the
+//! OpenAPI document.
 
 use jangada_files::{FileName, MAX_PAGE, MAX_PARTS};
 use jangada_host::internal::{Kind, Parameter, in_header, in_path, in_query};

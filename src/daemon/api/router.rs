@@ -1,4 +1,5 @@
-//! Routing: parses the method and the raw path of a request.
+//! Finds the row of the route table for a request, and decodes the name in its path. The path is
+//! decoded exactly once, here, so that every file has one name however a client has encoded it.
 
 use std::sync::LazyLock;
 
@@ -47,8 +48,8 @@ static PATTERNS: LazyLock<Vec<Pattern>> = LazyLock::new(|| {
     patterns
 });
 
-/// Finds the route for a path and a query that are still percent-encoded. Returns `None` if the file
-/// API has no such path, and a problem if the method or the name in the path is wrong.
+/// Finds the route for a path and a query that are still percent-encoded. Returns `None` if the
+/// file API has no such path, and a problem if the method or the name in the path is wrong.
 pub(super) fn find(method: &str, path: &str, query: &str) -> Option<Result<Found, Problem>> {
     // A malformed query is refused later, once the sender is authorized.
     let verbatim = is_verbatim(query).unwrap_or(false);
@@ -111,7 +112,7 @@ impl Subject {
     }
 }
 
-/// The path ends in an action, which takes only these methods.
+/// Returns the problem for a path that ends in an action which takes other methods.
 fn action_not_allowed(action: &str, methods: &str) -> Problem {
     let detail = format!(
         "`/{action}` at the end of a path is an action, which takes {methods} alone; if the name \
@@ -129,8 +130,8 @@ fn decode(encoded: &str) -> Result<String, Problem> {
     percent_decode(encoded).map_err(|detail| Problem::new(Code::BadName, detail))
 }
 
-/// Decodes a file name that must not end in `/`. Such a name is far more often a shell variable that
-/// was not set than the marker of a folder.
+/// Decodes a file name that must not end in `/`. Such a name is far more often a shell variable
+/// that was not set than the marker of a folder.
 fn decode_plain_name(encoded: &str) -> Result<FileName, Problem> {
     let name = decode_name(encoded)?;
     let detail = "the name ends in `/`: if the marker of a folder is meant, add `?verbatim=true`";
@@ -146,7 +147,7 @@ fn decode_upload(encoded: &str) -> Result<Multipart, Problem> {
     Ok(Multipart::new(decode_name(name)?.as_str(), id))
 }
 
-/// The same for a lock, whose name is neither long nor ends in `/`.
+/// Decodes the name of a lock, which may neither have the extended length nor end in `/`.
 fn decode_lock_name(encoded: &str) -> Result<FileName, Problem> {
     FileName::new(decode_name(encoded)?.as_str()).map_err(bad_name)
 }

@@ -1,6 +1,6 @@
 //! The table of the file API's routes, which continues that of the cluster's routes in
-//! `jangada-host`. Routing, authorization, the check for unknown parameters, dispatch and the OpenAPI
-//! document all come from it. A new route is one row here and its handler in `handlers/`.
+//! `jangada-host`. Routing, authorization, the check for unknown parameters, dispatch and the
+//! OpenAPI document all come from it. A new route is one row here and its handler in `handlers/`.
 
 use std::rc::Rc;
 
@@ -448,8 +448,9 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             parameters: &[FROM, FOUNDING, PREFIX, LAST_EVENT],
             answers: &[(
                 "200",
-                "Changes as unnamed events, and `progress` events with an id and empty data, until the \
-                 server stops, is no longer current, or forgets the next changes (event `gone`)",
+                "Changes as unnamed events, and `progress` events with an id and empty data, \
+                 until the server stops, is no longer current, or forgets the next changes \
+                 (event `gone`)",
                 Some(Media::Events),
             )],
             codes: &[Code::HistoryGone, Code::NotYet, Code::Unavailable, Code::NoLeader],

@@ -1,5 +1,5 @@
-//! Presents the body of a request as a source of chunks for the client of the file store, and hashes
-//! the content on its way if an idempotency key needs that.
+//! Presents the body of a request as a source of chunks for the client of the file store, and
+//! hashes the content on its way if an idempotency key needs that.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Stands in for `gateway.rs` without the feature `s3`. No key can be made, and so no port.
+//! Stands in for `gateway.rs` in a build without the feature `s3`. Its root key has no values, so
+//! no S3 port can be loaded.
 
 use std::rc::Rc;
 use std::sync::Arc;

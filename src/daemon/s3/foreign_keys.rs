@@ -1,4 +1,5 @@
-//! Tells the operator of a server whose `s3-secret` is not that of the cluster's access keys.
+//! An access key is foreign to a server if it was made with another `s3-secret`. The server must
+//! refuse such a key, so this task looks for them and tells the operator.
 
 use std::time::Duration;
 
@@ -7,15 +8,16 @@ use jangada_actors::{Consistency, ReplicaHandle};
 use super::S3Port;
 
 /// The time between two checks.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Logs such keys whenever they change, and counts them in a metric. Runs until it is dropped.
+/// Logs the foreign keys whenever they change, and counts them in a metric. Runs until it is
+/// dropped.
 pub(crate) async fn report(port: Option<&S3Port>, handle: ReplicaHandle) {
     let Some(port) = port else { return std::future::pending().await };
     let client = handle.client().with(Consistency::Stale).waiting_at(handle.id());
     let mut logged = None;
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
         let Ok(keys) = client.access_keys().await else { continue };
         let foreign = port.secret.foreign(&keys);
         let mismatch = port.secret.mismatch(&foreign);

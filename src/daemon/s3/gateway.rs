@@ -1,4 +1,5 @@
-//! Passes requests from actix-web to `jangada-s3`, and its answers back.
+//! Passes requests from actix-web to `jangada-s3`, which knows no sockets, and passes its answers
+//! back. Bodies are streamed in both directions.
 
 use std::io;
 use std::pin::Pin;
@@ -90,7 +91,7 @@ impl Gateway {
         let (began, shared) = (Instant::now(), &self.store.shared);
         let _in_flight = shared.begin(&request);
         let (operation, mut response) = self.dispatch(&request, payload).await;
-        shared.conclude(&request, &mut response);
+        shared.close_if_needed(&request, &mut response);
         self.port.metrics.record(operation, response.status().as_u16(), began.elapsed());
         match *request.method() {
             Method::HEAD => without_body(response),
@@ -123,7 +124,7 @@ impl Gateway {
         (operation, self.response(request, response))
     }
 
-    /// Many clients show nothing of an error but its status, or not even that.
+    /// Logs why a request was refused. Many clients show nothing of an error but its status.
     fn log(&self, from: &HttpRequest, operation: &str, refusal: Refusal) {
         let Refusal { code, reason, request, access_key } = refusal;
         let limiter = &self.port.refusal_logs[usize::from(access_key.is_some())];
@@ -262,7 +263,7 @@ impl Stream for Incoming {
 }
 
 impl MessageBody for Outgoing {
-    /// After it, the connection is closed, before all of the body was sent.
+    /// After an error, the connection is closed, before all of the body was sent.
     type Error = io::Error;
 
     fn size(&self) -> BodySize {

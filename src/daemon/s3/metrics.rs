@@ -1,4 +1,5 @@
-//! The metrics of the S3 port. Its connections and requests in flight count among those of HTTP.
+//! Counts the requests and bytes of the S3 port. Its connections and its requests in flight are
+//! counted with those of the HTTP API.
 
 use std::time::Duration;
 

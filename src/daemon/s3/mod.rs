@@ -1,5 +1,5 @@
-//! The S3 port. Its protocol is the crate `jangada-s3`; its connections, workers and limits are
-//! those of the HTTP API.
+//! The S3 port lets S3 clients use the file store. The crate `jangada-s3` implements the protocol,
+//! and this module connects it to the connections, workers and limits that the HTTP API uses, too.
 #![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "no port can be loaded"))]
 
 pub(crate) mod foreign_keys;
@@ -23,8 +23,8 @@ pub(crate) struct S3Port {
     pub(crate) tls: Option<Arc<Https>>,
     pub(crate) metrics: S3Metrics,
     domains: Vec<String>,
-    /// For the refusals of requests without a valid signature, and for those of the others.
-    /// Strangers are not to crowd out what the users of the port need to know.
+    /// Limits how often refusals are logged: separately for requests without and with a valid
+    /// signature, so that unknown senders cannot crowd out what the users of the port need to know.
     refusal_logs: [Mutex<LogLimiter>; 2],
 }
 
@@ -46,7 +46,7 @@ impl S3Port {
 
     /// Why clients would refuse its certificate, and who else can make up the secrets of keys.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.secret.exposure());
+        let mut warnings = Vec::from_iter(self.secret.permission_warning());
         let Some(tls) = &self.tls else { return warnings };
         let uncovered = self.domains.iter().filter(|it| !tls.is_valid_for(&format!("bucket.{it}")));
         warnings.extend(uncovered.map(|domain| {

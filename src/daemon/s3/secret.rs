@@ -1,4 +1,5 @@
-//! The setting `s3-secret`, from which the secrets of access keys derive.
+//! Every server derives the secrets of access keys from one file, which the setting `s3-secret`
+//! names.
 //!
 //! The log has only the id of a key, its rights, and a hash by which a server can tell whether it
 //! has the secret that the key was made with.
@@ -55,7 +56,7 @@ impl Secret {
         keys.iter().filter(|key| key.check != check).collect()
     }
 
-    /// What to tell the operator about such keys, if there are any.
+    /// Returns what to tell the operator about [foreign](Self::foreign) keys, if there are any.
     pub(crate) fn mismatch(&self, foreign: &[&AccessKey]) -> Option<String> {
         let (first, others) = foreign.split_first()?;
         let more = match others.len() {
@@ -72,7 +73,7 @@ impl Secret {
     }
 
     /// A warning if every user can read the file.
-    pub(super) fn exposure(&self) -> Option<String> {
+    pub(super) fn permission_warning(&self) -> Option<String> {
         let mode = self.files.status(&expand_home(&self.path))?.mode;
         (mode & 0o004 != 0 && !self.files.is_stream(&self.path)).then(|| {
             let path = name(&self.path);

@@ -1,4 +1,5 @@
-//! What a program can ask of the server that it embeds, from any thread and any executor.
+//! A program administers the server that it embeds through a [`Control`], which works from any
+//! thread and any executor.
 
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ use crate::members::goal::{Goal, Missed};
 #[derive(Clone)]
 pub struct Control {
     admin: Arc<AdminService>,
-    /// That of the server's thread, which has the timers.
+    /// The runtime of the server's thread. The caller's executor may have no timers.
     runtime: Handle,
 }
 
 impl Control {
-    /// Call it on the server's thread.
+    /// Creates a handle to the server on whose thread this is called.
     pub(crate) fn new(admin: Arc<AdminService>) -> Self {
         Self { admin, runtime: Handle::current() }
     }
@@ -40,7 +41,7 @@ impl Control {
         &self.admin.links.peer
     }
 
-    /// What it answers at `/v1/cluster`; `None` if it has ended.
+    /// Returns what the server answers at `/v1/cluster`; `None` if it has ended.
     pub async fn status(&self) -> Option<Status> {
         let admin = self.admin.clone();
         self.run(async move { admin.status().await.ok() }).await?

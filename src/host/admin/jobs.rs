@@ -1,4 +1,5 @@
-//! Runs functions on the server's thread, for requests that the HTTP server's threads answer.
+//! A [`Replica`] cannot leave the server's thread, but some HTTP requests need it. The workers
+//! therefore send functions to that thread, and wait for their results.
 
 use jangada_actors::Replica;
 use tokio::sync::{mpsc, oneshot};

@@ -1,4 +1,6 @@
-//! Implements the administration interface of the HTTP API.
+//! [`AdminService`] answers the questions and carries out the orders of operators, such as a change
+//! of members. The HTTP workers call it from their threads, and it consults the actors and the
+//! connections of the server.
 
 pub(crate) mod control;
 pub(crate) mod jobs;
@@ -35,9 +37,10 @@ pub(crate) struct AdminService {
     pub(crate) handle: ReplicaHandle,
     /// The name of the state machine, unless it is the file store.
     pub(crate) machine: Option<MachineName>,
-    /// Has the versions and the backups of such a machine.
+    /// Manages the versions and backups of a program's own machine.
     pub(crate) machine_admin: Option<Arc<dyn MachineAdmin>>,
-    /// Takes the orders for such a machine to the leader.
+    /// Takes orders to the leader if the machine is a program's own. A file server forwards them by
+    /// HTTP.
     pub(crate) relay: Option<Relay>,
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
@@ -45,7 +48,7 @@ pub(crate) struct AdminService {
     pub(crate) began: Instant,
     /// Whether clients may inject faults.
     pub(crate) chaos: bool,
-    /// For what only the server's thread can do.
+    /// Sends work to the server's thread, which alone can use the [`Replica`].
     pub(crate) jobs: mpsc::Sender<Job>,
     /// The members that the server knew when it started, as a line of its trace.
     pub(crate) initial_members: Option<TraceEvent>,
@@ -190,7 +193,7 @@ impl Admin for AdminService {
                     checked?;
                     level::raise(&self.handle, levels, to).await
                 }
-                // It may be too old to understand the request.
+                // The leader may be too old to understand the request.
                 Some(leader) if is_behind(leader) && checked.is_err() => checked,
                 _ => Err(Problem::not_leader(self.leader())),
             }
@@ -278,18 +281,20 @@ impl Admin for AdminService {
                 }
             }
         }
-        // A stray server of another machine takes nothing from one that has its cluster.
+        // A refused server of another machine is reported only if it leads, or if this server is
+        // not ready anyway.
         let ClusterView { leader, members } = self.handle.cluster_view();
-        let mut strangers = self.links.peers.machines().mismatches();
-        strangers.retain(|(id, _)| members.is_empty() || members.contains(id));
-        if !reasons.is_empty() || strangers.iter().any(|(id, _)| Some(*id) == leader) {
-            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        let mut refused = self.links.peers.machines().mismatches();
+        refused.retain(|(id, _)| members.is_empty() || members.contains(id));
+        if !reasons.is_empty() || refused.iter().any(|(id, _)| Some(*id) == leader) {
+            reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
-        // Nor does one of another founding. But if those outnumber the members, then this server
-        // has probably founded the cluster again by mistake, and clients should keep away from it.
-        let strangers = self.links.peers.founding().strangers();
-        if !reasons.is_empty() || strangers.len() > members.len() {
-            reasons.extend(strangers.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        // Servers of another founding do not make this one unready either. But if they outnumber
+        // the members, then this server has probably founded the cluster again by mistake, and
+        // clients should keep away from it.
+        let refused = self.links.peers.founding().strangers();
+        if !reasons.is_empty() || refused.len() > members.len() {
+            reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
@@ -325,7 +330,7 @@ fn membership(id: ServerId, seen: &Observation) -> Membership {
     }
 }
 
-/// The server stops, or was lost with the request, before it says whether it was carried out.
+/// Returns the problem for an order whose server has stopped before it reported the outcome.
 fn outcome_unknown() -> Problem {
     let detail = "the server is shutting down; check at another one whether this was done";
     Problem::new(Code::OutcomeUnknown, detail)

@@ -1,4 +1,5 @@
-//! Answers `why` questions from the recorded events of the server.
+//! Answers an operator's questions, such as `why no-leader`, from the events that this server has
+//! recorded. The crate `jangada-why` does the reasoning.
 
 use std::sync::Arc;
 

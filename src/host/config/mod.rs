@@ -504,7 +504,7 @@ impl Layers {
     fn add_default_addresses(&mut self) {
         let Ok(id) = self.required("id", server_id) else { return };
         let local = |base: u64| (format!("127.0.0.1:{}", base + id.0), "default".to_owned());
-        // The others look for it there.
+        // The other servers look for this one at its address in `peers`.
         let peers = self.get("peers", str::parse::<PeerAddresses>).ok().flatten();
         let own = peers.and_then(|mut peers| peers.0.remove(&id));
         let own = own.map(|address| (address, "from `peers`".to_owned()));

@@ -1,4 +1,4 @@
-//! Parses the numbers and addresses of servers in settings.
+//! Parses the numbers and the addresses by which settings name servers, as in `1=host:4001`.
 
 use std::collections::BTreeMap;
 use std::fmt;

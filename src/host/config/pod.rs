@@ -1,4 +1,5 @@
-//! The settings that follow from the name of a pod, so that one manifest serves a whole StatefulSet.
+//! On Kubernetes, a server derives its number, its addresses and its peers from the DNS name of its
+//! pod. One manifest can therefore serve a whole StatefulSet.
 
 use std::net::Ipv6Addr;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The setting `portable`: a file of settings that works wherever its folder is copied to.
+//! With the setting `portable`, the paths in a settings file are relative to that file. Its folder
+//! then works wherever it is copied to.
 
 use std::path::{Path, PathBuf, absolute};
 

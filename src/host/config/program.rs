@@ -1,4 +1,5 @@
-//! The settings of a server that a program starts: it has neither flags nor variables.
+//! A program that starts a node sets values by name, in place of flags and environment variables.
+//! This module merges those values with a settings file and the defaults.
 
 use std::collections::BTreeMap;
 use std::path::Path;

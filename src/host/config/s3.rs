@@ -1,4 +1,5 @@
-//! The settings of the S3 port.
+//! Parses the settings that begin with `s3`. The host listens on that port, and the file server
+//! answers its requests.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,3 +1,4 @@
+//! Checks how flags, variables, the file and the defaults combine, and how bad values are reported.
 use std::io::Write;
 
 use super::*;

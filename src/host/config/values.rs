@@ -1,4 +1,5 @@
-//! The values of settings. Letter case and blanks make no difference, except in paths.
+//! Parses the values of settings: sizes, durations, host names and the like. Letter case and blanks
+//! make no difference, except in paths.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

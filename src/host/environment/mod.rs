@@ -2,8 +2,8 @@
 //! wall clock, random numbers and further threads. `system` implements these with the operating
 //! system, and a test or a simulation can replace any of them.
 //!
-//! Timers and tasks are not part of it, because they come from the tokio runtime in which the server
-//! is started, whose clock may be virtual. Certificates are read by `jangada-net`.
+//! Timers and tasks are not part of it, because they come from the tokio runtime in which the
+//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`.
 
 pub(crate) mod network;
 mod system;

@@ -1,5 +1,5 @@
-//! The network as a server sees it: name resolution, the connections between servers, and the sockets
-//! of its HTTP server.
+//! The network as a server sees it: name resolution, the connections between servers, and the
+//! sockets of its HTTP server.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -43,12 +43,12 @@ pub trait Network: Send + Sync {
 /// Listens for HTTP clients, and spreads their connections over workers. Dropping it before it has
 /// started frees its addresses.
 pub trait Acceptor {
-    /// Listens at one more address, and returns it with the actual port in place of port 0. A client
-    /// may fail to acknowledge what it is sent for as long as `silence`.
+    /// Listens at one more address, and returns it with the actual port in place of port 0. A
+    /// client may fail to acknowledge what it is sent for as long as `silence`.
     fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr>;
 
-    /// Begins to accept connections. Awaiting the returned future stops that, and waits for the open
-    /// connections.
+    /// Begins to accept connections. Awaiting the returned future stops that, and waits for the
+    /// open connections.
     fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>>;
 }
 

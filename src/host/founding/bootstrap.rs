@@ -1,4 +1,6 @@
-//! Creates data directories: for founding members, and for servers that join.
+//! An operator prepares a data directory before its server first starts: with `jangada init` for a
+//! founder of a new cluster, or with `jangada join` for any other server. These functions do the
+//! work of both commands.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,6 @@
-//! Founds a cluster at a feature level, and raises that for an operator.
+//! The feature level says which commands and formats a cluster may use, so that servers of
+//! different releases can work together. This module sets it at the founding, and raises it for an
+//! operator.
 //!
 //! The level is written ahead. A server first records it in its data directory, which older
 //! programs refuse from then on, and [`Levels`] has every server do the same before it receives
@@ -58,8 +60,8 @@ pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
 }
 
 /// Fails unless the cluster can rise to this level. If it has begun to, that must be completed,
-/// whatever has become of the members since. A level that it has passed is fine, so that a script that
-/// raises to it keeps working; but nobody rises to the first one.
+/// whatever has become of the members since. A level that it has passed is fine, so that a script
+/// that raises to it keeps working; but nobody rises to the first one.
 pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     let (current, obstacles) = (cluster.level, cluster.obstacles(level).join(", "));
     let detail = if level < current && level <= FeatureLevel::FIRST.get() {

@@ -1,5 +1,6 @@
-//! Servers whose missing data directory is created without an operator: by the setting `founders`,
-//! or by `jangada init --if-missing`.
+//! Founding is how a set of empty servers becomes a cluster. This module keeps it safe for servers
+//! that create their missing data directory without an operator, because of the setting `founders`
+//! or with `jangada init --if-missing`.
 //!
 //! Such a server cannot tell its first start from the start after a lost disk: only the others
 //! know. The core founds a cluster if a majority of the founders has empty logs and the rest stays
@@ -124,7 +125,7 @@ pub(crate) fn of_directory(directory: &DataDir) -> Result<Arc<Founding>, ServerE
     })
 }
 
-/// The replicas that are no founders. They may be the only ones that still have the data.
+/// Returns the replicas that are not founders. They may be the only ones that still have the data.
 pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
     let founders = directory.founders();
     let applies = config.replicas_file.is_some() && directory.is_unanimous();
@@ -153,7 +154,7 @@ pub(crate) async fn ask_whether_empty(
 
 /// Holds back the pre-votes that a founder gets, until it has those of all other founders. None
 /// grants one to an empty log if it has entries itself. To the core, this is a slow network.
-pub(crate) struct Unanimity {
+pub(crate) struct PreVoteGate {
     /// The other founders; none once the server has founded the cluster, or has recovered.
     others: Vec<ServerId>,
     /// The latest pre-vote of each, and when it came.
@@ -166,7 +167,7 @@ pub(crate) struct Unanimity {
     is_founded: bool,
 }
 
-impl Unanimity {
+impl PreVoteGate {
     /// Returns what passes deliveries on to the server of this directory.
     pub(crate) fn guard(
         server: ReplicaHandle,
@@ -273,7 +274,7 @@ mod tests {
 
     #[test]
     fn pre_votes_pass_together_unless_one_is_old() {
-        let mut unanimity = Unanimity::new(vec![ServerId(2), ServerId(3)], &[], SECOND);
+        let mut unanimity = PreVoteGate::new(vec![ServerId(2), ServerId(3)], &[], SECOND);
         let began = Instant::now();
         assert_eq!(unanimity.pass(pre_vote(2), began).len(), 0);
         assert_eq!(unanimity.pass(pre_vote(3), began + SECOND).len(), 0);
@@ -282,7 +283,7 @@ mod tests {
 
     #[test]
     fn later_replicas_must_have_said_that_they_are_empty() {
-        let mut unanimity = Unanimity::new(vec![ServerId(2)], &[ServerId(4)], SECOND);
+        let mut unanimity = PreVoteGate::new(vec![ServerId(2)], &[ServerId(4)], SECOND);
         let now = Instant::now();
         assert_eq!(unanimity.pass(pre_vote(2), now).len(), 0);
         for (why, passed) in [(VoteRefusal::LogBehind, 0), (VoteRefusal::Recovering, 1)] {
@@ -295,7 +296,8 @@ mod tests {
 
     #[test]
     fn nothing_is_founded_after_a_later_member_has_shown_a_log() {
-        let (mut unanimity, now) = (Unanimity::new(vec![ServerId(2)], &[], SECOND), Instant::now());
+        let (mut unanimity, now) =
+            (PreVoteGate::new(vec![ServerId(2)], &[], SECOND), Instant::now());
         let last_log = Position::new(Term(1), Index(1));
         let request = RequestVote { term: Term(2), last_log, pre_vote: true, forced: None };
         assert_eq!(unanimity.pass(from(4, request), now).len(), 1);

@@ -1,4 +1,6 @@
-//! The administration interface of a server, in plain types: none of Raft's internals.
+//! The HTTP handlers administer a server through the trait [`Admin`], and a program's own state
+//! machine through [`MachineAdmin`]. Both use plain types, so the handlers know nothing of Raft's
+//! internals, and tests can stand in for the server.
 
 use std::pin::Pin;
 
@@ -93,8 +95,8 @@ pub struct Leader {
     pub(crate) address: Option<String>,
 }
 
-/// What the admin port asks of a program's own machine. No method blocks, and each channel is closed if
-/// the server ends.
+/// What the admin port asks of a program's own machine. No method blocks, and each channel is
+/// closed if the server ends.
 pub trait MachineAdmin: Send + Sync {
     /// Asks the members for their versions.
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions>;

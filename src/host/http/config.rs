@@ -1,4 +1,5 @@
-//! The configuration of the HTTP server.
+//! The HTTP server is configured once, when the process starts. [`Limits`] is the part that
+//! programs can set, and [`HttpConfig`] adds what the process has loaded or derived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +48,8 @@ pub struct Limits {
     /// larger download with 512 KiB. Responses up to 32 KiB do not count. Requests and responses
     /// may each use at most three quarters, and one token 144 MiB.
     pub body_memory: usize,
-    /// Bytes of the content in one request; more are refused with 413. From 1 GiB on, the default, it
-    /// leaves a content of announced length to the cluster's limit of a file.
+    /// Bytes of the content in one request; more are refused with 413. From 1 GiB on, the default,
+    /// it leaves a content of announced length to the cluster's limit of a file.
     pub body: u64,
     /// Requests per second of one token, or of all clients without a token together; more are
     /// answered with 429. A token may have its own limit.

@@ -1,4 +1,5 @@
-//! The metrics of the HTTP server, and the formats of `/metrics`.
+//! Counts the requests, connections and bytes of the HTTP server. It also encodes the answer to
+//! `/metrics`, as OpenMetrics or in the older text format of Prometheus.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;

@@ -1,17 +1,12 @@
-//! The HTTP API of a server process.
+//! The HTTP server of a process. It serves the routes that administer the cluster, and carries
+//! those that the state machine adds.
 //!
-//! This module uses actix-web, and nothing of Raft's internals. It reads and changes files through
-//! [`Client`](jangada_actors::Client)s, of which each worker thread has its own, and administers the
-//! cluster through the trait `Admin`. docs/http.md describes the API for its users.
+//! `server` wraps each accepted socket in a `connection`. A `worker` takes each request from there,
+//! checks its `access`, and calls the handler that the table in `routes` names. Handlers know
+//! nothing of Raft's internals: they use the trait in `admin`.
 //!
-//! [`daemon::Server`](crate::Server) is a file server with this API, and
-//! [`client::Client`](jangada_client::Client) uses it.
-//!
-//! - **Names have one canonical form.** `route.rs` parses the raw path, decodes it once, and makes
-//!   the name a [`FileName`](jangada_files::FileName) before anything else uses it.
-//! - **Every error response** is a `Problem` with a stable `Code`.
-//! - **Everything is bounded** by [`Limits`]: connections, requests, memory for bodies, open
-//!   watches, and the time that a slow client may take.
+//! Every error response is a `problem` with a stable code. Everything is bounded by the limits in
+//! `config`: connections, requests, memory for bodies, and the time that a slow client may take.
 
 pub(crate) mod access;
 pub(crate) mod admin;

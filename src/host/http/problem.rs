@@ -1,4 +1,5 @@
-//! Errors, as problem details (RFC 9457).
+//! Every error of the HTTP API is a [`Problem`] (RFC 9457): a stable [`Code`] for programs, and a
+//! sentence for people. This module also decides which code each refusal of the cluster gets.
 
 use std::fmt;
 use std::ops::Deref;
@@ -252,7 +253,8 @@ impl Problem {
         }
     }
 
-    /// The same for a refusal by the rules of the store. With `store_full`, that is one of its limits.
+    /// Creates the problem for a refusal by the rules of the store. A `store_full` then means that
+    /// a limit is reached, and not that a disk is full.
     pub fn by_store(code: Code, detail: impl Into<String>) -> Self {
         let mut problem = Self::new(code, detail);
         problem.0.is_over_limit = true;
@@ -289,7 +291,7 @@ impl Problem {
         Self::new(code, format!("this server does not lead{who}")).with_leader(leader)
     }
 
-    /// The request is for the file store, and the server has this machine.
+    /// Returns the problem for a request to the file API at a server of the machine `name`.
     pub(crate) fn other_machine(name: &str) -> Self {
         let detail = format!(
             "this cluster replicates the state machine `{name}`, and has no files, locks or access \
@@ -319,7 +321,8 @@ impl Problem {
         self.with_header(LOCATION, location)
     }
 
-    /// Makes a missing file a failed condition, if a change that would create it `has_date`.
+    /// Turns "no such file" into a failed precondition, if a change that would have created the
+    /// file had `If-Unmodified-Since`.
     pub fn or_failed_date(self, has_date: bool) -> Self {
         match self.code {
             Code::NoSuchFile if has_date => Self::new(Code::PreconditionFailed, &self.detail),
@@ -511,7 +514,8 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
     }
 }
 
-/// The server stops during a query. That changes nothing, so its outcome is never unknown.
+/// Returns the problem for a query whose server has stopped. A query changes nothing, so its
+/// outcome is never unknown.
 pub(crate) fn unanswered() -> Problem {
     Problem::new(Code::Unavailable, "the server is shutting down: ask another one")
 }

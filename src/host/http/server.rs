@@ -1,4 +1,5 @@
-//! The HTTP server: its sockets and workers, how it starts and how it stops.
+//! Builds the HTTP server from actix's protocol layer. Each accepted socket gets its TLS handshake
+//! and its timeouts, and then its requests go to the [`Responder`] of its port.
 
 use std::io;
 use std::net::SocketAddr;

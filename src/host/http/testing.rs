@@ -1,4 +1,4 @@
-//! Shared by the tests of this module: a worker without sockets.
+//! Lets tests create HTTP workers without a server, by standing in for its [`Admin`] interface.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

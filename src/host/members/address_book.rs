@@ -22,7 +22,7 @@ const FILE: &str = "addresses";
 const FORMAT: &str = "format 1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
 /// The time between two checks.
-const EVERY: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Writes down what the connections of a server know. Clones write the same file.
 #[derive(Clone)]
@@ -51,9 +51,9 @@ impl AddressBook {
     }
 
     /// Saves every change. Runs until it is dropped.
-    pub(crate) async fn follow(self) {
+    pub(crate) async fn keep_saving(self) {
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(INTERVAL).await;
             self.save().await;
         }
     }

@@ -1,4 +1,5 @@
-//! Changes of the members and of the leader that return when they are complete.
+//! A program asks for a change of members or of the leader as a [`Goal`], and waits until the
+//! cluster has reached it.
 //!
 //! A leader only begins such a change, and may fall before its end. So the server asks whoever
 //! leads how things are, and orders what is still missing, until nothing is.
@@ -32,13 +33,14 @@ pub enum Missed {
 
 /// How long a change may make no progress.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long it waits for a server that refuses its connections, and for its own server to learn
+/// How long a change waits for a server that refuses connections, and for the local server to learn
 /// what the leader has reported.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Goal {
-    /// Whether it is so under this leader, if this configuration is committed.
+    /// Whether the goal is reached under this leader, provided that this configuration is
+    /// committed.
     fn holds(&self, leader: Option<ServerId>, members: &Configuration) -> bool {
         match self {
             Self::Voter(id, _) => {
@@ -49,7 +51,7 @@ impl Goal {
         }
     }
 
-    /// Whether this configuration leads to it without further orders.
+    /// Whether this configuration leads to the goal without further orders.
     fn is_planned(&self, members: &Configuration) -> bool {
         let future = members.future_voters();
         match self {
@@ -74,10 +76,11 @@ impl Goal {
 impl Relay {
     pub(crate) async fn reach(&self, goal: &Goal) -> Result<(), Missed> {
         if let Goal::Voter(id, address) = goal {
-            self.meet(*id, address).await.map_err(Missed::Refused)?;
+            self.connect_to_new_member(*id, address).await.map_err(Missed::Refused)?;
         }
-        let report = self.pursue(goal).await?;
-        // So that the caller finds its own server up to date. Only members are told.
+        let report = self.order_until_reached(goal).await?;
+        // Wait until the local server knows of the change, so that the caller finds it up to date.
+        // A server that is not a member is never told.
         let deadline = Instant::now() + SHORT_PATIENCE;
         while report.configuration.is_member(self.handle.id())
             && let Some(seen) = self.handle.observe().await
@@ -91,7 +94,7 @@ impl Relay {
 
     /// Connects to a server, which then learns where the others are, and tells them where it is.
     /// One that cannot be reached would hold up all further changes.
-    async fn meet(&self, id: ServerId, address: &str) -> Result<(), String> {
+    async fn connect_to_new_member(&self, id: ServerId, address: &str) -> Result<(), String> {
         let peers = &self.peers;
         let before = peers.address(id).map(|(address, _)| address);
         if let Some(known) = before.as_ref().filter(|known| *known != address)
@@ -121,7 +124,7 @@ impl Relay {
         Ok(())
     }
 
-    async fn pursue(&self, goal: &Goal) -> Result<Report, Missed> {
+    async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
         let mut deadline = Instant::now() + PATIENCE;
         let (mut has_begun, mut was_committed) = (false, false);
         let why = loop {
@@ -133,7 +136,7 @@ impl Relay {
                 }
                 Some(it) if goal.is_planned(&it.configuration) => {
                     (has_begun, was_committed) = (true, was_committed || it.is_committed);
-                    // A large state takes its time.
+                    // A new member may need long to fetch a large state.
                     if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &it)) {
                         deadline = Instant::now() + PATIENCE;
                     }

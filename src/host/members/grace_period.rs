@@ -1,4 +1,5 @@
-//! Grace periods: acting on a condition only when it has lasted.
+//! Some cleanups must wait until a condition has lasted for a while, such as a peer being
+//! unreachable or an upload being idle. [`expired`] keeps the time for them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Order {
     Report,
-    /// With the address of a new member, if that is known.
+    /// Change the members. The address of a new member comes with it, if that is known.
     Change(ChangeRequest, Option<(ServerId, String)>),
     HandOver(Option<ServerId>),
 }
@@ -36,7 +36,7 @@ pub(crate) enum Order {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) leader: ServerId,
-    /// The latest one.
+    /// The leader's latest configuration, which may not be committed yet.
     pub(crate) configuration: Configuration,
     pub(crate) is_committed: bool,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Report {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Declined {
     NoLeader,
-    /// It may be possible in a moment.
+    /// The order was refused, but may succeed in a moment.
     NotNow(String),
     Impossible(String),
     Unknown,
@@ -139,7 +139,7 @@ impl Relay {
                     if !self.peers.is_connected(id) {
                         self.peers.set_address(id, address);
                     }
-                    // Before the log can name the member.
+                    // The address must be durable before the log can name the member.
                     self.book.save().await;
                 }
                 self.handle.change(request).await?;

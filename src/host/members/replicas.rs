@@ -17,7 +17,7 @@ use crate::config::pod::read_replicas;
 use crate::environment::FileSystem;
 
 /// The time between two checks.
-const EVERY: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Changes the voters while this server leads, if there is a file. Runs until it is dropped.
 pub(crate) async fn follow(
@@ -29,11 +29,11 @@ pub(crate) async fn follow(
     let Some(file) = file else { return std::future::pending().await };
     let mut last_problem = None;
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
         if handle.cluster_view().leader != Some(handle.id()) {
             continue;
         }
-        let problem = adjust(files, file, &handle, peers).await.err();
+        let problem = change_voters(files, file, &handle, peers).await.err();
         if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
             log::warn!("the voters do not follow the replicas yet: {why}");
         }
@@ -41,7 +41,7 @@ pub(crate) async fn follow(
     }
 }
 
-async fn adjust(
+async fn change_voters(
     files: &dyn FileSystem,
     file: &Path,
     handle: &ReplicaHandle,

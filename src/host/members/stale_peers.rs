@@ -20,14 +20,14 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// How long the address of a member may be unknown before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 /// The time between two checks.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets servers that are neither members nor reachable. Runs until it is dropped.
 pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
     let (mut absent, mut unknown) = (BTreeMap::new(), BTreeMap::new());
     let mut warned = BTreeSet::new();
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(INTERVAL).await;
         let members = handle.cluster_view().members;
         if members.is_empty() {
             // This server does not know the members yet.

@@ -1,4 +1,6 @@
-//! Samples the state of the server for metrics and health checks, which must not wait for it.
+//! Metrics and health checks must answer even when the actors do not. So a task samples the state
+//! of the server five times a second, and they read the latest sample. The task also logs when the
+//! disk is full or the leader is missing.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -25,7 +27,7 @@ pub(crate) struct HealthSample {
 }
 
 /// The time between two samples.
-const EVERY: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(200);
 
 impl HealthMonitor {
     /// The latest sample; `None` before the first.
@@ -41,7 +43,7 @@ impl HealthMonitor {
         directory: &DataDir,
         on_sample: impl Fn(),
     ) {
-        let mut turns = tokio::time::interval(EVERY);
+        let mut turns = tokio::time::interval(INTERVAL);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut disk_full, mut no_leader) = (Notice::disk_full(), Notice::no_leader());
         loop {

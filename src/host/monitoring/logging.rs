@@ -1,4 +1,5 @@
-//! The log on standard error: text for people, or JSON for programs.
+//! Writes the log of a server to standard error, as text for people or as JSON for programs, and
+//! turns the events of the actors into log records. The filter can change while the server runs.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};

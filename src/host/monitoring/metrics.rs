@@ -1,4 +1,6 @@
-//! The metrics of a server, as OpenMetrics text. `docs/operations.md` says which to watch.
+//! Collects the metrics of Raft, the disk and the connections, which `/metrics` serves. Some are
+//! counted as events happen, and the others are read from the latest health sample.
+//! docs/operations.md says which to watch.
 
 use std::collections::BTreeSet;
 use std::fmt;

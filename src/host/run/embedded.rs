@@ -49,7 +49,7 @@ async fn run_server(
     let (process, receivers) = tokio::select! {
         biased;
         started = Process::start(Environment::system(), config, machine) => started?,
-        // It may wait minutes for a name.
+        // The start can be cancelled, because it may wait minutes for a name to resolve.
         _ = &mut stopped => return Ok(()),
     };
     if let Some(seen) = process.server.handle().observe().await {

@@ -1,4 +1,5 @@
-//! Starts, runs and stops a server process.
+//! Runs a server that owns its process, as `jangada serve` does. It stops gracefully on a signal,
+//! reloads on SIGHUP, and reports its state to systemd.
 
 use super::run_in_system;
 use super::signals::Signals;
@@ -29,7 +30,8 @@ async fn run_server(
 ) -> Result<(), ServerError> {
     raise_file_limit();
     let starting = exit_on_signal();
-    // Before certificates and tokens are read: a SIGHUP after that says that they have changed.
+    // Signals are handled before certificates and tokens are read, so that no SIGHUP about a later
+    // change of them is lost.
     let mut signals = Signals::new()?;
     let (process, receivers) = Process::start(Environment::system(), config, machine).await?;
     drop(starting);

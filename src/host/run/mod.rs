@@ -15,7 +15,8 @@ use crate::error::{ServerError, unexpected_end};
 pub(crate) fn run_in_system(
     server: impl Future<Output = Result<(), ServerError>> + 'static,
 ) -> Result<(), ServerError> {
-    // In its own task, because the runtime polls the main future whenever it wakes up.
+    // The server gets a task of its own, because the runtime polls the main future whenever it
+    // wakes up.
     let main = run(ClockKind::Real, async { actix_rt::spawn(server).await });
     let result = main.map_err(|error| ServerError::System { what: "a runtime", error })?;
     result.unwrap_or_else(|error| match error.try_into_panic() {

@@ -1,4 +1,5 @@
-//! Signals.
+//! Receives the Unix signals of a server that owns its process. SIGTERM and SIGINT stop the server,
+//! and SIGHUP makes it reload.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -1,4 +1,6 @@
-//! What a server asks of the operating system: limits, systemd, and an exit that nothing delays.
+//! A server that owns its process raises its limit of open files, and reports to systemd. It must
+//! also be able to exit while its main thread is stuck on the disk, so other threads stand by for
+//! that.
 
 #[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;

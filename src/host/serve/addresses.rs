@@ -1,4 +1,5 @@
-//! The addresses of a server: waiting for its names, and whether others can reach it there.
+//! Resolves the addresses at which a server listens, and waits for names that do not resolve yet.
+//! It also warns of settings under which other servers or clients would not reach the server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -79,17 +80,17 @@ async fn wait_for_name<T>(
 
 /// How a server looks from the other servers that its settings name. Finding out asks name servers,
 /// and sends nothing to the others.
-pub(super) struct Surroundings<'a> {
+pub(super) struct Reachability<'a> {
     network: &'a dyn Network,
     settings: &'a Settings,
-    /// One that is on another machine.
+    /// The address of a peer that is on another machine, if there is one.
     remote: Option<SocketAddr>,
-    /// The addresses from which they see this server connect. They take these for a server that
-    /// listens at all addresses, and advertises none.
+    /// The addresses from which the peers see this server connect. They use these for a server that
+    /// listens at all addresses and advertises none.
     sources: Vec<IpAddr>,
 }
 
-impl<'a> Surroundings<'a> {
+impl<'a> Reachability<'a> {
     pub(super) fn of(network: &'a dyn Network, settings: &'a Settings) -> Self {
         let others = settings.peers.0.iter().filter(|(id, _)| **id != settings.id);
         let others: Vec<_> =
@@ -264,7 +265,7 @@ mod tests {
         change(&mut settings);
         let (remote, sources) = ("192.0.2.2:1".parse().ok(), vec![source.parse().unwrap()]);
         let network = &*Environment::system().network;
-        Surroundings { network, settings: &settings, remote, sources }.warnings()
+        Reachability { network, settings: &settings, remote, sources }.warnings()
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Checks the settings of a server, for `jangada serve --check`.
+//! `jangada serve --check` finds out whether a server would start, without starting it. It reads
+//! the identity of the data directory, the certificates and the tokens, and resolves the addresses.
 
 use jangada_storage::{DataDirError, ExpectedIdentity};
 
@@ -27,7 +28,8 @@ impl Config {
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
                 Some(cluster_of(settings)?)
             }
-            // No error, because settings are often checked before, and on another machine.
+            // This is only a warning, because settings are often checked before the directory
+            // exists.
             Err(error @ DataDirError::NotFound { .. }) => {
                 log::warn!("the server cannot start yet: {error}");
                 settings.cluster

@@ -1,4 +1,5 @@
-//! The certificates and tokens of a server, and what an operator should know about them.
+//! Loads the certificates with which a server proves who it is, and the tokens by which it knows
+//! its clients. It also collects warnings about them, such as an expiry that is near.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use jangada_net::Role;
 use jangada_net::tls::{Https, Tls};
 use uuid::Uuid;
 
-use super::addresses::Surroundings;
+use super::addresses::Reachability;
 use crate::config::{Config, ConfigError, Settings, read_text};
 use crate::environment::FileSystem;
 use crate::environment::network::Network;
@@ -63,10 +64,10 @@ impl Credentials {
         advertised: &str,
         services: &dyn Services,
     ) -> Vec<String> {
-        let around = Surroundings::of(network, settings);
-        let mut warnings = around.warnings();
+        let reachability = Reachability::of(network, settings);
+        let mut warnings = reachability.warnings();
         warnings.extend(self.tls.iter().flat_map(|tls| tls.warnings()));
-        let hosts = around.client_hosts(advertised);
+        let hosts = reachability.client_hosts(advertised);
         warnings.extend(self.https.iter().flat_map(|https| https.warnings(&hosts)));
         for warning in services.warnings() {
             if !warnings.contains(&warning) {

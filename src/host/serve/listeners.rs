@@ -1,4 +1,5 @@
-//! Where a server listens for other servers and for HTTP clients, and whom it admits.
+//! Turns the settings into the listeners of a server: one for other servers and native clients, and
+//! those for HTTP. It refuses to open the HTTP API to the network without access control.
 
 use std::fmt::Display;
 use std::io;
@@ -108,8 +109,8 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
     ServerError::Http { address: address.to_string(), error }
 }
 
-/// Listens at the `wanted` addresses, and returns the acceptor with the actual ones. The S3 port may
-/// face any network, because it serves no anonymous requests.
+/// Listens at the `wanted` addresses, and returns the acceptor with the actual ones. The S3 port
+/// may face any network, because it serves no anonymous requests.
 pub(super) fn listen_for_http(
     network: &dyn Network,
     settings: &Settings,

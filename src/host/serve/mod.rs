@@ -1,4 +1,6 @@
-//! A running server with its disk, its connections and its HTTP API: started, reloaded and stopped.
+//! A [`Process`] is one running server: its data directory, its actors, its connections and its
+//! HTTP server. This module starts these parts in order, runs their background tasks, and stops
+//! them.
 
 mod addresses;
 pub(crate) mod check;
@@ -33,7 +35,7 @@ use crate::admin::{AdminService, Links};
 use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
-use crate::founding::{self, Unanimity, level};
+use crate::founding::{self, PreVoteGate, level};
 use crate::hosted::{Hosted, Services};
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
@@ -54,7 +56,7 @@ pub(crate) struct Process {
     stop_http: BoxFuture<'static, ()>,
     environment: Environment,
     services: Arc<dyn Services>,
-    /// What it was started with.
+    /// The configuration that the server was started with, to which a reload compares the new one.
     config: Config,
     reloader: Reloader,
     health: HealthMonitor,
@@ -70,7 +72,7 @@ pub(crate) struct Receivers {
 
 /// The part of the shutdown timeout that is reserved for the steps after the leadership transfer.
 pub(crate) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
-/// The part of that which is reserved for the disk.
+/// The part of [`SHUTDOWN_RESERVE`] that is reserved for the last writes to the disk.
 pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 
 impl Process {
@@ -90,7 +92,7 @@ impl Process {
             return Err(ConfigError(why).into());
         }
         if let Some(name) = own_machine
-            && sole_founder::is_called(&environment, &config, name).await?
+            && sole_founder::hears_from_cluster(&environment, &config, name).await?
         {
             config.founders.clear();
         }
@@ -121,12 +123,12 @@ impl Process {
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         let (later, timing) = (founding::later_replicas(&config, &directory), settings.timing);
-        let inbound = Unanimity::guard(server.handle(), &directory, &later, timing);
+        let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
         let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
         let peers = Peers::start_with(Some(name), of_peers, levels, own_founding, inbound).await?;
         let relay = own_machine.map(|_| {
             let book = AddressBook::open(environment.clone(), directory.path(), peers.clone());
-            actix_rt::spawn(book.clone().follow());
+            actix_rt::spawn(book.clone().keep_saving());
             let relay = Relay { handle: server.handle(), peers: peers.clone(), book };
             actix_rt::spawn(relay.clone().serve(orders));
             relay
@@ -238,7 +240,8 @@ impl Process {
         let (files, replicas_file) =
             (&*self.environment.files, self.config.replicas_file.as_deref());
         let failure = tokio::select! {
-            // First, because it has the reason: the others only notice that the actors ended.
+            // The failure comes first, because it has the reason. The other tasks only notice that
+            // the actors ended.
             biased;
             failure = failed => failure.ok(),
             () = self.health.clone().run(handle.clone(), peers, &self.directory, on_sample) => None,

@@ -18,7 +18,7 @@ use crate::error::ServerError;
 use crate::hosted::Services;
 
 /// The time between two looks at the files.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// After so many looks, the warnings are found anew although no file has changed.
 const LOOKS_PER_REVIEW: u64 = 60;
 
@@ -38,10 +38,11 @@ struct Watched {
     files: Arc<dyn FileSystem>,
     what: &'static str,
     paths: Vec<PathBuf>,
-    /// How they were when they were last read, and when they were last looked at.
+    /// The status of each file when it was last read.
     read: Vec<Option<FileStatus>>,
+    /// The status of each file at the latest look.
     seen: Vec<Option<FileStatus>>,
-    /// Why what they have is not in use.
+    /// Why the latest contents of the files could not be loaded, if that failed.
     error: Option<String>,
 }
 
@@ -147,7 +148,7 @@ impl Reloader {
             let is_news = watched.poll(&*files, &credentials, asked);
             if is_news || looks.is_multiple_of(LOOKS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
-                // That of an expiry has the days left, and so is logged daily.
+                // A warning of an expiry names the days that are left, and so is logged daily.
                 for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
                     log::warn!("{warning}");
                 }
@@ -156,7 +157,7 @@ impl Reloader {
             }
             looks += 1;
         };
-        let started = environment.threads.repeat("jangada-reload", EVERY, Box::new(look));
+        let started = environment.threads.repeat("jangada-reload", INTERVAL, Box::new(look));
         started.map(Self).map_err(|error| ServerError::System { what: "a thread", error })
     }
 

@@ -1,4 +1,5 @@
-//! Starts the actors of a server from its disk, and watches for their failure.
+//! Opens the data directory and starts the Raft replica from it, with its metrics, its log and its
+//! black box. It also turns the events after which a replica cannot go on into a [`ServerError`].
 
 use std::path::Path;
 use std::rc::Rc;
@@ -87,7 +88,7 @@ pub(super) fn start_server(
     });
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
     if !has_files {
-        // A policy that was chosen is followed.
+        // Snapshots are paced only under the default policy. One that was set is followed exactly.
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }

@@ -1,5 +1,6 @@
-//! A sole founder without data has nobody to ask whether its cluster exists, and has grown. But if
-//! so, the other members keep calling it. So it listens for them before it founds anything.
+//! Keeps the only founder of a cluster from founding it again after it has lost its disk. It has no
+//! other founder to ask. But if the cluster has grown, the other members keep calling it, so it
+//! listens for them first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,11 @@ use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::founding::{cluster_of, existing};
 
-/// For connecting, beside the delay between two attempts and an election timeout.
+/// The time that a caller gets to connect, on top of its backoff and an election timeout.
 const MARGIN: Duration = Duration::from_millis(250);
 
 /// Whether this server would found a cluster alone, although a server of it has entries.
-pub(super) async fn is_called(
+pub(super) async fn hears_from_cluster(
     environment: &Environment,
     config: &Config,
     machine: MachineName,
@@ -53,9 +54,9 @@ pub(super) async fn is_called(
         _ => {}
     };
     let peers = Peers::start_for(machine, of_peers, inbound).await?;
-    let is_called = tokio::time::timeout(patience, called.notified()).await.is_ok();
+    let hears_from_cluster = tokio::time::timeout(patience, called.notified()).await.is_ok();
     peers.close().await;
-    Ok(is_called)
+    Ok(hears_from_cluster)
 }
 
 fn shows_entries(message: &Message) -> bool {

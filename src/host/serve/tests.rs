@@ -83,8 +83,8 @@ fn a_process_uses_the_environment_that_it_is_given() {
 /// The only address of the [`Fake`] network.
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
-/// An environment without sockets and threads. Every file contains one token, and the data directory
-/// is `data`, whatever the settings say.
+/// An environment without sockets and threads. Every file contains one token, and the data
+/// directory is `data`, whatever the settings say.
 #[derive(Clone, Default)]
 struct Fake {
     data: PathBuf,

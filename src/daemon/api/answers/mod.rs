@@ -1,11 +1,12 @@
-//! What a change is answered if this server refuses it before its command is sent.
+//! A retry with the same idempotency key must get the answer of the first attempt. This module
+//! keeps that true for changes that the server refuses by itself, before it has sent their command.
 //!
 //! The store looks up the idempotency key of a command before anything else. A check that comes
-//! earlier and depends on the state of the cluster, or on the settings of this server, must pass its
-//! refusal through here: an earlier attempt may have succeeded, and a later one must not.
+//! earlier and depends on the state of the cluster, or on the settings of this server, must pass
+//! its refusal through here: an earlier attempt may have succeeded, and a later one must not.
 //!
-//! The key of a content covers its hash, which is unknown if it is refused before it is sent. Such a
-//! refusal is logged with the announced length in place of the hash. Either fingerprint makes the
+//! The key of a content covers its hash, which is unknown if it is refused before it is sent. Such
+//! a refusal is logged with the announced length in place of the hash. Either fingerprint makes the
 //! store answer the other with "key reused", and that is the sign to ask with the other.
 
 use blake3::Hash;
@@ -17,13 +18,13 @@ use super::upload::Upload;
 
 /// Returns the first answer to the change with this key. If there is none, `problem` is the answer,
 /// and stays it if it is [final](Problem::is_final).
-pub(crate) async fn settle(
+pub(crate) async fn refuse_or_replay(
     client: &Client,
     key: Option<IdempotencyKey>,
     problem: Problem,
 ) -> Result<ClientResponse, Problem> {
     let Some(client) = key.map(|key| client.with_key(key)) else { return Err(problem) };
-    // Boxed, because they are rare, and would enlarge the future of every request.
+    // These calls are boxed, because they are rare, and would enlarge the future of every request.
     if problem.is_final() {
         return Ok(Box::pin(client.decline(to_refusal(&problem))).await?);
     }
@@ -35,17 +36,17 @@ pub(crate) async fn settle(
     Err(problem)
 }
 
-/// Does what [`settle`] does for a content that was not read to its end. The rest is read only if
-/// the key has an answer, to see whether that is the answer to this content.
-pub(crate) async fn settle_content(
+/// Does what [`refuse_or_replay`] does for a content that was not read to its end. The rest is read
+/// only if the key has an answer, to see whether that is the answer to this content.
+pub(crate) async fn refuse_content_or_replay(
     client: &Client,
     key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
     content: &mut Upload,
     problem: Problem,
 ) -> Result<ClientResponse, Problem> {
-    match settle(client, key_for(unread(content.body.length())), problem.clone()).await {
+    match refuse_or_replay(client, key_for(unread(content.body.length())), problem.clone()).await {
         Err(reused) if reused.code == Code::KeyReused => {
-            settle(client, content.hash().await?.and_then(key_for), problem).await
+            refuse_or_replay(client, content.hash().await?.and_then(key_for), problem).await
         }
         settled => settled,
     }
@@ -61,7 +62,7 @@ pub(crate) async fn or_earlier_refusal(
 ) -> Result<ClientResponse, Problem> {
     match done {
         Err(reused @ ClientError::Refused(Refusal::KeyReused { .. })) => {
-            settle(client, key_for(unread(length)), reused.into()).await
+            refuse_or_replay(client, key_for(unread(length)), reused.into()).await
         }
         done => Ok(done?),
     }

@@ -1,4 +1,5 @@
-//! Every kind of write, after every kind of change between its attempts.
+//! Repeats every kind of write under one idempotency key, with every kind of obstacle arising or
+//! vanishing between the attempts. Both attempts must get the same answer.
 
 use std::cell::Cell;
 
@@ -121,8 +122,8 @@ impl World {
         (status.as_u16(), body)
     }
 
-    /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have taken
-    /// away what the obstacle is about.
+    /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have
+    /// taken away what the obstacle is about.
     async fn set(&self, obstacle: &str, is_there: bool) {
         let (other, limit) = (&self.other, Some(if is_there { 1 } else { 1 << 30 }));
         match obstacle {

@@ -1,4 +1,5 @@
-//! The API for the access keys of S3: create, list and revoke.
+//! These handlers create, list and revoke the access keys of S3 clients. The store replicates the
+//! id and the rights of a key, and each server derives its secret from the setting `s3-secret`.
 
 use actix_web::dev::Payload;
 use actix_web::http::header::CACHE_CONTROL;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 
 use super::writes::Sender;
 use crate::api::FileApi;
-use crate::api::answers::settle;
+use crate::api::answers::refuse_or_replay;
 use crate::s3::S3Port;
 
 impl FileApi {
@@ -51,7 +52,7 @@ impl FileApi {
                 }
                 Err(problem) => {
                     let key = sender.request_id.map(|id| id.key_for_access_key(&wanted.name));
-                    settle(&self.store.writer()?, key, problem).await?
+                    refuse_or_replay(&self.store.writer()?, key, problem).await?
                 }
             };
             let unknown =
@@ -78,7 +79,7 @@ impl FileApi {
             let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`";
             return Err(Problem::new(Code::Refused, detail));
         };
-        // Otherwise no server would take all keys.
+        // A key from a second secret would leave no server that accepts all keys.
         if let Some(mismatch) = port.secret.mismatch(&port.secret.foreign(keys)) {
             let detail = format!("{}: {mismatch}", self.shared.config.server);
             return Err(Problem::new(Code::Refused, detail));

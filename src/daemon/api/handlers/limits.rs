@@ -1,4 +1,5 @@
-//! The limits of the store, which all servers share, and its feature level.
+//! These handlers read and set the limits of the store. Other handlers use the checks here to
+//! refuse a content before it is sent, if it would exceed a limit or needs a higher feature level.
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
@@ -42,7 +43,8 @@ impl FileApi {
     }
 
     /// Refuses a content of this length before it is sent, if it is beyond a limit or does not fit
-    /// on the disks. Without an answer from the cluster it passes: the change itself is checked, too.
+    /// on the disks. Without an answer from the cluster it passes: the change itself is checked,
+    /// too.
     pub(crate) async fn check_limits(
         &self,
         file: &str,
@@ -66,8 +68,8 @@ impl FileApi {
         }
     }
 
-    /// Adds them to a problem that they may have caused. Chunks that wait for space are not confirmed,
-    /// and their upload counts as lost: to send it again would not help.
+    /// Names the full disks in a problem that they may have caused. Chunks that wait for space are
+    /// not confirmed, so their upload seems lost, although sending it again would not help.
     pub(crate) async fn with_full_disks(&self, problem: Problem) -> Problem {
         let is_refused = || problem.detail.contains(&DiskFull.to_string());
         if problem.code != Code::UploadLost && !(problem.code == Code::StoreFull && is_refused()) {
@@ -88,7 +90,8 @@ impl FileApi {
         Ok(self.level.get() >= FeatureLevel::ATTRIBUTES)
     }
 
-    /// Fails unless it is, before a body is read or anything is logged.
+    /// Fails unless the cluster is at the feature level of attributes. Handlers call this before
+    /// they read a body or log anything.
     pub(crate) async fn require_attributes(&self) -> Result<(), Problem> {
         if self.keeps_attributes().await? {
             return Ok(());

@@ -1,4 +1,6 @@
-//! The API for locks: acquire, renew, release, and see who holds one.
+//! These handlers acquire, renew and release locks, and tell who holds one. A lock is a file with a
+//! time to live. A request may wait for its turn, and a retry finds the lock that an earlier
+//! attempt took.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -54,7 +56,7 @@ enum Step {
     Outdated,
 }
 
-/// What has a name.
+/// What currently has the name of the lock.
 enum Occupant {
     Nothing,
     /// A file without a time to live.
@@ -63,7 +65,7 @@ enum Occupant {
     Lock(LockInfo, Bytes),
 }
 
-/// After this time, a waiter looks at what it waits for. Most have the lock by then.
+/// After this time, a waiting request checks what has the name. Most have the lock by then.
 const LOOK_AFTER: Duration = Duration::from_millis(100);
 /// How often a waiter checks whether the server is stopping.
 const TICK: Duration = Duration::from_millis(250);
@@ -103,7 +105,7 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let LockParameters { ttl, wait, replace } = query::from_request(request)?;
         if ttl < MIN_TTL {
-            // Not only when its turn has come.
+            // The store would refuse this, too, but only after the request has waited for its turn.
             return Err(ClientError::from(Refusal::BadTtl { ttl }).into());
         }
         let sender = Sender::of(request, auth, fence::token(request)?)?;
@@ -117,7 +119,8 @@ impl FileApi {
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
         let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
         let claim = Claim { api: self, request, name, uuid, command, value, key };
-        let lock = claim.decide(if replace { Duration::ZERO } else { wait }).await?;
+        let lock =
+            claim.acquire_or_record_refusal(if replace { Duration::ZERO } else { wait }).await?;
         Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
     }
 
@@ -153,7 +156,8 @@ impl FileApi {
             let Some((_, changes)) = waiting.as_mut().filter(|_| !is_news) else { return answer };
             match timeout_at(until, changes.changed()).await {
                 Ok(changed) => changed?,
-                // The answer is old by now.
+                // The time is up. The holder is read once more, because the last answer is old by
+                // now.
                 Err(_) => waiting = None,
             }
         }
@@ -174,8 +178,8 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Makes of a uuid that follows from a request one that no other founding of the cluster has,
-    /// because it becomes part of an ETag.
+    /// Mixes the founding id into a uuid that was derived from a request. The uuid becomes part of
+    /// an ETag, which must not recur if the cluster is founded again.
     async fn in_own_founding(&self, uuid: Uuid) -> Result<Uuid, Problem> {
         if self.shared.admin.founding().is_none() {
             self.await_founding().await?;
@@ -217,11 +221,11 @@ impl FileApi {
 }
 
 impl Claim<'_> {
-    /// [Pursues](Self::pursue) the lock. If it gives up, it logs that under its key, so that a
-    /// delayed attempt does not take a lock that nobody waits for.
-    async fn decide(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
+    /// [Acquires](Self::acquire_within) the lock. If it gives up, it logs that under its key, so
+    /// that a delayed attempt does not take a lock that nobody waits for.
+    async fn acquire_or_record_refusal(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
         loop {
-            let problem = match self.pursue(std::mem::take(&mut wait)).await {
+            let problem = match self.acquire_within(std::mem::take(&mut wait)).await {
                 Err(problem) if matches!(problem.code, Code::LockHeld | Code::NameExists) => {
                     problem
                 }
@@ -238,7 +242,7 @@ impl Claim<'_> {
 
     /// Takes the lock, and waits for it at most this long. A waiter holds nothing: the time to live
     /// begins with the attempt that succeeds.
-    async fn pursue(&self, wait: Duration) -> Result<LockInfo, Problem> {
+    async fn acquire_within(&self, wait: Duration) -> Result<LockInfo, Problem> {
         let waiting = (!wait.is_zero()).then(|| self.api.wait(self.request, Wait::Lock));
         let waiting = waiting.transpose()?;
         let (until, mut place) = (Instant::now() + wait, None);
@@ -249,7 +253,7 @@ impl Claim<'_> {
                     biased;
                     turn = client.wait_for_turn(self.name.as_str(), &mut place) => turn?,
                     () = sleep_until(until) => {}
-                    ended = self.until_pointless() => return ended,
+                    ended = self.until_waiting_is_useless() => return ended,
                 }
             }
             if let Some(lock) = self.attempt().await? {
@@ -313,7 +317,8 @@ impl Claim<'_> {
         Ok(step)
     }
 
-    /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken it.
+    /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken
+    /// it.
     ///
     /// # Errors
     /// If the occupant never expires.
@@ -342,7 +347,7 @@ impl Claim<'_> {
 
     /// Completes if there is no point in waiting on: the lock is its own, the name is that of an
     /// ordinary file, or the server stops.
-    async fn until_pointless(&self) -> Result<LockInfo, Problem> {
+    async fn until_waiting_is_useless(&self) -> Result<LockInfo, Problem> {
         sleep(LOOK_AFTER).await;
         let occupant = self.api.occupant(self.request, self.name).await?;
         if let Some(lock) = self.reclaim(&occupant).await? {

@@ -1,4 +1,5 @@
-//! The API that reads files: get, stat, list.
+//! These handlers read files: their contents or ranges of them, their metadata, and listings. A
+//! file can be read as it is now, or as it was at an earlier log index.
 //!
 //! A leader from before attributes does not know the queries for them, and is asked the old ones.
 
@@ -54,7 +55,7 @@ struct Described {
 const DEFAULT_PAGE_SIZE: u64 = 100;
 /// The blake3 hash of a content.
 const HASH: &str = "x-jangada-hash";
-/// The same of the bytes in a response.
+/// The BLAKE3 hash of the bytes in a response, which may be a range of the content.
 const BODY_HASH: &str = "x-jangada-body-hash";
 
 /// Parameters of `GET`.
@@ -109,7 +110,7 @@ impl FileApi {
             Some(ByteRangeSpec::FromTo(first, last)) => {
                 (first, last.saturating_sub(first).saturating_add(1))
             }
-            // Where it begins depends on the size.
+            // Where a suffix begins depends on the size, which is not known yet.
             Some(ByteRangeSpec::Last(_)) => (0, 0),
         };
         // Fetch the first page together with the metadata, unless it may turn out not to be needed.

@@ -1,4 +1,5 @@
-//! The API for uploads in parts: begin, part, list, complete, abort.
+//! These handlers let a client upload a large file in parts. It begins an upload, sends the parts
+//! in any order, and then completes the upload, which creates the file atomically, or aborts it.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::limits::Growth;
 use super::reads::page_size;
 use super::writes::{By, ChangeHeaders, Fenced, Sender, file_reference, unexpected, written};
 use crate::api::FileApi;
-use crate::api::answers::{or_earlier_refusal, settle_content};
+use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay};
 use crate::api::headers::prefer::with_wait;
 use crate::api::headers::{attributes, fence};
 use crate::api::upload::Upload;
@@ -107,7 +108,7 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
         let (length, client) = (body.length(), with_wait(self.store.writer()?, request));
-        // Before the body is sent for nothing.
+        // These checks come first, so that the client does not send a body in vain.
         let admitted = async {
             body.check_length()?;
             self.require_attributes().await?;
@@ -117,10 +118,11 @@ impl FileApi {
             self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await
         };
         let admitted = admitted.await;
-        // If all parts before it are as long as this one.
+        // By default, the offset assumes that all earlier parts are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
         let (shared, request, upload) = (Arc::clone(&self.shared), request.clone(), upload.clone());
-        // In its own task, so that the staged data is discarded if the client disconnects.
+        // The upload gets a task of its own, so that the staged data is discarded if the client
+        // disconnects.
         let task = actix_web::rt::spawn(async move {
             let key_for = |hash: blake3::Hash| {
                 sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
@@ -132,7 +134,9 @@ impl FileApi {
             };
             let (staged, _memory) = match staged.await {
                 Ok(staged) => staged,
-                Err(problem) => return settle_content(&client, key_for, content, problem).await,
+                Err(problem) => {
+                    return refuse_content_or_replay(&client, key_for, content, problem).await;
+                }
             };
             shared.metrics.received.inc_by(staged.size());
             let hash = content.hash().await?.ok_or_else(unexpected)?;

@@ -1,4 +1,6 @@
-//! The API that changes files: put, append, copy, rename, delete, and new attributes.
+//! These handlers change files: they put, append, copy, rename and delete them, and set their
+//! attributes. Each builds one command, and wraps it in the conditions and the lock that the
+//! request names, so that the store checks these when it applies the change.
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ use uuid::Uuid;
 
 use super::limits::Growth;
 use crate::api::FileApi;
-use crate::api::answers::{or_earlier_refusal, settle, settle_content};
+use crate::api::answers::{or_earlier_refusal, refuse_content_or_replay, refuse_or_replay};
 use crate::api::headers::idempotency::RequestId;
 use crate::api::headers::preconditions::Preconditions;
 use crate::api::headers::prefer::with_wait;
@@ -67,7 +69,7 @@ pub(crate) struct ChangeHeaders {
 /// Who makes a change.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender {
-    /// From the idempotency key, if there is one.
+    /// The identity that the header `Idempotency-Key` gives the request, if it has one.
     pub(crate) request_id: Option<RequestId>,
     /// The lock that it must hold.
     fence: Option<LockToken>,
@@ -152,7 +154,7 @@ impl FileApi {
     ) -> Result<ChangeHeaders, Problem> {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let mut conditions = Preconditions::from_headers(request.headers())?;
-        // Until then, no file has a time.
+        // Below the feature level of attributes, no file has a time to compare with.
         if conditions.if_unmodified_since.is_some() && !self.keeps_attributes().await? {
             conditions.if_unmodified_since = None;
         }
@@ -242,8 +244,13 @@ impl ContentChange {
         let staged = match client.upload_after(onto, length, &mut &mut content).await {
             Ok(staged) => staged,
             Err(error) => {
-                return settle_content(&client, |it| self.key(it), &mut content, error.into())
-                    .await;
+                return refuse_content_or_replay(
+                    &client,
+                    |it| self.key(it),
+                    &mut content,
+                    error.into(),
+                )
+                .await;
             }
         };
         shared.metrics.received.inc_by(staged.size());
@@ -276,7 +283,8 @@ impl FileApi {
         written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
     }
 
-    /// The attributes for a put; `None` if the command from before attributes does it.
+    /// Returns the attributes that a put stores. With `None`, the put uses `Command::Create`, which
+    /// servers of all feature levels understand.
     async fn attributes_to_store(
         &self,
         request: &HttpRequest,
@@ -357,8 +365,8 @@ impl FileApi {
         Ok(json(response, &Appended { uuid, name, size, revision, added, index }))
     }
 
-    /// Uploads a body and applies the change, unless it has failed what was `checked` before. A body
-    /// of at most one chunk travels with the command.
+    /// Uploads a body and applies the change, unless it has failed what was `checked` before. A
+    /// body of at most one chunk travels with the command.
     async fn store_body(
         &self,
         request: &HttpRequest,
@@ -384,7 +392,13 @@ impl FileApi {
             Err(problem) if change.is_keyed() => {
                 let (client, mut content) =
                     (with_wait(self.store.writer()?, request), Upload::new(body, true));
-                return settle_content(&client, |it| change.key(it), &mut content, problem).await;
+                return refuse_content_or_replay(
+                    &client,
+                    |it| change.key(it),
+                    &mut content,
+                    problem,
+                )
+                .await;
             }
             Err(problem) => return Err(problem),
         };
@@ -456,7 +470,7 @@ impl FileApi {
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_LIST_BODY as u64)?;
         let memory = self.shared.reserve_for_request(auth.token.as_deref(), body.memory()).await?;
-        // All of it: more bytes than allowed are an error.
+        // Asking for one byte more than the limit reads the whole body, or fails.
         Ok((body.chunk(MAX_LIST_BODY + 1).await?, memory))
     }
 
@@ -524,7 +538,8 @@ impl FileApi {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    /// The same for a command of feature level 3, whose key is bound to the request and its `body`.
+    /// Applies a change that needs feature level 3. Its idempotency key covers the method, the
+    /// target and the `body` of the request, so this works for any command.
     pub(crate) async fn change_as_requested(
         &self,
         request: &HttpRequest,
@@ -542,7 +557,8 @@ impl FileApi {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    /// Refuses such a request, unless its key has an answer already.
+    /// Refuses a request that [`change_as_requested`](Self::change_as_requested) would have carried
+    /// out, unless its idempotency key has an answer already.
     pub(crate) async fn refuse_as_requested(
         &self,
         request: &HttpRequest,
@@ -551,7 +567,7 @@ impl FileApi {
         body: &[u8],
     ) -> Result<ClientResponse, Problem> {
         let key = sender.request_id.map(|request_id| request_id.key_for_request(request, body));
-        settle(&with_wait(self.store.writer()?, request), key, problem).await
+        refuse_or_replay(&with_wait(self.store.writer()?, request), key, problem).await
     }
 }
 
@@ -626,7 +642,7 @@ pub(crate) fn insert_version_headers(
     response.insert_header((HeaderName::from_static(INDEX), HeaderValue::from(index)));
 }
 
-/// The answer of the cluster does not match the query or command.
+/// Returns the problem for an answer of the cluster that does not match the query or command.
 pub(crate) fn unexpected() -> Problem {
     Problem::new(Code::Internal, "the cluster returned an unexpected answer")
 }

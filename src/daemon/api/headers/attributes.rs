@@ -1,4 +1,6 @@
-//! The attributes of files in requests and responses.
+//! A file has attributes: a time, a mode, a media type and user metadata. Requests give them as
+//! query parameters, and responses return them as headers, together with a policy that keeps
+//! browsers from running a stored page.
 
 use actix_web::http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED,
@@ -17,7 +19,7 @@ use serde::de::DeserializeOwned;
 use super::dates::LastModified;
 
 const BYTES: &str = "application/octet-stream";
-/// What curl says of any data.
+/// The type that curl declares for any data, and which therefore says nothing.
 const FORM: &str = "application/x-www-form-urlencoded";
 /// A stored page or SVG is of no origin, runs no script, sends no form, and loads nothing.
 const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";

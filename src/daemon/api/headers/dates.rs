@@ -1,4 +1,5 @@
-//! The times of files as HTTP has them: in whole seconds (RFC 9110, section 5.6.7).
+//! HTTP dates have whole seconds (RFC 9110, section 5.6.7), and the times of files are finer. This
+//! module converts between them for `Last-Modified` and for conditional requests.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! The header `If-Lock`, which makes a request depend on a lock.
+//! The header `If-Lock` fences a request: the store carries it out only while that lock is held.
 //!
 //! Servers from before locks ignore headers that they do not know, and would make the change
 //! whoever holds the lock. But they refuse parameters that they do not know. So a fenced change of

@@ -1,4 +1,6 @@
-//! The `Idempotency-Key` header, which identifies a request across retries.
+//! The header `Idempotency-Key` identifies a request across its retries. This module turns it into
+//! a key of the store, with a fingerprint of the request that shows if the key is reused for
+//! another one.
 //!
 //! Keys are stored in logs and snapshots, so the text that is hashed for a fingerprint is a format:
 //! it must not change, or a retry across an upgrade is refused as a reused key. It reads like Rust,
@@ -79,7 +81,7 @@ impl RequestId {
         }
     }
 
-    /// The same for a request that depends on this lock, which makes it another request.
+    /// Makes the lock on which a request depends part of its fingerprint.
     pub(crate) fn fenced_by(self, fence: Option<LockToken>) -> Self {
         Self { fence, ..self }
     }
@@ -106,8 +108,8 @@ impl RequestId {
     }
 
     /// The key for a request that stores content with this hash. `create` is the name of a new file
-    /// and whether it may replace another; `None` for an append. `attributes` are the parameters for
-    /// them. `Content-Type` and dates were once ignored, so they are no part of any key.
+    /// and whether it may replace another; `None` for an append. `attributes` are the parameters
+    /// for them. `Content-Type` and dates were once ignored, so they are no part of any key.
     pub(crate) fn key_for_content(
         self,
         file: &str,
@@ -146,7 +148,8 @@ impl RequestId {
         self.key(&[&target[..], &[&is[..], &is_not[..], body]].concat())
     }
 
-    /// The key for a request that deletes, renames or releases; `None` if the command does something else.
+    /// The key for a request that deletes, renames or releases; `None` if the command does
+    /// something else.
     pub(crate) fn key_for_command(self, command: &Command) -> Option<IdempotencyKey> {
         Some(self.key(&[encode_command(command)?.as_bytes()]))
     }

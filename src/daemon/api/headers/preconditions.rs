@@ -1,4 +1,6 @@
-//! Versions of files as ETags, and conditional requests (RFC 9110, section 13).
+//! A conditional request names the versions or the date for which it holds (RFC 9110, section 13).
+//! The server evaluates the conditions of a read itself. Those of a change travel with its command,
+//! so that nothing can come between the check and the change.
 
 use actix_web::http::header::{
     HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
@@ -15,9 +17,9 @@ use super::dates::{LastModified, date_in};
 pub(crate) struct Preconditions {
     pub(crate) if_match: Option<Versions>,
     pub(crate) if_none_match: Option<Versions>,
-    /// In seconds since the Unix epoch; only without `if_match`.
+    /// The date of `If-Unmodified-Since` in seconds of Unix time, unless there is an `if_match`.
     pub(crate) if_unmodified_since: Option<i64>,
-    /// The same for reads; only without `if_none_match`.
+    /// The date of `If-Modified-Since`, which only reads use, unless there is an `if_none_match`.
     if_modified_since: Option<i64>,
 }
 

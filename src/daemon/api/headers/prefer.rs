@@ -1,4 +1,5 @@
-//! The `Prefer` header (RFC 7240). `wait` is understood, and our own `hash`.
+//! With the header `Prefer` (RFC 7240), a client limits how long the server retries for it
+//! (`wait`), or asks for a hash of the response's body (`hash`).
 
 use std::time::Duration;
 

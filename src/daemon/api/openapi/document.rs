@@ -1,4 +1,5 @@
-//! Generates the OpenAPI document from the table of operations and the types of the API.
+//! Converts the rows of the route table into an OpenAPI document. It adds the errors and the
+//! response headers that follow from the role, the parameters and the body of each route.
 
 use std::collections::BTreeMap;
 

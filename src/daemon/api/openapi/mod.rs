@@ -1,5 +1,5 @@
-//! The OpenAPI document. A test generates it from a table of operations and the types of the API,
-//! and checks that the file is up to date.
+//! A test generates docs/openapi.json from the route table and the JSON types of the API, and
+//! checks that the committed file is up to date. Servers only serve that file.
 
 mod document;
 mod tests;

@@ -1,4 +1,5 @@
-//! Checks the OpenAPI document.
+//! Checks that the OpenAPI document is up to date and complete, and that generators of clients
+//! accept it.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,8 @@ fn committed_document_is_up_to_date() {
 }
 
 /// openapi-generator refuses a licence without an identifier. Clients from openapi-python-client
-/// failed where a schema was named `File`, as their own type for bodies is, and when they parsed the
-/// body of an error that `HEAD` does not have.
+/// failed where a schema was named `File`, as their own type for bodies is, and when they parsed
+/// the body of an error that `HEAD` does not have.
 #[test]
 fn client_generators_accept_the_document() {
     let document: serde_json::Value = serde_json::from_str(&document()).unwrap();

@@ -1,4 +1,5 @@
-//! The latest changes, which one task fetches for all watches of a worker.
+//! One task of each worker polls the store for changes, and keeps the latest ones in a [`Feed`].
+//! All watches of the worker read from there, so more watches cause no more queries.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -1,4 +1,5 @@
-//! Whether this server is current. If it is not, its watches would be silent while files change.
+//! Checks that this server is current, which means that it keeps up with the leader. The watches of
+//! a server that is cut off would stay silent while files change, so they must end.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::api::FileApi;
 
 /// How long the server may be not ready: an election should end no watch.
 pub(super) const GRACE: Duration = Duration::from_millis(1500);
-/// How often it is confirmed while there are watches.
+/// How often a server with watches confirms that it is current.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the state of the server is looked at.
 const TICK: Duration = Duration::from_millis(50);
@@ -62,8 +63,9 @@ async fn until_unready(api: &FileApi) -> Problem {
     }
 }
 
-/// Checks that the server has what the leader has, or is getting it, and returns the leader's index.
-/// Being ready is not enough: a server whose replies are lost still gets heartbeats, but no entries.
+/// Checks that the server has what the leader has, or is getting it, and returns the leader's
+/// index. Being ready is not enough: a server whose replies are lost still gets heartbeats, but no
+/// entries.
 async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
     let applied = async |consistency| {
         let done = api.store.reader(consistency).query(NOTHING).await;
@@ -86,7 +88,8 @@ async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
     followed.map_err(|reason| not_current(api, &reason))
 }
 
-/// Not `not_ready`, which clients take for the answer to a probe, and do not retry elsewhere.
+/// Returns the problem that ends or refuses a watch. Its code is not `not_ready`, because clients
+/// take that for the answer to a probe, and would not try another server.
 fn not_current(api: &FileApi, reason: &str) -> Problem {
     let code = match api.shared.admin.leader() {
         None => Code::NoLeader,

@@ -1,10 +1,14 @@
-//! Watches: changes of files as server-sent events.
+//! A watch sends the changes of files to a client as server-sent events, in the order of the log.
 //!
 //! The watches of one worker share a [`Feed`], which polls the server for changes while there are
 //! watches, and keeps the latest ones. A watch takes changes from there when its connection accepts
 //! more data. If it is further behind, it queries the server itself. If the server no longer has
 //! the changes it needs, it sends a `gone` event and ends. So a slow client holds one page in
 //! memory. Watches end, and new ones are refused, when the server is not [current](freshness).
+//!
+//! A browser cannot add the founding id when it connects again. So a request whose `User-Agent`
+//! begins with `Mozilla/` also gets blocks named `bookmark`, with the id `INDEX@FOUNDING` and no
+//! data. They are not events, but an `EventSource` sends their id in `Last-Event-ID`.
 
 pub(super) mod feed;
 pub(super) mod freshness;
@@ -278,8 +282,9 @@ impl Watch {
         text
     }
 
-    /// The position with its founding. It has no data, and so is no event: a page sees only ids that
-    /// are numbers. But its `EventSource` remembers this id, and sends it when it connects again.
+    /// The position with its founding. It has no data, and so is no event: a page sees only ids
+    /// that are numbers. But its `EventSource` remembers this id, and sends it when it connects
+    /// again.
     fn bookmark(&self) -> Option<String> {
         Some(format!("event: bookmark\nid: {}@{}\n\n", self.last_sent, self.founding?))
     }

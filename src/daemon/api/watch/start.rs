@@ -1,4 +1,5 @@
-//! Where a watch begins.
+//! Finds the log index after which a watch begins. An index means something only within one
+//! founding of the cluster, so one from another founding is refused.
 
 use actix_web::HttpRequest;
 use jangada_host::internal::{Code, Problem};

@@ -1,4 +1,5 @@
-//! Waits for a change of one name. Unlike a watch, this costs nothing while other files change.
+//! Lets a request wait until one name changes, as for the next holder of a lock. Unlike a watch, a
+//! subscription costs nothing while other files change.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

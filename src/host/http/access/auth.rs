@@ -1,4 +1,6 @@
-//! Access control: host names, origins, tokens and rate limits.
+//! Decides whether a request may be served. Its `Host` and `Origin` must be allowed, which keeps
+//! the pages of other sites out. Its token must have the role of the route, and be within its rate
+//! limit.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

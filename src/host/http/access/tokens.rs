@@ -1,4 +1,5 @@
-//! Tokens, their roles and their rate limits.
+//! Clients identify themselves with bearer tokens. This module parses the file that lists the hash
+//! and the roles of each token, and keeps each token's share of the server's limits.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};

@@ -1,9 +1,10 @@
-//! `Expect: 100-continue`: a client asks before it sends a large body.
+//! With `Expect: 100-continue`, a client asks for permission before it sends a large body. This
+//! module lets the handler decide, so that a refused body is never sent.
 //!
 //! The request is handled like any other, and `100 Continue` is sent when the handler begins to
 //! read the body. If it responds earlier, for example with an error, that response is sent instead.
-//! A request without a body always gets `100 Continue`: boto3 would otherwise take the status of its
-//! response for that of the next one, too.
+//! A request without a body always gets `100 Continue`: boto3 would otherwise take the status of
+//! its response for that of the next one, too.
 
 use std::cell::Cell;
 use std::future::{poll_fn, ready};

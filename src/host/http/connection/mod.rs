@@ -1,4 +1,5 @@
-//! The byte stream below HTTP, with timeouts for slow clients.
+//! A [`Connection`] sits between a client's socket and actix-web, and protects the server from
+//! clients that are slow or send too much.
 //!
 //! It adds what actix-web lacks:
 //!
@@ -55,7 +56,7 @@ pub(crate) struct Connection {
     /// The problem that is being sent, in place of a bare response of actix-web or because the
     /// headers are too large.
     replacement: Bytes,
-    /// Writes such a problem for the clients of this port.
+    /// Puts a problem into the form that the clients of this port understand.
     pub(crate) refusal_format: RefusalFormat,
     permit: ConnectionPermit,
 }
@@ -119,7 +120,7 @@ pub(crate) const LINGER: Duration = Duration::from_secs(30);
 pub(crate) const MAX_HEADER_BYTES: usize = 32 * 1024;
 /// The most input that is passed on at a time: a whole small upload.
 const READ_BUDGET: u64 = 2048;
-/// The same while a body is being read, which should be fast.
+/// The most input that is passed on at a time while a handler reads a body, which should be fast.
 const BODY_READ_BUDGET: u64 = 16 * 1024;
 /// How actix-web's own responses begin, and the problems that replace them.
 const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
@@ -224,7 +225,7 @@ impl Connection {
         }
         let start = buffer.filled().len();
         if self.held.is_empty() {
-            // Even if it is early, to notice the end of the input.
+            // Input is read even before its turn, to notice when the client closes its side.
             ready!(
                 Pin::new(&mut AsyncReadExt::take(&mut self.io, room)).poll_read(context, buffer)
             )?;
@@ -308,8 +309,8 @@ impl RequestTracker {
         self.is_watch.set(true);
     }
 
-    /// The same as [`watch`](Self::watch), for a while. `None` if the client has closed its side
-    /// already.
+    /// Treats the latest request like a [watch](Self::watch) until the result is dropped. Returns
+    /// `None` if the client has closed its side already.
     pub fn wait(self: Rc<Self>) -> Option<Waiting> {
         self.watch();
         Some(Waiting(self)).filter(|waiting| !waiting.0.has_ended.get())

@@ -41,7 +41,7 @@ impl ReadPace {
         let longest = self.time_to_read(MAX_UNSEEN_BYTES);
         let unread = self.read_by.saturating_duration_since(now) + self.time_to_read(bytes);
         self.read_by = now + unread.min(longest);
-        // One of two values, because each change costs a system call.
+        // The timeout has only two values, because each change costs a system call.
         if unread > self.silence / 2 { longest } else { self.silence }
     }
 
@@ -61,8 +61,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a client is kept whose system takes `first` KiB at once, and then `step` KiB whenever
-    /// the program has read as much, at `rate` KiB in each `silence`.
+    /// Whether a client is kept whose system takes `first` KiB at once, and then `step` KiB
+    /// whenever the program has read as much, at `rate` KiB in each `silence`.
     async fn is_kept(first: usize, step: usize, rate: u32) -> bool {
         let limits = Limits::default();
         let (mut pace, pause) = (ReadPace::new(&limits), limits.silence * step as u32 / rate);

@@ -1,4 +1,5 @@
-//! Request bodies, read chunk by chunk, with limits on size and time.
+//! Handlers read the body of a request through a [`Body`], one chunk at a time. It enforces the
+//! limits on size and speed, so that no client can tie up memory for long.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -36,13 +37,14 @@ pub struct Body {
     has_ended: bool,
     /// Received, but not consumed yet.
     rest: Bytes,
-    /// Those of the connection, if there is one.
+    /// The tracker of the connection, which passes on a body only while it is being read. A test
+    /// may have none.
     requests: Option<Rc<RequestTracker>>,
 }
 
 impl Body {
-    /// The body of a request, with at most `limit` bytes. That is the same on all servers, so a retry
-    /// passes wherever the first attempt did.
+    /// The body of a request, with at most `limit` bytes. That is the same on all servers, so a
+    /// retry passes wherever the first attempt did.
     ///
     /// # Errors
     /// If the headers announce more bytes, a content encoding, a form, or a partial content.
@@ -77,7 +79,7 @@ impl Body {
             let detail = "bodies are stored as they are: send it without `Content-Encoding`";
             return Err(Problem::new(Code::BadHeader, detail));
         }
-        // Not `x-www-form-urlencoded`: curl says that of any data.
+        // The type `x-www-form-urlencoded` is accepted, because curl declares it for any data.
         let is_form = |kind: &[u8]| kind.to_ascii_lowercase().starts_with(b"multipart/form-data");
         if headers.get_all(CONTENT_TYPE).any(|kind| is_form(kind.as_bytes())) {
             let detail = "this is a form, whose wrapping would be taken for content: send the \
@@ -209,7 +211,8 @@ impl Body {
         let left = self.length.map_or(u64::MAX, |length| length - self.read);
         let next = poll_fn(|context| {
             let next = Pin::new(&mut *payload).poll_next(context);
-            // Not before: actix-web buffers 128 KiB, and thousands of uploads may wait for memory.
+            // The body is let in only now that it is needed: actix-web buffers 128 KiB, and
+            // thousands of uploads may wait for memory.
             if let (Poll::Pending, Some(requests)) = (&next, requests) {
                 requests.read_body(left);
             }

@@ -1,5 +1,5 @@
-//! Parses the ETags in `If-Match` and `If-None-Match` (RFC 9110, section 13). Only files have ETags,
-//! but every route must honour these headers.
+//! Parses the ETags in `If-Match` and `If-None-Match` (RFC 9110, section 13). Only files have
+//! ETags, but every route must honour these headers.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};

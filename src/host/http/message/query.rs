@@ -1,4 +1,5 @@
-//! Query parameters, and small JSON bodies.
+//! Parses the values in a query, and small JSON bodies, into the types of a handler. Its errors
+//! name the parameter or the field that is wrong.
 
 use std::error::Error;
 
@@ -19,7 +20,8 @@ pub fn from_request<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, Pro
     parse(request.query_string())
 }
 
-/// actix-web would replace what is not UTF-8, and a list would begin behind another name.
+/// Refuses a query that is not percent-encoded UTF-8. actix-web would replace the invalid bytes,
+/// and a listing would then begin after another name than the client has meant.
 pub fn check_encoding(query: &str) -> Result<(), Problem> {
     percent_decode(query).map(drop).map_err(|reason| {
         Problem::new(Code::BadParameter, format!("the query `?{query}`: {reason}"))

@@ -1,4 +1,5 @@
-//! The API for operators: status, members, leadership, snapshots and health.
+//! These handlers serve operators: they report the status and the health of a server, and change
+//! the members or the leader. A follower forwards to the leader what only that can do.
 
 use std::error::Error;
 use std::io;
@@ -148,7 +149,7 @@ impl Worker {
     ) -> Result<Bytes, Problem> {
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_SMALL_BODY as u64)?;
-        // All of it: more bytes than allowed are an error.
+        // Asking for one byte more than the limit reads the whole body, or fails.
         body.chunk(MAX_SMALL_BODY + 1).await
     }
 

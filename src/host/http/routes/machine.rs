@@ -1,4 +1,5 @@
-//! The API for the operators of a program's own state machine: its versions and its backups.
+//! These handlers serve the operators of a node, which replicates a program's own state machine.
+//! They report and raise the machine's version, and stream its backups in both directions.
 
 use std::pin::Pin;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The page at the root, for a person who has put the server's address into a browser.
+//! Serves the two documents that are compiled into the program: a home page for a person who has
+//! put the server's address into a browser, and the OpenAPI document.
 
 use actix_web::HttpResponse;
 use actix_web::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
@@ -6,8 +7,8 @@ use bytes::Bytes;
 
 use crate::http::message::response::BufferedBody;
 
-/// It needs no token, so it says nothing about the cluster. Its links are relative, and so hold
-/// behind a proxy that adds a prefix.
+/// Returns the home page. It needs no token, so it says nothing about the cluster. Its links are
+/// relative, so that they work behind a proxy that adds a prefix.
 pub(crate) fn home() -> HttpResponse {
     HttpResponse::Ok()
         .insert_header((CONTENT_TYPE, "text/html; charset=utf-8"))

@@ -1,4 +1,5 @@
-//! What begins and ends every request, on either port.
+//! Every request, to the API or to the S3 port, counts as in flight while it is answered.
+//! Afterwards, this module decides whether its connection can carry another one.
 
 use std::rc::Rc;
 
@@ -25,7 +26,7 @@ impl Shared {
     }
 
     /// Decides what becomes of the connection after this response.
-    pub fn conclude(&self, request: &HttpRequest, response: &mut HttpResponse) {
+    pub fn close_if_needed(&self, request: &HttpRequest, response: &mut HttpResponse) {
         // After the response to an `Upgrade` request, actix-web closes the connection. Without this
         // header, the client would try to use it again.
         if request.head().upgrade() || self.is_crowded() {

@@ -1,4 +1,6 @@
-//! A worker of the HTTP server, which takes a request from its arrival to its route and back.
+//! Each thread of the HTTP server has a [`Worker`], which does what all routes have in common. It
+//! checks the sender, the limits and the parameters of a request, calls the handler, and completes
+//! the response.
 
 pub(crate) mod exchange;
 mod redirect;
@@ -92,7 +94,7 @@ impl Worker {
         if let Some(founding) = self.founding_header() {
             response.headers_mut().insert(FOUNDING, founding);
         }
-        self.shared.conclude(request, &mut response);
+        self.shared.close_if_needed(request, &mut response);
         self.shared.metrics.record(label, response.status().as_u16(), began.elapsed());
         match *request.method() {
             Method::HEAD => without_body(response),

@@ -1,4 +1,5 @@
-//! Tells clients where the leader is.
+//! A follower usually passes a request on to the leader. This module redirects the clients that
+//! would rather go there themselves, and names the leader in errors.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;

@@ -1,4 +1,6 @@
-//! What all workers share: above all, the limits on requests, watches and memory for bodies.
+//! The limits of the HTTP server apply to all workers together. [`Shared`] hands out permits for
+//! requests, watches and the memory of bodies, and refuses with `overloaded` when there are none
+//! left.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,9 +30,9 @@ pub struct Shared {
     pub(crate) anonymous_limiter: RateLimiter,
     requests: Arc<Semaphore>,
     watches: Arc<Semaphore>,
-    /// For each kind of [`Wait`].
+    /// Limits the requests that wait, with one semaphore for each kind of [`Wait`].
     waits: [Arc<Semaphore>; 2],
-    /// In units of [`MEMORY_UNIT`] bytes.
+    /// Limits the memory of all bodies, in units of [`MEMORY_UNIT`] bytes.
     memory: Arc<Semaphore>,
     /// The shares of it for request bodies and for response bodies, three quarters each. Otherwise
     /// a client that may only read, and does not read its responses, could block all writes.
