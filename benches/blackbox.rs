@@ -18,16 +18,14 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use jangada::actors::{Client, ClockKind, Connection, run};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::ServerId;
+use jangada_console::fleet::{ChildProcess, ReservedPort, ServerFolder, init_server};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -102,47 +100,35 @@ fn quantile(mut numbers: Vec<f64>, quarters: usize) -> f64 {
 struct Cluster {
     uuid: uuid::Uuid,
     peers: BTreeMap<ServerId, String>,
-    processes: Vec<Child>,
+    processes: Vec<ChildProcess>,
 }
 
 impl Cluster {
     fn start(folder: &Path, blackbox: &str) -> Outcome<Self> {
         let uuid = uuid::Uuid::new_v4();
-        // Find free ports. They are released before the servers use them.
-        let sockets: Vec<_> =
-            (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-        let addresses: Vec<_> =
-            sockets.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?;
-        drop(sockets);
-        let peers: BTreeMap<_, _> =
-            (1..).map(ServerId).zip(addresses.iter().map(ToString::to_string)).collect();
+        let program = std::env::var_os("JANGADA").map(PathBuf::from);
+        let program = program.unwrap_or_else(|| env!("CARGO_BIN_EXE_jangada").into());
+        let ports = [ReservedPort::new()?, ReservedPort::new()?, ReservedPort::new()?];
+        let addresses = ports.iter().map(|port| port.address().to_string());
+        let peers: BTreeMap<_, _> = (1..).map(ServerId).zip(addresses).collect();
         let list: Vec<_> =
             peers.iter().map(|(id, address)| format!("{}={address}", id.0)).collect();
-        let mut cluster = Self { uuid, peers: peers.clone(), processes: Vec::new() };
+        let more = format!("insecure = true\nblackbox = \"{blackbox}\"\nlog = \"error\"\n");
+        let mut processes = Vec::new();
         for (id, address) in &peers {
-            let (id, data) = (id.0.to_string(), folder.join(id.0.to_string()));
-            let founded = jangada()
-                .args(["init", "--id", &id, "--voters", "1,2,3", "--cluster", &uuid.to_string()])
-                .arg("--data")
-                .arg(&data)
-                .stdout(Stdio::null())
-                .status()?;
-            if !founded.success() {
-                return Err("`jangada init` failed".into());
+            let server = ServerFolder::new(folder, *id);
+            init_server(&program, id.0, &server.data(), &uuid.to_string(), "1,2,3")?;
+            server.configure(address, "127.0.0.1:0", &list, &more)?;
+            let mut process = ChildProcess::spawn(&mut server.serve(&program)?)?;
+            while !server.has_announced() {
+                if !process.is_running() {
+                    return Err(server.log_tail(0, 3)?.into());
+                }
+                std::thread::sleep(Duration::from_millis(5));
             }
-            let mut server = jangada()
-                .args(["serve", "--id", &id, "--insecure", "--listen", address])
-                .args(["--http", "127.0.0.1:0", "--peers", &list.join(","), "--blackbox", blackbox])
-                .args(["--log", "error"])
-                .arg("--data")
-                .arg(&data)
-                .stdout(Stdio::piped())
-                .spawn()?;
-            let mut line = String::new();
-            BufReader::new(server.stdout.take().ok_or("no output")?).read_line(&mut line)?;
-            cluster.processes.push(server);
+            processes.push(process);
         }
-        Ok(cluster)
+        Ok(Self { uuid, peers, processes })
     }
 
     async fn connect(&self) -> Outcome<Connection> {
@@ -191,18 +177,4 @@ impl Cluster {
         }
         Ok(nanos / 1e3)
     }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
-fn jangada() -> Command {
-    let own = || env!("CARGO_BIN_EXE_jangada").into();
-    Command::new(std::env::var_os("JANGADA").unwrap_or_else(own))
 }

@@ -1,15 +1,15 @@
 //! Three server processes on this machine.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Command};
 use std::time::{Duration, Instant};
 
 use jangada::daemon::{PeerAddresses, bootstrap, join};
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::ServerId;
 use jangada::storage::Identity;
+use jangada_console::fleet::{ChildProcess, ReservedPort};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -24,11 +24,13 @@ pub(crate) struct Cluster {
     processes: Vec<Process>,
     uuid: Uuid,
     peers: PeerAddresses,
+    _ports: [ReservedPort; 3],
     folder: TempDir,
 }
 
 struct Process {
-    child: Child,
+    _child: ChildProcess,
+    requests: ChildStdin,
     reports: BufReader<ChildStdout>,
     /// Its last report, with the worst since the last one that was taken.
     worst: Report,
@@ -37,14 +39,13 @@ struct Process {
 impl Cluster {
     /// Starts a cluster, empty or with hollow files of this size, and waits until it serves.
     pub(crate) fn start(hollow_bytes: Option<u64>) -> Outcome<Self> {
-        // The ports are released before the servers use them.
-        let sockets = VOTERS.map(|_| TcpListener::bind("127.0.0.1:0"));
+        let ports = [ReservedPort::new()?, ReservedPort::new()?, ReservedPort::new()?];
         let mut peers = PeerAddresses::default();
-        for (id, socket) in VOTERS.into_iter().zip(sockets) {
-            peers.0.insert(id, socket?.local_addr()?.to_string());
+        for (id, port) in VOTERS.into_iter().zip(&ports) {
+            peers.0.insert(id, port.address().to_string());
         }
         let (uuid, folder) = (Uuid::new_v4(), tempfile::tempdir()?);
-        let mut cluster = Self { processes: Vec::new(), uuid, peers, folder };
+        let mut cluster = Self { processes: Vec::new(), uuid, peers, _ports: ports, folder };
         for server in VOTERS {
             let (data, identity) = (cluster.data(server), Identity { cluster: uuid, server });
             match hollow_bytes {
@@ -112,34 +113,22 @@ impl Cluster {
     }
 
     fn spawn(&self, server: ServerId) -> Outcome<Process> {
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(["serve", &server.0.to_string()])
-            .arg(self.data(server))
-            .arg(self.peers.to_string())
-            // As `jangada serve` does.
-            .env("MIMALLOC_PURGE_DELAY", "100")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let reports = BufReader::new(child.stdout.take().ok_or("no output")?);
-        Ok(Process { child, reports, worst: Report::default() })
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["serve", &server.0.to_string()]).arg(self.data(server));
+        // The allocator returns free memory as soon as that of `jangada serve` does.
+        command.arg(self.peers.to_string()).env("MIMALLOC_PURGE_DELAY", "100");
+        let (_child, requests, reports) = ChildProcess::spawn_piped(&mut command)?;
+        Ok(Process { _child, requests, reports: BufReader::new(reports), worst: Report::default() })
     }
 }
 
 impl Process {
     fn ask(&mut self) -> Outcome<Report> {
-        writeln!(self.child.stdin.as_ref().ok_or("no input")?)?;
+        writeln!(self.requests)?;
         let mut line = String::new();
         self.reports.read_line(&mut line)?;
         let report: Report = serde_json::from_str(&line).map_err(|_| "a server has ended")?;
         self.worst = Report { memory: report.memory, ..report.and(self.worst) };
         Ok(report)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,16 +1,16 @@
 //! A cluster of three processes on this machine.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::net::TcpListener;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use jangada::actors::Connection;
 use jangada::net::{PeersConfig, Role, Security};
 use jangada::raft::ServerId;
+use jangada_cluster_bench::launcher::{ChildProcess, ReservedPort, init_server};
 use uuid::Uuid;
 
 use crate::client::{Client, Consistency};
@@ -63,8 +63,8 @@ pub(crate) struct Cluster {
 struct Server {
     /// The port for clients, that for other servers (and native clients), and ZooKeeper's for
     /// elections.
-    ports: [u16; 3],
-    process: Option<Child>,
+    ports: [ReservedPort; 3],
+    process: Option<ChildProcess>,
 }
 
 impl System {
@@ -98,16 +98,12 @@ impl Port {
     }
 }
 
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-}
-
 impl Cluster {
     /// Starts a new cluster in a directory that does not exist yet, and waits for a leader.
     pub(crate) async fn start(system: System, program: &Path, dir: &Path) -> Result<Self> {
         let mut servers = Vec::new();
         for _ in 0..SERVERS {
-            let ports = [free_port()?, free_port()?, free_port()?];
+            let ports = [ReservedPort::new()?, ReservedPort::new()?, ReservedPort::new()?];
             servers.push(Server { ports, process: None });
         }
         let (program, dir, uuid) = (program.to_owned(), dir.to_owned(), Uuid::new_v4());
@@ -125,11 +121,11 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self, server: usize) -> String {
-        format!("127.0.0.1:{}", self.servers[server].ports[0])
+        self.servers[server].ports[0].address().to_string()
     }
 
     fn peer_address(&self, server: usize) -> String {
-        format!("127.0.0.1:{}", self.servers[server].ports[1])
+        self.servers[server].ports[1].address().to_string()
     }
 
     /// Writes the files that a server needs for its first start.
@@ -138,13 +134,8 @@ impl Cluster {
         fs::create_dir_all(&self.dir)?;
         match self.system {
             System::Jangada => {
-                let mut init = Command::new(&self.program);
-                init.arg("init").args(["--id", &format!("{}", server + 1), "--data"]).arg(&data);
-                init.args(["--cluster", &self.uuid.to_string(), "--voters", "1,2,3"]);
-                let made = init.stdout(Stdio::null()).status()?;
-                if !made.success() {
-                    bail!("`jangada init` failed");
-                }
+                let cluster = self.uuid.to_string();
+                init_server(&self.program, server as u64 + 1, &data, &cluster, "1,2,3")?;
             }
             System::Etcd => {}
             System::ZooKeeper => {
@@ -155,13 +146,14 @@ impl Cluster {
                      maxSessionTimeout=600000\nadmin.enableServer=false\n\
                      4lw.commands.whitelist=*\nclientPort={port}\ndataDir={data}\n",
                     tick = TIMEOUT / 2,
-                    port = self.servers[server].ports[0],
+                    port = self.servers[server].ports[0].address().port(),
                     data = data.display(),
                 );
                 for (number, Server { ports: [_, peers, elections], .. }) in
                     (1..).zip(&self.servers)
                 {
-                    config += &format!("server.{number}=127.0.0.1:{peers}:{elections}\n");
+                    let (peers, elections) = (peers.address(), elections.address().port());
+                    config += &format!("server.{number}={peers}:{elections}\n");
                 }
                 fs::write(self.dir.join(format!("{}.cfg", server + 1)), config)?;
             }
@@ -211,26 +203,21 @@ impl Cluster {
                 command.arg(self.dir.join(format!("{number}.cfg")));
             }
         }
-        let path = self.dir.join(format!("{number}.out"));
-        let log = File::options().create(true).append(true).open(path)?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn();
+        let log = self.dir.join(format!("{number}.out"));
+        let process = ChildProcess::spawn_logged(&mut command, &log);
         let process = process.with_context(|| format!("cannot run {}", self.program.display()))?;
         self.servers[server].process = Some(process);
         Ok(())
     }
 
-    pub(crate) fn kill(&mut self, server: usize) -> Result<()> {
-        if let Some(mut process) = self.servers[server].process.take() {
-            process.kill()?;
-            process.wait()?;
-        }
-        Ok(())
+    /// Ends a server as `kill -9` does.
+    pub(crate) fn kill(&mut self, server: usize) {
+        drop(self.servers[server].process.take());
     }
 
     /// The process ids of all running servers.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.servers.iter().filter_map(|it| it.process.as_ref().map(Child::id)).collect()
+        self.servers.iter().filter_map(|it| it.process.as_ref().map(ChildProcess::id)).collect()
     }
 
     pub(crate) async fn leader(&self) -> Result<usize> {
@@ -333,14 +320,5 @@ impl Cluster {
         config.peers = (0..SERVERS).map(server).collect::<BTreeMap<_, _>>();
         config.seed = Uuid::new_v4().as_u64_pair().0;
         Ok(Connection::open(config).await?)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for server in 0..SERVERS {
-            // Fails if the process has exited already.
-            let _ = self.kill(server);
-        }
     }
 }

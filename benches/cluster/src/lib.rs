@@ -2,4 +2,6 @@
 
 pub mod figures;
 pub mod http;
+#[path = "../../../src/console/fleet/launcher.rs"]
+pub mod launcher;
 pub mod usage;

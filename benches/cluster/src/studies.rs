@@ -23,7 +23,7 @@ pub(crate) async fn failover(cluster: &mut Cluster, port: Port) -> Result<f64> {
     let leader = cluster.leader().await?;
     let others: Vec<_> = (0..SERVERS).filter(|server| *server != leader).collect();
     let began = Instant::now();
-    cluster.kill(leader)?;
+    cluster.kill(leader);
     let (done, mut first) = tokio::sync::mpsc::channel(SERVERS);
     let mut tasks = Vec::new();
     for server in others {
@@ -65,7 +65,7 @@ pub(crate) async fn failover(cluster: &mut Cluster, port: Port) -> Result<f64> {
 pub(crate) async fn restart(cluster: &mut Cluster, key: usize) -> Result<(f64, f64)> {
     let leader = cluster.leader().await?;
     let follower = (leader + 1) % SERVERS;
-    cluster.kill(follower)?;
+    cluster.kill(follower);
     tokio::time::sleep(Duration::from_millis(200)).await;
     let began = Instant::now();
     cluster.spawn(follower)?;

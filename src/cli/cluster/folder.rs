@@ -14,14 +14,13 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use jangada::daemon::config::{Config, Layers, Settings, toml_string};
 use jangada::daemon::server_ids;
 use jangada::net::Role;
 use jangada::net::tls::{Authority, CertError, Validity};
 use jangada::raft::ServerId;
-use jangada_console::fleet::ServerFolder;
+use jangada_console::fleet::{ServerFolder, init_server};
 use uuid::Uuid;
 
 use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, s3, say};
@@ -202,7 +201,8 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     let server = |number: u16| ServerFolder::new(path, ServerId(number.into()));
     for number in shape.numbers() {
         let server = server(number);
-        init(program, &server, cluster, &voters)?;
+        init_server(program, number.into(), &server.data(), &cluster.to_string(), &voters)
+            .map_err(at(program))?;
         let ([http, listen], config) = (addresses(number), server.config());
         let more = format!("cluster = \"{cluster}\"\n{security}\n");
         let written = server.configure(&listen, &http, &peers, &more);
@@ -251,17 +251,6 @@ fn certify(tls: &Path, cluster: Uuid, shape: Shape) -> std::result::Result<(), C
         let role = Role::Server(ServerId(number.into()));
         authority.issue(&role, &["127.0.0.1".to_owned()], Validity::default()).map(drop)
     })
-}
-
-/// Has the program that is to run a server create its data directory.
-fn init(program: &Path, server: &ServerFolder, cluster: Uuid, voters: &str) -> Result {
-    let mut command = Command::new(program);
-    command.args(["init", "--id", &server.id().0.to_string(), "--data"]).arg(server.data());
-    command.args(["--cluster", &cluster.to_string(), "--voters", voters]).stdout(Stdio::null());
-    match command.status().map_err(at(program))?.success() {
-        true => Ok(()),
-        false => Err(format!("{} could not be created", server.id())),
-    }
 }
 
 fn sync(path: &Path) -> io::Result<()> {

@@ -4,16 +4,15 @@
 //! with a process ID, that lock is gone after `kill -9` or a power failure.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::time::Duration;
 
 use jangada::client::{self, Client, Options};
 use jangada::storage::DataDir;
-use jangada_console::fleet::ServerFolder;
+use jangada_console::fleet::{ChildProcess, ServerFolder};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -33,7 +32,7 @@ pub(super) const UP: &str = "up";
 /// A server, and the process that this command has started for it.
 struct Process<'a> {
     server: &'a ServerFolder,
-    child: Option<Child>,
+    child: Option<ChildProcess>,
     /// Where in its log that run begins.
     log_start: u64,
 }
@@ -46,7 +45,7 @@ impl<'a> Process<'a> {
     /// The process that this command has started, if it still runs. It may not have the lock yet.
     fn own_pid(&mut self) -> Option<u32> {
         let child = self.child.as_mut()?;
-        matches!(child.try_wait(), Ok(None)).then(|| child.id())
+        child.is_running().then(|| child.id())
     }
 
     fn pid(&mut self) -> Option<u32> {
@@ -69,7 +68,9 @@ impl<'a> Process<'a> {
             command.arg(format!("--{name}={value}"));
         }
         // Ctrl+C is for this process alone.
-        let child = self.child.insert(command.process_group(0).spawn().map_err(at(program))?);
+        let child = ChildProcess::spawn(command.process_group(0)).map_err(at(program))?;
+        // The server outlives `jangada cluster start`.
+        let child = self.child.insert(child.detached());
         let (pid, path) = (child.id(), self.pid_file());
         fs::write(&path, format!("{pid}\n")).map_err(at(&path))
     }
@@ -79,7 +80,7 @@ impl<'a> Process<'a> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let Some(pid) = self.pid() else {
-                print_error(&self.last_words().unwrap_or_default());
+                print_error(&self.server.log_tail(self.log_start, 3).unwrap_or_default());
                 return Err(format!("{id} did not start; its whole log is in {}", log.display()));
             };
             if self.child.is_none() || self.server.has_announced() {
@@ -97,17 +98,6 @@ impl<'a> Process<'a> {
             }
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// The last three lines that this run has logged.
-    fn last_words(&self) -> io::Result<String> {
-        let (mut log, mut bytes) = (File::open(self.server.log())?, Vec::new());
-        let start = self.log_start.max(log.metadata()?.len().saturating_sub(16 << 10));
-        log.seek(SeekFrom::Start(start))?;
-        log.read_to_end(&mut bytes)?;
-        let text = String::from_utf8_lossy(&bytes);
-        let lines: Vec<_> = text.lines().collect();
-        Ok(lines[lines.len().saturating_sub(3)..].join("\n"))
     }
 }
 

@@ -8,7 +8,7 @@
 //! | `out` | the standard output of its last run |
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -85,7 +85,18 @@ impl ServerFolder {
         Ok(command)
     }
 
-    /// Whether its last run has announced that it serves.
+    /// Returns the last `count` lines that the server has logged after the byte offset `start`.
+    pub fn log_tail(&self, start: u64, count: usize) -> io::Result<String> {
+        let (mut log, mut bytes) = (File::open(self.log())?, Vec::new());
+        let start = start.max(log.metadata()?.len().saturating_sub(16 << 10));
+        log.seek(SeekFrom::Start(start))?;
+        log.read_to_end(&mut bytes)?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<_> = text.lines().collect();
+        Ok(lines[lines.len().saturating_sub(count)..].join("\n"))
+    }
+
+    /// Whether the server's last run has announced that it serves.
     pub fn has_announced(&self) -> bool {
         let output = fs::read_to_string(self.out()).unwrap_or_default();
         output.contains("\"serving\"") && output.ends_with('\n')

@@ -122,8 +122,8 @@ impl LocalCluster {
         let process = process.map_err(|error| cannot_create(&self.folder, &error))?;
         let identity = Identity { cluster: self.cluster, server: id };
         format(&process.folder.data(), &identity).map_err(process_error)?;
-        let endpoint = process.http.parse().map_err(process_error)?;
-        self.connections.add_server(id, endpoint, &process.peer)?;
+        let endpoint = process.http.address().to_string().parse().map_err(process_error)?;
+        self.connections.add_server(id, endpoint, &process.peer.address().to_string())?;
         self.processes.borrow_mut().insert(id, process);
         Ok(())
     }
@@ -135,7 +135,7 @@ impl LocalCluster {
             let processes = &mut *self.processes.borrow_mut();
             let peers: Vec<_> = processes
                 .iter()
-                .map(|(id, process)| format!("{}={}", id.0, process.peer))
+                .map(|(id, process)| format!("{}={}", id.0, process.peer.address()))
                 .collect();
             let Snapshots { every, keep } = self.snapshots;
             let more = format!("snapshot-entries = {every}\nsnapshot-keep = {keep}\n");

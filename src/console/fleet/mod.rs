@@ -8,6 +8,7 @@
 
 mod connections;
 mod folder;
+mod launcher;
 mod local;
 mod orders;
 mod process;
@@ -22,4 +23,5 @@ pub use unsupported::unsupported_lines;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
 pub use folder::ServerFolder;
+pub use launcher::{ChildProcess, ReservedPort, init_server};
 pub use view::server as server_status;

@@ -2,30 +2,26 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::Child;
 
 use jangada_actors::Condition;
 use jangada_raft::ServerId;
-use rustix::process::{Pid, Signal, kill_process};
-use socket2::{Domain, Socket, Type};
+use rustix::process::Signal;
 
 use super::folder::ServerFolder;
+use super::launcher::{ChildProcess, ReservedPort};
 
 /// A server on this machine.
 pub(super) struct Process {
     pub(super) folder: ServerFolder,
-    child: Option<Child>,
+    child: Option<ChildProcess>,
     pub(super) condition: Condition,
     /// The orders about faults that it has missed while it was paused.
     pub(super) missed_faults: Vec<String>,
-    /// The addresses it listens on, as `host:port`.
-    pub(super) http: String,
-    pub(super) peer: String,
-    /// Reserve the addresses, also while it does not run. Only on Linux can the server still listen
-    /// there.
-    _held: Option<[Socket; 2]>,
+    /// The port for HTTP clients.
+    pub(super) http: ReservedPort,
+    /// The port for other servers and native clients.
+    pub(super) peer: ReservedPort,
 }
 
 impl Process {
@@ -33,23 +29,20 @@ impl Process {
     pub(super) fn new(cluster: &Path, id: ServerId) -> io::Result<Self> {
         let folder = ServerFolder::new(cluster, id);
         fs::create_dir_all(folder.path())?;
-        let held = [reserve_address()?, reserve_address()?];
-        let [http, peer] = held.each_ref().map(address);
-        let (http, peer) = (http?, peer?);
         Ok(Self {
             folder,
             child: None,
             condition: Condition::Stopped,
             missed_faults: Vec::new(),
-            http,
-            peer,
-            _held: cfg!(target_os = "linux").then_some(held),
+            http: ReservedPort::new()?,
+            peer: ReservedPort::new()?,
         })
     }
 
     pub(super) fn configure(&self, peers: &[String], more: &str) -> io::Result<()> {
         let more = format!("insecure = true\nchaos = true\n{more}");
-        self.folder.configure(&self.peer, &self.http, peers, &more)
+        let [peer, http] = [&self.peer, &self.http].map(|port| port.address().to_string());
+        self.folder.configure(&peer, &http, peers, &more)
     }
 
     /// Starts it with these flags, which override its configuration file. Does not wait until it
@@ -62,7 +55,7 @@ impl Process {
                 command.env_remove(name);
             }
         }
-        self.child = Some(command.args(flags).spawn()?);
+        self.child = Some(ChildProcess::spawn(command.args(flags))?);
         self.condition = Condition::Running;
         self.missed_faults.clear();
         Ok(())
@@ -79,57 +72,30 @@ impl Process {
     /// Checks whether it has exited by itself. Returns its exit status and the last line of its
     /// log.
     pub(super) fn ended(&mut self) -> Option<String> {
-        let status = self.child.as_mut()?.try_wait().ok()??;
+        let status = self.child.as_mut()?.exit_status()?;
         (self.child, self.condition) = (None, Condition::Failed);
-        let log = fs::read_to_string(self.folder.log()).unwrap_or_default();
-        let last = log.lines().last().unwrap_or_default();
+        let last = self.folder.log_tail(0, 1).unwrap_or_default();
         Some(format!("{} has ended with {status}: {last}", self.folder.id()))
     }
 
-    /// `kill -9`.
+    /// Ends the server as `kill -9` does.
     pub(super) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // Fails if it has just exited by itself.
-            let _ = child.kill().and_then(|()| child.wait());
-        }
+        drop(self.child.take());
         self.condition = Condition::Crashed;
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
-        let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id() as i32));
-        if let Some(pid) = pid {
-            // Fails if it has just exited by itself.
-            let _ = kill_process(pid, signal);
+    pub(super) fn signal(&mut self, signal: Signal) {
+        if let Some(child) = &mut self.child {
+            child.signal(signal);
         }
     }
 
-    /// Whether it has exited after it was told to stop.
+    /// Whether the server has exited after it was told to stop.
     pub(super) fn has_stopped(&mut self) -> bool {
-        let running = |child: &mut Child| matches!(child.try_wait(), Ok(None));
-        if self.child.as_mut().is_some_and(running) {
+        if self.child.as_mut().is_some_and(ChildProcess::is_running) {
             return false;
         }
         (self.child, self.condition) = (None, Condition::Stopped);
         true
-    }
-}
-
-/// Reserves a local address, so that the system does not assign it to another process. The server
-/// can still listen on it, because this socket does not listen.
-fn reserve_address() -> io::Result<Socket> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-    Ok(socket)
-}
-
-fn address(socket: &Socket) -> io::Result<String> {
-    let address = socket.local_addr()?.as_socket();
-    address.map(|it| it.to_string()).ok_or_else(|| io::ErrorKind::InvalidData.into())
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -1,14 +1,15 @@
 //! The processes of one system.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use jangada_cluster_bench::launcher::ChildProcess;
 use jangada_cluster_bench::usage;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 /// How long a system may take to become available.
@@ -20,7 +21,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Processes {
     program: PathBuf,
     pub(crate) dir: PathBuf,
-    children: Vec<Child>,
+    children: Vec<ChildProcess>,
     /// Those that count: the servers, without a process that only supervises them.
     pub(crate) servers: Vec<u32>,
     /// What ends the children. It has to be `TERM` if they have children, or unsynced data.
@@ -45,8 +46,8 @@ impl Processes {
 
     /// Starts a server. Its output goes to the file `NUMBER.out`.
     pub(crate) fn spawn(&mut self, command: &mut Command) -> Result<()> {
-        let log = File::create(self.dir.join(format!("{}.out", self.children.len() + 1)))?;
-        let child = command.stdout(log.try_clone()?).stderr(log).spawn();
+        let log = self.dir.join(format!("{}.out", self.children.len() + 1));
+        let child = ChildProcess::spawn_logged(command, &log);
         let child = child.with_context(|| format!("cannot run {}", self.program.display()))?;
         self.servers.push(child.id());
         self.children.push(child);
@@ -75,13 +76,8 @@ impl Processes {
     }
 
     pub(crate) fn stop(&mut self) {
-        for child in &self.children {
-            // Fails if the process has exited already.
-            let _ = kill_process(Pid::from_child(child), self.signal);
-        }
-        for mut child in self.children.drain(..) {
-            let _ = child.wait();
-        }
+        self.children.iter_mut().for_each(|child| child.signal(self.signal));
+        self.children.drain(..).for_each(|mut child| child.wait());
         self.servers.clear();
     }
 }
