@@ -6,6 +6,7 @@ mod check_history;
 mod cluster;
 mod diagram;
 mod explore;
+mod help;
 mod lesson;
 mod log;
 mod memory;
@@ -36,6 +37,18 @@ use jangada::files::escape_control;
 
 pub(crate) use self::memory::Allocator;
 use self::remote::lock::watchdog;
+
+/// The headings of `jangada --help`, and the commands below each.
+const GROUPS: &[help::Group] = &[
+    ("Learn and experiment", "console web lesson grade run replay why diagram"),
+    ("Work with files", "put get cat ls stat append rm mv cp sync watch uploads"),
+    ("Coordinate programs", "lock elect announce"),
+    ("Set up servers", "cluster serve init join config cert token"),
+    ("Operate a cluster", "status member transfer snapshot key limits upgrade"),
+    ("Back up and recover", "backup restore log salvage adopt"),
+    ("Look for bugs", "sim explore check-history museum"),
+    ("Get help", "help man completions"),
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -144,7 +157,7 @@ pub(crate) fn main() -> ExitCode {
     if let Some(code) = watchdog::run_if_asked() {
         return code;
     }
-    let matches = without_empty_variables(Cli::command()).get_matches();
+    let matches = without_empty_variables(help::with_groups(Cli::command(), GROUPS)).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // `args_conflicts_with_subcommands` would refuse `--log`, too.
     if cli.command.is_some() && cli.console != Cli::parse_from(["jangada"]).console {

@@ -5,11 +5,13 @@ mod cert;
 mod check_history;
 mod console;
 mod diagram;
+mod help;
 mod input;
 mod lesson;
 mod manual;
 mod run;
 mod save;
+mod settings;
 mod sim;
 
 use std::io::Write;

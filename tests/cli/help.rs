@@ -1,0 +1,33 @@
+//! `jangada --help` lists every command under exactly one heading.
+
+use crate::{jangada, text};
+
+/// The lists of commands in a help text, each with its heading.
+fn groups(flag: &str) -> Vec<(String, Vec<String>)> {
+    let help = text(&jangada(&[flag]).stdout);
+    let lists = help.split_once("[COMMAND]\n\n").unwrap().1.split_once("\n\nOptions:").unwrap().0;
+    let name = |line: &str| line.split_whitespace().next().unwrap().to_owned();
+    let lists = lists.split("\n\n").map(|list| list.split_once(":\n").unwrap());
+    lists.map(|(heading, lines)| (heading.to_owned(), lines.lines().map(name).collect())).collect()
+}
+
+#[test]
+fn every_command_is_listed_once() {
+    // The manual page is made from the commands themselves, and not from their groups.
+    let page = text(&jangada(&["man", "-"]).stdout).replace("\\-", "-");
+    let all = page.lines().filter_map(|line| line.strip_prefix("jangada-")?.strip_suffix("(1)"));
+    let mut all: Vec<_> = all.collect();
+    all.sort_unstable();
+    for flag in ["--help", "help", "-h"] {
+        let mut listed: Vec<_> = groups(flag).into_iter().flat_map(|(_, names)| names).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, all, "{flag}: each command needs a place in GROUPS of src/cli/mod.rs");
+    }
+}
+
+#[test]
+fn groups_are_short() {
+    for (heading, names) in groups("--help") {
+        assert!(names.len() <= 15, "{heading}: {names:?}");
+    }
+}
