@@ -118,7 +118,7 @@ trap 'rm -rf "$work"' EXIT
 mkdir "$work"/{cargo,changes} && cp "$1" "$work/cargo/jangada"
 DPKG_DEB_COMPRESSOR_TYPE=none "$root/scripts/package" --program "$1" --out "$work"
 if ! unshare --mount --net --pid --fork true 2>/dev/null; then
-    echo "skipped: only root can install the packages into a system of their own"
+    echo "SKIPPED installing the packages: only root can install them into a system of their own"
     exit
 fi
 cd "$work"

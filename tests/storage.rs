@@ -13,6 +13,9 @@ use jangada::raft::{
 };
 use jangada::storage::{DataDir, DataDirError, ExpectedIdentity, Identity, Snapshot, inspect};
 
+#[path = "support/skip.rs"]
+#[expect(dead_code, reason = "these tests need no outside program")]
+mod skip;
 #[path = "support/small_disk.rs"]
 mod small_disk;
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::process::Cluster;
+use crate::process::{Cluster, skip};
 use crate::sync::Place;
 
 fn place() -> Place {
@@ -170,7 +170,10 @@ fn a_file_system_that_ignores_case_and_modes_loses_nothing() {
     if place.sh("id -u") != "0\n"
         || !["/dev/fuse", "/dev/loop-control"].iter().all(|it| Path::new(it).exists())
     {
-        return eprintln!("skipped: to mount exFAT takes root, FUSE and a loop device");
+        return skip::because("to mount exFAT takes root, FUSE and a loop device");
+    }
+    if skip::without("mkfs.exfat") || skip::without("mount.exfat-fuse") {
+        return;
     }
     place.sh(r#"truncate -s 16M image; mkfs.exfat image; loop=$(losetup -f --show image); mkdir stick
         trap 'umount stick || true; losetup -d $loop' EXIT; mount.exfat-fuse $loop stick

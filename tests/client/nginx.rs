@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use crate::process::{Cluster, reserve_port, until};
+use crate::process::{Cluster, reserve_port, skip, until};
 use crate::support::{CommandOutput, client_command, http, run_anywhere};
 
 /// nginx in front of a server. It is killed when this is dropped.
@@ -35,8 +35,7 @@ const LOCATIONS: &str = "
 impl Nginx {
     /// Returns `None` if it is not installed.
     fn start() -> Option<Self> {
-        if Command::new("nginx").arg("-v").output().is_err() {
-            println!("skipped: there is no nginx; `scripts/check client` installs it");
+        if skip::without("nginx") {
             return None;
         }
         let cluster = Cluster::alone(&[]);

@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::process::{Cluster, output_of, shell};
+use crate::process::{Cluster, output_of, shell, skip};
 use crate::support::{http, run};
 use crate::sync::Place;
 
@@ -105,6 +105,9 @@ fn changes_of_rsync(folder: &Path, rules: &[String]) -> BTreeSet<String> {
 /// `JANGADA_PATTERNS` sets the number of rule sets for each pair of trees.
 #[test]
 fn patterns_copy_and_spare_what_those_of_rsync_do() {
+    if skip::without("rsync") {
+        return;
+    }
     let place = Place::new(Cluster::alone(&[]));
     let (endpoint, folder) = (http(&place.cluster, 1), place.folder.path());
     let rounds = std::env::var("JANGADA_PATTERNS").map_or(25, |count| count.parse().unwrap());

@@ -8,7 +8,7 @@ use crate::fake_servers::nobody;
 use crate::holders::{
     FAMILY, Holder, answered, assert_succeeded_by_another, jangada, until_waiting,
 };
-use crate::process::{Cluster, send_signal, shell, until};
+use crate::process::{Cluster, send_signal, shell, skip, until};
 use crate::support::{all_endpoints, http, run_anywhere};
 
 #[test]
@@ -134,7 +134,7 @@ fn a_daemon_of_the_job_may_end_cleanly_and_an_earlier_child_of_the_wrapper_is_sp
 #[test]
 fn the_lock_is_kept_for_a_process_that_cannot_be_killed() {
     if !rustix::process::geteuid().is_root() {
-        return eprintln!("skipped: only root can start a process as another user");
+        return skip::because("only root can start a process as another user");
     }
     let cluster = Cluster::insecure(1);
     let endpoints = all_endpoints(&cluster);
@@ -240,6 +240,9 @@ fn trap_77_a_leader_without_a_majority_confirms_no_renewal() {
 /// A shell with job control, at the terminal that `script` makes.
 #[test]
 fn the_command_can_use_the_terminal_and_be_suspended() {
+    if skip::without("script") {
+        return;
+    }
     let (cluster, folder) = (Cluster::insecure(1), tempfile::tempdir().unwrap());
     let session = r#"
         set -m

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::local_cluster::Terminal;
 use crate::manual::{CLIENTS, CREATE, SERVE, SETUP, block};
-use crate::process::{output_of, shell, until};
+use crate::process::{output_of, shell, skip, until};
 
 /// A network and a file `/etc/hosts` of its own, for as long as its process lives.
 struct Machine(Child);
@@ -67,10 +67,13 @@ fn network(folder: &Path) -> Option<(Machine, [Machine; 3])> {
 
 #[test]
 fn three_machines_serve_in_three_steps_and_found_nothing_over_lost_disks() {
+    if skip::without("ip") {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     let Some((client, machines)) = network(path) else {
-        return println!("skipped: only root can create network namespaces");
+        return skip::because("only root can create network namespaces");
     };
     let create = block(SETUP, CREATE).replace("10.0.0.2,10.0.0.3", "fd00::2,third:7000");
     let printed = output_of(shell(&create, path));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use socket2::Socket;
 
 use crate::process::{
-    Cluster, ClusterOptions, PATIENCE, output_of, request, reserve_port, shell, until,
+    Cluster, ClusterOptions, PATIENCE, output_of, request, reserve_port, shell, skip, until,
 };
 use crate::s3::signer::Key;
 
@@ -18,14 +18,6 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");
 const ALERT_TESTS: &str = include_str!("monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../packaging/monitoring/dashboard.json");
-
-fn has_prometheus() -> bool {
-    let found = Command::new("promtool").arg("--version").output().is_ok();
-    if !found {
-        println!("skipped: `scripts/need promtool` installs what this needs");
-    }
-    found
-}
 
 /// A Prometheus with the alert rules, which scrapes a cluster five times a second.
 struct Prometheus {
@@ -123,7 +115,7 @@ fn with_s3(servers: u64) -> (Cluster, Key) {
 
 #[test]
 fn promtool_accepts_the_metrics() {
-    if !has_prometheus() {
+    if skip::without("promtool") || skip::without("prometheus") {
         return;
     }
     let (cluster, key) = with_s3(2);
@@ -140,7 +132,7 @@ fn every_alert_fires_in_its_case() {
     for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(ALERT_TESTS.contains(alert), "{alert} has no test");
     }
-    if has_prometheus() {
+    if !skip::without("promtool") {
         let script = "promtool test rules tests/daemon/monitoring/alerts.yml 2>&1";
         output_of(shell(script, Path::new(ROOT)));
     }
@@ -148,7 +140,7 @@ fn every_alert_fires_in_its_case() {
 
 #[test]
 fn dashboard_and_alerts_have_their_data_from_a_cluster() {
-    if !has_prometheus() {
+    if skip::without("promtool") || skip::without("prometheus") {
         return;
     }
     let (mut cluster, key) = with_s3(3);

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::process::{
-    Cluster, PATIENCE, jangada, output_of, send_signal, shell, uninterrupted, until,
+    Cluster, PATIENCE, jangada, output_of, send_signal, shell, skip, uninterrupted, until,
 };
 
 const INIT: &str = "jangada init --id 1 --data d --voters 1";
@@ -50,7 +50,7 @@ fn every_command_takes_a_volume_of_root_and_a_group() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     if path.metadata().unwrap().uid() != 0 {
-        return println!("skipped: only root can act as other users");
+        return skip::because("only root can act as other users");
     }
     fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     for volume in ["d", "new", "saved", "certs", "copy"].map(|name| path.join(name)) {
@@ -147,7 +147,7 @@ fn systemd_is_notified_at_a_path_or_an_abstract_name() {
 #[test]
 fn http_at_all_addresses_serves_both_families() {
     if TcpListener::bind("[::1]:0").is_err() {
-        return println!("skipped: this machine has no IPv6");
+        return skip::because("this machine has no IPv6");
     }
     let folder = tempfile::tempdir().unwrap();
     output_of(shell(&format!("{INIT}; touch nobody"), folder.path()));
@@ -163,8 +163,11 @@ fn http_at_all_addresses_serves_both_families() {
 /// As that of a new pod: first it is unknown, and then it has the address of the pod before.
 #[test]
 fn a_name_that_resolves_late_is_waited_for() {
+    if skip::without("ip") {
+        return;
+    }
     if !Command::new("unshare").args(["-rnm", "true"]).status().is_ok_and(|it| it.success()) {
-        return println!("skipped: this needs namespaces");
+        return skip::because("this needs namespaces");
     }
     for before in ["", "192.0.2.1 store-0\n"] {
         let folder = tempfile::tempdir().unwrap();

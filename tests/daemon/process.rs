@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
+#[path = "../support/skip.rs"]
+pub(crate) mod skip;
 #[path = "../support/small_disk.rs"]
 mod small_disk;
 
@@ -500,8 +502,9 @@ impl Drop for Cluster {
 
 /// Sends a signal, such as `TERM`, to a process.
 pub(crate) fn send_signal(process: u32, signal: &str) {
-    let arguments = [format!("-{signal}"), process.to_string()];
-    let status = Command::new("kill").args(arguments).status().expect("`kill` runs");
+    // Every shell has `kill` built in, but not every system has it as a program.
+    let kill = format!("kill -{signal} {process}");
+    let status = Command::new("sh").args(["-c", &kill]).status().expect("`sh` runs");
     assert!(status.success());
 }
 

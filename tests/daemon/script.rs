@@ -79,7 +79,7 @@ impl ScriptCluster {
     /// of a shell.
     fn interrupt(&mut self) -> Option<Child> {
         let process = self.process.take()?;
-        let _ = Command::new("kill").args(["-TERM", &process.id().to_string()]).status();
+        let _ = Command::new("sh").args(["-c", &format!("kill {}", process.id())]).status();
         Some(process)
     }
 

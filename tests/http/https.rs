@@ -2,13 +2,12 @@
 
 use std::process::Command;
 
-use crate::process::{Cluster, ClusterOptions, until};
+use crate::process::{Cluster, ClusterOptions, skip, until};
 use crate::raw_client::RawClient;
 
 /// Starts servers that speak HTTPS, or returns `None` if there is no curl on this machine.
 fn serving(servers: u64) -> Option<Cluster> {
-    if Command::new("curl").arg("--version").output().is_err() {
-        println!("skipped: there is no curl on this machine");
+    if skip::without("curl") {
         return None;
     }
     let flags = &["--https"];

@@ -1,16 +1,13 @@
 //! Runs the commands shown in docs/http.md.
 
-use std::process::{Command, Stdio};
-
-use crate::process::{Cluster, output_of, shell};
+use crate::process::{Cluster, output_of, shell, skip};
 
 const PAGE: &str = include_str!("../../docs/http.md");
 
 /// One shell runs all blocks of commands, with curl, on one cluster.
 #[test]
 fn documented_commands_succeed() {
-    if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: there is no curl on this machine");
+    if skip::without("curl") {
         return;
     }
     let cluster = Cluster::start(3);

@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 
 use serde_json::json;
 
-use crate::process::{Cluster, ClusterOptions, jangada, send_signal, until};
+use crate::process::{Cluster, ClusterOptions, jangada, send_signal, skip, until};
 use crate::raw_client::{RawClient, ask, get};
 
 /// Returns the lines of all events up to one that contains `last`.
@@ -211,8 +211,8 @@ fn a_server_that_is_cut_off_or_removed_sends_its_watchers_away() {
 fn eventsource_and_httpx_sse_miss_nothing() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (tools, programs) = (root.join("target/tools/sse"), root.join("tests/http/followers"));
-    if !tools.exists() {
-        println!("skipped: they are not installed; `scripts/check http` installs them");
+    if !tools.join("python/installed").exists() {
+        skip::because("eventsource (Node.js) and httpx-sse (Python) are not installed");
         return;
     }
     let mut cluster = Cluster::alone(&[]);

@@ -52,8 +52,8 @@ def test() -> bool:
                 print(shell(f"tail -n 8 {cluster.folder}/*/log"), f"test {each.__name__} ... FAILED", flush=True)
                 results.append(False)
                 continue
-            outcome = f"skipped: {skipped}" if skipped else f"ok ({time.monotonic() - began:.0f} s)"
-            print(f"test {each.__name__} ... {outcome}", flush=True)
+            passed = f"test {each.__name__} ... ok ({time.monotonic() - began:.0f} s)"
+            print(f"SKIPPED {each.__name__}: {skipped}" if skipped else passed, flush=True)
             results.extend([] if skipped else [True])
         cluster.do("down")
 

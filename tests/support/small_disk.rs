@@ -18,7 +18,7 @@ impl SmallDisk {
         if mount.status().is_ok_and(|status| status.success()) {
             return Some(Self(path));
         }
-        println!("left out: only root may mount a small disk");
+        super::skip::because("only root may mount a small disk");
         None
     }
 

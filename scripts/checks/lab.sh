@@ -1,0 +1,104 @@
+# shellcheck shell=bash
+# The checks of the laboratory: the simulation, the museum of bugs, the lessons, and the page in browsers.
+
+# The optimized and the debug program write the same trace of every scenario, byte for byte.
+traces_agree() {
+    local folder failed=0 file build
+    folder=$(mktemp -d)
+    for file in examples/*.jangada; do
+        for build in debug optimized/debug; do
+            "target/$build/jangada" run --trace "$folder/${build%/*}" "$file" >"$folder/said" 2>&1 ||
+                { failed=1 && cat "$folder/said"; }
+        done
+        cmp "$folder/debug" "$folder/optimized" || { failed=1 && echo "traces of $file differ"; }
+    done
+    rm -r "$folder"
+    return "$failed"
+}
+
+# digest PROGRAM: prints the digest of everything that happens in some seeds of the simulation.
+digest() {
+    "$@" sim --seeds 0..16 --minutes 0.1 | sed -n 's/.*digest \([0-9a-f]*\)$/\1/p'
+}
+
+# The simulation has the same digest in the debug program and in two runs of the optimized one.
+digests_agree() {
+    local debug=target/debug/jangada fast=target/optimized/debug/jangada
+    local digests
+    digests=$(for build in "$fast" "$debug" "$fast"; do digest "$build"; done)
+    echo "digests of optimized, debug, optimized:" $digests
+    [[ $(wc -w <<<"$digests") -eq 3 && $(uniq <<<"$digests" | wc -l) -eq 1 ]]
+}
+
+# Simulates fixed seeds, seeds that change with the date of the commit, and each profile of faults alone.
+check_simulation() {
+    local failed=0 profile day
+    build_program && build_optimized || return 1
+    local sim=(target/optimized/debug/jangada sim)
+    day=$(git log -1 --format=%cd --date=format:%Y%m%d 2>/dev/null || date -u +%Y%m%d)
+    as_test "traces" traces_agree || failed=1
+    as_test "digests" digests_agree || failed=1
+    as_test "seeds" "${sim[@]}" --seeds 0..100 || failed=1
+    as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0300" || failed=1
+    for profile in calm network process disk clock operator; do
+        as_test "profile $profile" "${sim[@]}" --seeds 0..50 --profile "$profile" || failed=1
+    done
+    return "$failed"
+}
+
+# The simulation must find every bug of the museum. The seed that found a bug before is tried first; scripts/museum
+# measures how many seeds a search takes.
+check_museum() {
+    build_optimized || return 1
+    as_test "every bug is caught" target/optimized/debug/jangada \
+        museum --runs 0 --seeds 2000 --known tests/golden/museum.md
+}
+
+# solve_bug_lesson NAME: the solution of a lesson about a bug breaks a property, but not once the bug is mended.
+# Doing nothing does not solve the lesson.
+solve_bug_lesson() {
+    local jangada=target/optimized/debug/jangada solution
+    solution=$(sed -n '/^== solution/,/^== moral/{/^==/!p;}' "src/lab/lesson/course/$1.lesson")
+    [[ $("$jangada" lesson "$1" <<<"$solution"$'\ncheck\nmend' 2>&1) == *Solved.*"every property held"* ]] &&
+        "$jangada" grade "$1" - <<<"$solution" && [[ $("$jangada" grade "$1" - <<<"wait 3s") == *,fail,* ]]
+}
+
+# solve_all PROGRAM: the solution of each lesson in the current folder passes, both for that file and for the built-in
+# lesson of the same name.
+solve_all() {
+    local file lesson solution
+    for file in *.lesson; do
+        solution=$(sed -n '/^== solution/,/^== moral/{s/^== solution *//;/^==/!p;}' "$file")
+        for lesson in "$file" "${file%.lesson}"; do
+            "$1" grade "$lesson" - <<<"$solution" | tail -n 1 | grep -F ,pass, ||
+                { echo "the released solution of $lesson fails" && return 1; }
+        done
+    done
+}
+
+check_lessons() {
+    local failed=0 name
+    build_optimized || return 1
+    for name in $(target/optimized/debug/jangada lesson list | awk '/break the bug/ { print $1 }'); do
+        as_test "lesson $name" solve_bug_lesson "$name" || failed=1
+    done
+    part_needs "released lessons" history || return "$failed"
+    as_test "released lessons" in_released_folder src/lab/lesson/course solve_all "$PWD/target/optimized/debug/jangada" ||
+        failed=1
+    return "$failed"
+}
+
+# Lints the page, and then tests it in browsers, both served by the program and as a single file.
+check_page() {
+    local failed=0 said
+    needs node_modules
+    as_test "page: lint" npm run --silent lint || failed=1
+    as_test "page: types" npm run --silent types || failed=1
+    part_needs "the page in browsers" chromium firefox wasm || return "$failed"
+    build_optimized && scripts/page || return 1
+    said=$(mktemp)
+    npm test --silent | tee "$said" || failed=1
+    awk '$2 == "pass" { good = $3 } $2 == "fail" { print "test result: done. " good " passed; " $3 " failed" }' "$said"
+    rm "$said"
+    return "$failed"
+}

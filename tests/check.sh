@@ -1,0 +1,167 @@
+#!/usr/bin/env bash
+# Tests what scripts/check installs, asks, skips and counts. Each case runs a copy of the scripts on a made-up
+# machine, whose PATH has only the basic utilities and mocks, so nothing is built or installed.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+. "$root/scripts/checks/report.sh"
+
+# mock PROGRAM [SCRIPT]: creates a program that notes its arguments in the file `calls`, and then runs the script.
+mock() {
+    mkdir -p "$(dirname "$1")"
+    printf '#!/bin/sh\necho "%s $*" >>"$HOME/calls"\n%s\n' "${1##*/}" "${2-}" >"$1"
+    chmod +x "$1"
+}
+
+# Makes the current folder a copy of the sources without git, on Linux, for a user who has only Rust.
+set_up_bare_machine() {
+    local name
+    mkdir -p bin scripts .ci src/raft/tests tests/{client,daemon,http} && touch calls
+    cp -R "$root/scripts/checks" scripts && cp "$root/.ci/run" .ci
+    for name in check need; do
+        sed 's,:/usr/sbin:/sbin,,' "$root/scripts/$name" >"scripts/$name" && chmod +x "scripts/$name"
+    done
+    for name in client daemon http; do cp "$root/tests/$name/main.rs" "tests/$name"; done
+    for name in awk basename bash cat cp cut dirname echo env grep mkdir mktemp rm sed sort tee xargs; do
+        ln -s "$(type -P "$name")" bin
+    done
+    mock bin/cargo '[ "$1" != test ] || echo "test result: ok. 3 passed; 0 failed"'
+    mock bin/rustc 'echo rustc 1.92.0'
+    mock bin/id 'echo 1000'
+    mock bin/uname 'echo Linux'
+    mock tests/check.sh
+}
+
+# Adds sudo, and an apt-get that can install curl. Neither touches the real system.
+add_apt() {
+    mock packages/curl
+    mock bin/apt-get '[ "$1" != install ] || cp packages/curl bin'
+    mock bin/sudo 'case "$*" in *apt-get*) exec "$@" ;; *) exit 1 ;; esac'
+}
+
+# exits STATUS [VARIABLE=VALUE...] COMMAND...: runs a command on the machine, with its output in the file `said`.
+exits() {
+    local status=0
+    env -i PATH="$PWD/bin" HOME="$PWD" "${@:2}" >said 2>&1 || status=$?
+    test "$status" = "$1"
+}
+
+says() { grep -q -- "$1" said; }
+ends_with() { test "$(tail -n 1 said)" = "$1"; }
+has_called() { grep -q -- "^$1" calls; }
+has_not_called() { ! has_called "$1"; }
+
+test_a_bare_machine_passes_and_names_what_it_skips() {
+    exits 0 scripts/check format lints scripts unit client http links kubernetes s3 page upgrade packages guide
+    says '^scripts, the workflows: there is no micromamba'
+    says '^scripts, the Python scripts: there is no apt-get; .* python3'
+    says '^s3, everything: this user cannot create namespaces'
+    says '^kubernetes, everything: .* there is no sudo'
+    says '^upgrade, everything: git is not installed'
+    says '^page  *skipped'
+    ends_with '6 passed, 11 skipped, 0 failed'
+}
+
+test_a_skip_fails_in_ci() {
+    exits 1 CI=true scripts/check unit s3
+    says '^s3  *FAILED'
+    ends_with '3 passed, 1 failed'
+    mock scripts/check 'echo "$CI"'
+    exits 0 .ci/run
+    ends_with true
+}
+
+test_a_test_that_skips_itself_has_not_passed() {
+    mock bin/cargo 'printf "%s\n" "SKIPPED test a: no b" "SKIPPED test a: no b" "test result: ok. 3 passed; 0 failed"'
+    exits 0 scripts/check unit
+    says '^unit, test a: no b'
+    ends_with '2 passed, 1 skipped, 0 failed'
+    exits 1 CI=true scripts/check unit
+}
+
+test_a_failure_is_not_hidden_by_skips_and_stops_no_other_check() {
+    mock tests/check.sh 'exit 1'
+    exits 1 scripts/check scripts unit
+    ends_with '3 passed, 3 skipped, 1 failed'
+}
+
+test_quick_needs_only_cargo() {
+    add_apt
+    exits 0 CI=true scripts/check quick
+    has_called 'cargo test .* --lib'
+    has_not_called sudo
+}
+
+test_macos_names_the_tests_that_need_linux() {
+    mock bin/uname 'echo Darwin'
+    exits 0 scripts/check daemon links kubernetes s3 packages guide
+    test "$(grep -c ', everything: this runs only on Linux' said)" = 6
+}
+
+test_a_shallow_clone_skips_the_releases() {
+    mkdir .git && mock bin/git 'exit 128'
+    exits 0 scripts/check upgrade
+    says 'git fetch --unshallow'
+}
+
+test_an_old_tool_or_a_failed_installation_is_a_skip() {
+    mock bin/python3 'exit 1' && mock bin/micromamba 'exit 1'
+    exits 0 scripts/check scripts
+    says 'Python is older than'
+    says 'actionlint.* could not be installed'
+}
+
+test_new_lints_fail_only_in_ci() {
+    mock bin/rustc 'echo rustc 1.999.0'
+    mock bin/cargo 'case "$*" in *"-D warnings"*) exit 1 ;; esac'
+    exits 0 scripts/check lints
+    exits 1 CI=true scripts/check lints
+    mock bin/rustc 'echo rustc 1.92.0'
+    exits 1 scripts/check lints
+}
+
+test_sudo_is_not_used_without_a_terminal() {
+    add_apt
+    exits 0 scripts/check daemon kubernetes <<<y
+    says '^daemon, everything: .* no terminal'
+    has_not_called sudo
+}
+
+test_yes_and_ci_allow_sudo() {
+    add_apt
+    exits 0 scripts/check --yes daemon
+    has_called 'sudo .* apt-get install .* curl'
+    ends_with '3 passed, 0 failed'
+    rm bin/curl
+    exits 0 CI=true scripts/check daemon
+}
+
+test_root_installs_without_sudo() {
+    add_apt && mock bin/id 'echo 0'
+    exits 0 scripts/need curl
+    has_not_called sudo
+}
+
+test_a_terminal_is_asked_before_sudo() {
+    if ! script -qec true /dev/null &>/dev/null; then
+        skip "test of the question before sudo" "the program \`script\` of util-linux is not installed"
+        return
+    fi
+    add_apt
+    exits 0 "$(type -P script)" -qec 'scripts/check daemon' /dev/null <<<""
+    says 'Use sudo to install curl'
+    has_not_called sudo
+    exits 0 "$(type -P script)" -qec 'scripts/need curl' /dev/null <<<y
+    has_called sudo
+}
+
+# Each case has a process of its own, in which the first command that fails ends it.
+if (($# == 1)); then
+    machine=$(mktemp -d) && cd "$machine"
+    trap '(($? == 0)) || sed "s/^/  | /" said calls; rm -rf "$machine"' EXIT
+    set_up_bare_machine
+    "$1"
+else
+    failed=0
+    for name in $(compgen -A function test_); do as_test "$name" "$0" "$name" || failed=1; done
+    exit "$failed"
+fi
