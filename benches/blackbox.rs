@@ -1,4 +1,5 @@
-//! `cargo bench --bench blackbox`: the cost of recording the inputs of the Raft core.
+//! `cargo bench --bench blackbox` measures what it costs a server to record the inputs of its Raft
+//! core.
 //!
 //! Runs two clusters of three processes on this machine, one with and one without recording.
 //! Clients append 100 B at a time over the native port, to both clusters in turn. Which one goes

@@ -1,4 +1,5 @@
-//! What a large state in memory costs three nodes in one process: `cargo bench --bench large_state -- MIB`.
+//! `cargo bench --bench large_state -- MIB` measures what a large state in memory costs three nodes
+//! in one process.
 //!
 //! It fills a map with values of 1 KiB. Then one client writes while every node takes two snapshots, and a
 //! follower starts again. It needs some eight times the state in memory, and as much in `TMPDIR`.

@@ -87,7 +87,7 @@ const data = [
   `<script type="text/plain" id="engine-module">${engine}</script>`,
   `<script type="text/plain" id="engine-lessons">${JSON.stringify(own).replaceAll("<", "\\u003c")}</script>`,
 ];
-// Functions, because `$` means something in a replacement that is a string.
+// The replacements are functions, because `$` has a special meaning in a string.
 html = html
   .replace(sheets, "")
   .replace("</body>", () => `${data.join("\n")}\n</body>`)

@@ -1,4 +1,5 @@
-//! Three server processes on this machine.
+//! Runs three copies of this benchmark as servers (see `server.rs`), collects their reports, and
+//! restarts a follower to see how long it takes to catch up.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -32,7 +33,7 @@ struct Process {
     _child: ChildProcess,
     requests: ChildStdin,
     reports: BufReader<ChildStdout>,
-    /// Its last report, with the worst since the last one that was taken.
+    /// The server's last report, with the worst values since [`Cluster::report`] was last called.
     worst: Report,
 }
 

@@ -1,4 +1,5 @@
-//! Data directories of a store whose contents are not really written.
+//! Creates data directories that claim to hold a huge store, without writing its contents. So a
+//! terabyte can be measured on a small disk.
 //!
 //! Each piece of 256 KiB is a chunk of its own, which is stored, listed, sent and scrubbed like any
 //! other, but has only 8 bytes. So the tables and lists are those of a real store. Unlike in that,

@@ -1,5 +1,5 @@
-//! `cargo bench --profile dist --bench size -- CASE SIZE`: whether a large store is as fast as a
-//! small one.
+//! `cargo bench --profile dist --bench size -- CASE SIZE` measures whether a large store is as fast
+//! as a small one.
 //!
 //! | case | what it does |
 //! |---|---|
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
         ["files", count] => parse(count).and_then(|count| measure(Case::Files(count))),
         ["hollow", size] => parse(size).and_then(|size| measure(Case::Hollow(size))),
         [] => {
-            // As in `cargo bench` without a name.
+            // A plain `cargo bench` runs this program without a case, and must not fail.
             println!("{USAGE}");
             Ok(())
         }

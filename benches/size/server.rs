@@ -1,4 +1,5 @@
-//! A server process that measures how long its thread is held up.
+//! The server that this benchmark runs in each child process. It also measures how long its thread
+//! is held up, and reports that on standard output when it is asked.
 
 use std::fs::{self, File};
 use std::io::stdin;

@@ -1,4 +1,5 @@
-//! A common interface to the clients of all systems.
+//! Gives the clients of jangada, etcd and ZooKeeper one interface, so that every measurement runs
+//! the same code against each system.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! A cluster of three processes on this machine.
+//! Runs three servers of jangada, etcd or ZooKeeper on this machine, with comparable timeouts. The
+//! measurements find the leader, connect clients and kill servers through it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -191,13 +192,13 @@ impl Cluster {
                 command.args(["--log-level", "error"]);
             }
             System::ZooKeeper => {
-                // Like Debian's start script.
+                // This is the class path of Debian's start script.
                 let class_path = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar";
                 command.args(["-cp", class_path, "-Dzookeeper.4lw.commands.whitelist=*"]);
                 command.arg(format!("-Dzookeeper.log.dir={}", self.dir.display()));
                 command.arg("-Dzookeeper.root.logger=ERROR,ROLLINGFILE");
-                // A thousand clients reach the default limit of 1,000, at which it stops reading,
-                // sometimes for ever.
+                // A thousand clients reach the default limit of 1,000 requests, at which ZooKeeper
+                // stops reading, sometimes for ever.
                 command.arg("-Dzookeeper.globalOutstandingLimit=10000");
                 command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
                 command.arg(self.dir.join(format!("{number}.cfg")));
@@ -262,7 +263,8 @@ impl Cluster {
         let mut clients = Vec::with_capacity(count);
         match port {
             Port::Http | Port::ZooKeeper => {
-                // Concurrently, because each new session of ZooKeeper is a write.
+                // The clients connect concurrently, because each new session of ZooKeeper is a
+                // write.
                 let connect = |address: String| async move { port.connect(&address).await };
                 let tasks = (0..count).map(|_| actix_rt::spawn(connect(address.clone())));
                 for task in tasks.collect::<Vec<_>>() {

@@ -1,4 +1,5 @@
-//! A minimal client of etcd's gRPC API, with the few messages it needs.
+//! The benchmark's client of etcd. It defines the few gRPC messages that it needs by hand, so that
+//! building it takes no compiler for protocol buffers.
 
 use std::time::Duration;
 

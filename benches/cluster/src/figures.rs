@@ -1,4 +1,4 @@
-//! Medians, and how figures are shown.
+//! Computes medians, and formats numbers for the tables of both benchmark programs.
 
 /// The median, or the lesser of the two middle values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {

@@ -1,4 +1,5 @@
-//! A minimal HTTP client: one persistent connection, one request at a time.
+//! The benchmark's HTTP client keeps one connection, and makes one request at a time. It is
+//! minimal, because the clients share the machine's cores with the servers that they measure.
 
 use std::io::Write;
 

@@ -1,4 +1,5 @@
-//! A closed loop of clients: each waits for an answer before it sends its next request.
+//! Measures throughput and latency with a closed loop of clients: each waits for an answer before
+//! it sends its next request.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -170,7 +171,8 @@ async fn run(
             }
             Work::Reads => drop(client.get(*key, Consistency::Linearizable).await?),
         }
-        // Wherever it began: otherwise the system with the longest latencies would lose the most.
+        // A request counts when it ends, even if it began in the warm-up. Otherwise the system with
+        // the longest latencies would lose the most.
         if shared.phase.get() == Phase::Counted {
             shared.latencies.borrow_mut().push(began.elapsed().as_micros() as u32);
         }

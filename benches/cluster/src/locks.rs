@@ -1,4 +1,5 @@
-//! Locks of jangada and etcd: hand-overs, the death of a holder, and many holders that live.
+//! Compares the locks of jangada and etcd: how often one can change hands, how soon it passes on
+//! when its holder dies, and what it costs to keep many alive.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,7 +37,7 @@ struct Locker {
 struct Holder {
     name: String,
     ttl: Duration,
-    /// What it holds in jangada.
+    /// The token of the lock that it holds in jangada.
     token: Option<LockToken>,
     /// Its lease in etcd, which it keeps from one lock to the next, and what it holds there.
     lease: Option<i64>,

@@ -1,4 +1,5 @@
-//! Reports medians and ratios, as Markdown tables and as JSON.
+//! Collects the measurements of all rounds, and reports their medians and the ratios between the
+//! systems, as Markdown tables and as JSON.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +12,9 @@ use crate::load::{Measured, Work};
 /// The measurements of all rounds.
 #[derive(Default)]
 pub(crate) struct Results {
-    /// By the work, the size of a value and the number of clients.
+    /// The results of closed loops, by the work, the size of a value and the number of clients.
     pub(crate) loads: BTreeMap<(Work, usize, usize), BTreeMap<Port, Vec<Measured>>>,
-    /// By title, which has the unit.
+    /// The other results, by a title that includes their unit.
     pub(crate) studies: BTreeMap<String, Vec<(&'static str, Vec<f64>)>>,
     /// Durable writes per second of a bare loop, by their size.
     pub(crate) floors: BTreeMap<usize, Vec<f64>>,

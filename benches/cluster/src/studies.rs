@@ -1,4 +1,5 @@
-//! Measurements other than throughput: failover, restarts, and the disk alone.
+//! Measures how long a cluster takes to replace a killed leader and to restart a follower, and how
+//! many durable writes the disk manages without any server.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,4 @@
-//! The CPU time and the memory of processes.
+//! Reads from `/proc` how much CPU time and memory the measured processes use.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! A minimal client of ZooKeeper's binary protocol: one session, one operation at a time.
+//! The benchmark's client of ZooKeeper. It speaks the binary protocol directly, with one session
+//! and one operation at a time.
 
 use std::time::Duration;
 

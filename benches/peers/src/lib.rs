@@ -1,4 +1,5 @@
-//! Shared by all programs: arguments, the closed loop of clients, a log in memory, and the reports.
+//! The programs that measure jangada and other Raft libraries share this code, so that they differ
+//! only in the library: the arguments, the loop of clients, a log in memory, and the reports.
 
 mod log;
 mod report;

@@ -1,3 +1,6 @@
+//! The log that the other Raft libraries store their entries in while they are measured. It is kept
+//! in memory, so that the library is measured and not a disk.
+
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
 

@@ -1,3 +1,6 @@
+//! Defines the arguments that every measuring program takes, times its run, and prints the result
+//! as one line of JSON for the driver.
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 

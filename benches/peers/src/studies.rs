@@ -1,4 +1,5 @@
-//! The reports of programs that are not closed loops, each printed as one line of JSON.
+//! Defines the reports on outages, snapshots, restarts and large files. The measuring program
+//! prints each as one line of JSON, and the driver reads it.
 
 use std::time::Duration;
 
@@ -77,9 +78,9 @@ pub struct Phase {
 pub struct RestartReport {
     /// The number of entries in the log.
     pub entries: u64,
-    /// From its whole log, in seconds.
+    /// The time of a restart from the whole log, in seconds.
     pub replay_seconds: f64,
-    /// From its snapshot and the entries after it, in seconds.
+    /// The time of a restart from the snapshot and the entries after it, in seconds.
     pub snapshot_seconds: f64,
     /// The number of entries after the snapshot.
     pub behind_snapshot: u64,

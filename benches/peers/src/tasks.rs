@@ -1,3 +1,6 @@
+//! Measures a Raft library that runs on tokio. The library implements [`Peer`], and this module
+//! sets up the threads, runs the clients, and checks that every write was applied.
+
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -119,7 +122,7 @@ pub fn run<P: Peer>() -> Result<(), String> {
     let (servers, clients) = threads.runtimes().map_err(|error| format!("no threads: {error}"))?;
     let cluster = servers.block_on(P::start(args.log_limit()))?;
 
-    // Spawned, so that it runs on the worker threads, and not on this one.
+    // The measurement is spawned, so that it runs on the worker threads, and not on this one.
     let clients = clients.as_ref().unwrap_or(&servers);
     let measured = clients.spawn(measure(args, reads, cluster.leader));
     let (measured, writes) = clients.block_on(joined(measured))?;

@@ -1,4 +1,5 @@
-//! Contents that neither compress nor repeat, and that cost next to nothing to make and to check.
+//! Generates the bytes that the benchmark stores. They neither compress nor repeat, so no system
+//! can save work on them, and they cost next to nothing to make and to check.
 
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ const BLOCK: usize = 4096;
 pub(crate) struct Contents(Vec<u8>);
 
 impl Contents {
-    /// For contents of up to this size.
+    /// Creates a generator for contents of up to `size` bytes.
     pub(crate) fn new(size: usize) -> Self {
         let mut state = 88_172_645_463_325_252_u64;
         let words = std::iter::repeat_with(|| {

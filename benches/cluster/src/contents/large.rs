@@ -1,4 +1,5 @@
-//! A large file, with TLS between three servers, beside what the disk alone needs for it.
+//! Measures how fast three servers with TLS store and return one large file, and compares that with
+//! the time that `dd` needs for three copies on the same disk.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -57,11 +58,11 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
                     contents.check(&mut http, version, size).await?;
                 }
                 (_, WRITE) => command("put source large")?,
-                // It checks the hash.
+                // `jangada get` checks the hash of what it reads.
                 _ => command("get large -")?,
             }
             table.add(row, who, began.elapsed().as_secs_f64());
-            // With what the slowest server has still to do.
+            // The CPU time includes the work that the slowest server has still to do.
             settle(pids).await;
             table.add(&cpu_time(row), who, usage::cpu_of(pids) - cpu);
         }
@@ -89,7 +90,7 @@ fn three_copies(dir: &Path) -> Result<f64> {
     for copy in copies {
         fs::remove_file(dir.join(copy))?;
     }
-    // Freeing their blocks must not be left to the next measurement.
+    // The blocks of the copies are freed now, and not during the next measurement.
     File::open(dir)?.sync_all()?;
     Ok(seconds)
 }

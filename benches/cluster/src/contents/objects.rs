@@ -1,4 +1,5 @@
-//! The same S3 requests to each system in turn. Everything that is read is checked.
+//! Sends the same S3 requests to each object store in turn, and prints their rates as a table.
+//! Everything that is read is compared with what was written.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -54,7 +55,7 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
         false => (5, Duration::from_secs(3), 100_000),
     };
     let (keys, size) = (arguments.keys.unwrap_or(keys), arguments.mib * MIB);
-    // With the aim for jangada's ratio to the fastest peer.
+    // Each kind of work comes with the ratio to the fastest peer that jangada should reach.
     let mut plan = vec![
         (Work::Put { size: SMALL, clients: 1 }, "4"),
         (Work::Put { size: SMALL, clients: 32 }, "10"),
@@ -76,7 +77,7 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     let (mut table, mut most) = (Table::default(), BTreeMap::new());
     for round in 0..arguments.rounds.unwrap_or(rounds) {
         for (work, _) in &plan {
-            // Each takes gigabytes of the disk, which some systems free only much later.
+            // A large object takes gigabytes of the disk, which some systems free only much later.
             let is_large = matches!(work, Work::PutParts { .. } | Work::GetLarge { .. });
             if is_large && round >= if arguments.quick { 1 } else { 3 } {
                 continue;
@@ -114,7 +115,7 @@ async fn start(arguments: &Arguments, keys: usize) -> Result<Vec<(Store, Rc<Clie
         let clients = Rc::new(Clients { endpoint: store.endpoint.clone(), version, written });
         stores.push((store, clients));
     }
-    // All at once, because each waits for the disk much of the time.
+    // All stores are filled at once, because each waits for the disk much of the time.
     for (store, clients) in &stores {
         let (name, clients, began) = (store.name, clients.clone(), Instant::now());
         loading.spawn_local(async move {
@@ -207,7 +208,8 @@ impl Clients {
         let step = async move |client: &mut S3, number| {
             let sent = Instant::now();
             request(client, number).await?;
-            // In part if it is partly outside: a slow system answers many at once, and seldom.
+            // A request counts only with its share inside the measured time, because a slow system
+            // answers seldom, and then many at once.
             let now = Instant::now();
             let inside = now.min(ended).saturating_duration_since(sent.max(began));
             count.set(count.get() + inside.div_duration_f64(now - sent));

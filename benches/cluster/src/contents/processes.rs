@@ -1,4 +1,5 @@
-//! The processes of one system.
+//! Keeps the processes of one object store together: they run in one folder without the user's
+//! settings, and end together.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -22,9 +23,11 @@ pub(crate) struct Processes {
     program: PathBuf,
     pub(crate) dir: PathBuf,
     children: Vec<ChildProcess>,
-    /// Those that count: the servers, without a process that only supervises them.
+    /// The IDs of the processes that are measured: the servers, but not one that only supervises
+    /// them.
     pub(crate) servers: Vec<u32>,
-    /// What ends the children. It has to be `TERM` if they have children, or unsynced data.
+    /// The signal that ends the children. It has to be `TERM` if they have children, or unsynced
+    /// data.
     signal: Signal,
 }
 
@@ -95,7 +98,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Waits until these processes use less than a fifth of a core, or long enough.
+/// Waits until these processes use less than a fifth of a core, for at most [`SETTLE_TIMEOUT`].
 pub(crate) async fn settle(pids: &[u32]) {
     const STEP: Duration = Duration::from_millis(200);
     let began = Instant::now();

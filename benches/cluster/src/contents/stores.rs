@@ -1,4 +1,5 @@
-//! Sets up the systems. The network namespace is new, so their ports can be fixed.
+//! Configures and starts the object stores that are compared: jangada, SeaweedFS, Garage and MinIO.
+//! The benchmark runs in a new network namespace, so their ports can be fixed.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -62,7 +63,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Has it sync every write from now on, as jangada and MinIO always do.
+    /// Makes the store sync every write from now on, as jangada and MinIO always do.
     pub(crate) async fn sync_writes(&mut self) -> Result<()> {
         let processes = &mut self.processes;
         match self.name {
@@ -122,7 +123,8 @@ pub(crate) async fn jangada(program: &Path, dir: &Path, flags: &str) -> Result<(
     Ok((processes, leader))
 }
 
-/// Three processes, each with a master, a volume server, a filer and an S3 port.
+/// Starts SeaweedFS as three processes, each with a master, a volume server, a filer and an S3
+/// port.
 fn seaweedfs(dir: &Path) -> Result<Processes> {
     let mut processes = Processes::new("weed", dir, Signal::KILL)?;
     let identity = serde_json::json!({
@@ -145,7 +147,7 @@ fn seaweedfs(dir: &Path) -> Result<Processes> {
     Ok(processes)
 }
 
-/// Three nodes, each of which has everything.
+/// Starts Garage as three nodes, each of which stores every object.
 async fn garage(dir: &Path) -> Result<Processes> {
     let mut processes = Processes::new("garage", dir, Signal::TERM)?;
     for node in start_garage(&mut processes, false).await? {
@@ -172,7 +174,7 @@ async fn start_garage(processes: &mut Processes, syncs: bool) -> Result<Vec<Stri
              [s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '127.0.0.1:590{n}'\n"
         );
         fs::write(processes.dir.join(format!("{n}.toml")), settings)?;
-        // By default it logs every request.
+        // By default, Garage logs every request.
         processes
             .spawn(processes.command(&format!("-c {n}.toml server")).env("RUST_LOG", "warn"))?;
     }
@@ -190,7 +192,7 @@ async fn start_garage(processes: &mut Processes, syncs: bool) -> Result<Vec<Stri
     Ok(nodes)
 }
 
-/// One process with three drives: it refuses several nodes on loopback.
+/// Starts MinIO as one process with three drives, because it refuses several nodes on loopback.
 fn minio(dir: &Path) -> Result<Processes> {
     let mut processes = Processes::new("minio", dir, Signal::KILL)?;
     processes.spawn(processes.command("server --address 127.0.0.1:9000 drive{1...3}").envs([

@@ -1,4 +1,5 @@
-//! The figures of a section: rows of what is measured, columns of who.
+//! Collects the figures of all rounds of a benchmark. A row is something that is measured, a column
+//! is a system, and a cell is reported as the median of its rounds.
 
 use jangada_cluster_bench::figures::{median, number};
 use serde_json::{Value, json};
@@ -22,7 +23,7 @@ impl Table {
         self.0.iter().filter(|it| it.0 == row && it.1 == column).map(|it| it.2).collect()
     }
 
-    /// One object for each cell.
+    /// Returns a JSON object for each cell.
     pub(crate) fn json(&self) -> Vec<Value> {
         let mut cells = Vec::new();
         for (row, column, _) in &self.0 {

@@ -122,7 +122,7 @@ impl Storage for LogStore {
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // Not needed: no server falls behind the start of the log.
+        // No snapshot is needed, because no server falls behind the start of the log.
         Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }

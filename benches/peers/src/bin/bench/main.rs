@@ -1,4 +1,5 @@
-//! Runs jangada and its peers in turn, for several rounds, and compares the medians.
+//! The driver behind `scripts/bench`. It runs the programs that measure jangada and other Raft
+//! libraries (its peers) in turn, for several rounds, and compares the medians.
 
 mod plan;
 mod results;

@@ -1,4 +1,5 @@
-//! What to measure: the systems in their arrangements, and the work.
+//! Lists the runs of a benchmark: which library does which work, and with how many clients. A
+//! library may run in several arrangements, such as on one thread or on two.
 
 /// A system in one of its arrangements.
 #[derive(Debug)]
@@ -163,7 +164,7 @@ const TIMINGS: [Timing; 8] = [
 ];
 
 impl Plan {
-    /// Everything, in less than half an hour.
+    /// Plans all measurements, which take less than half an hour.
     pub fn full(sections: &[Section]) -> Self {
         let clients = &[1, 64, 256, 1024, 4096];
         Self {
@@ -186,7 +187,7 @@ impl Plan {
         .with_runs()
     }
 
-    /// The most important measurements, in less than four minutes.
+    /// Plans the most important measurements, which take less than four minutes.
     pub fn quick(sections: &[Section]) -> Self {
         Self {
             sections: sections.to_vec(),

@@ -1,4 +1,4 @@
-//! The measurements and their medians.
+//! Collects the reports of all runs, and finds for each library the median of its best arrangement.
 
 use std::collections::BTreeMap;
 

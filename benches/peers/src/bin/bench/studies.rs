@@ -1,4 +1,5 @@
-//! Measurements that are not compared with a peer: outages, writes during snapshots, restarts.
+//! Runs and tabulates the measurements that only jangada takes part in: outages, writes during
+//! snapshots, and restarts.
 
 use jangada_peers::{ElectionsReport, Phase, RestartReport, SnapshotsReport};
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! The comparison of jangada with each peer, as tables.
+//! Compares jangada's figures with those of each other library, and formats them as Markdown
+//! tables.
 
 use std::fmt::Write;
 

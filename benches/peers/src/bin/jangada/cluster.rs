@@ -1,4 +1,5 @@
-//! Starts the sandbox to measure, and checks its state at the end.
+//! Starts the in-process cluster that a benchmark measures, and checks afterwards that every server
+//! has applied what the clients wrote.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Measures the outage when a leader crashes or transfers its leadership. In virtual time, so that
-//! a thousand runs take seconds, and the load of the machine does not matter.
+//! Measures the outage when a leader crashes or transfers its leadership. It runs in virtual time,
+//! so that a thousand runs take seconds, and the load of the machine does not matter.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Fixed amounts of work, whose instructions `scripts/bench instructions` counts.
+//! Does fixed amounts of work in virtual time, so that `scripts/bench instructions` can count the
+//! instructions that a write or a simulated second takes.
 
 use bytes::Bytes;
 use jangada_actors::{ClockKind, run};
@@ -37,7 +38,7 @@ async fn write(clients: u32, each: u32) -> Result<u64, String> {
     Ok(all)
 }
 
-/// The same through the typed API.
+/// Makes the writes of [`writes`] through the typed API.
 pub fn typed_writes(args: Args, each: u32) -> Result<u64, String> {
     let write = async {
         let (sandbox, count) = typed::start_counting(&args).await?;

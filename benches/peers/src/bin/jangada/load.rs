@@ -1,4 +1,5 @@
-//! Measures loading a large file into three servers.
+//! Measures how long three servers in one process take to store a large file, and compares that
+//! with copying the file three times.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,4 +1,5 @@
-//! Closed loops of clients: opaque writes, opaque reads, appends to a file.
+//! Measures how many opaque writes, reads or appends to a file jangada answers in a second. Each
+//! client waits for an answer before it sends its next request.
 
 use std::cell::Cell;
 use std::rc::Rc;

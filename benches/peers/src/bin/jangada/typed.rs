@@ -1,4 +1,5 @@
-//! Writes through the typed API: with serde, sessions, and a client that tasks of any thread share.
+//! Measures writes through the typed API. Unlike opaque writes, they pay for serde, for sessions,
+//! and for a client that tasks of any thread can share.
 
 use bytes::Bytes;
 use jangada_actors::{Sandbox, SnapshotPolicy};
@@ -21,7 +22,7 @@ impl Machine for Count {
     type Answer = u64;
 
     fn apply(&mut self, command: Bytes) {
-        // Otherwise the optimizer would not decode it.
+        // Otherwise the optimizer would leave out decoding the command.
         std::hint::black_box(command);
         self.0 += 1;
     }
