@@ -76,7 +76,8 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
     for line in &work.lines {
         let line = match jangada_script::parse(line, session.debugger.variables()) {
             Ok(Some(Statement::Quit)) => break,
-            // It has judged the run, and writes nothing on the teacher's machine.
+            // `save` has judged the student's run as `check` does, but must write nothing on the
+            // teacher's machine.
             Ok(Some(Statement::Save(_))) => "check",
             _ => line,
         };

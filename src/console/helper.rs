@@ -1,4 +1,5 @@
-//! What the line editor knows of the language: completion, hints, colours.
+//! Teaches the line editor the console's language, so that it completes words, hints at arguments
+//! and colours keywords while a person types.
 
 use std::borrow::Cow;
 use std::fs;

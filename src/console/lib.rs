@@ -1,4 +1,5 @@
-//! The console: a prompt for a live cluster.
+//! The console is the prompt at which a person gives orders to a cluster, such as `crash leader`,
+//! and sees what happens. The cluster is a sandbox in this process, or a set of server processes.
 //!
 //! In real time the actors run on the main thread. Lines are read on a thread of their own and
 //! executed one by one ([`script::Runner`](jangada_lab::run::Runner)); notices are printed on another,

@@ -1,5 +1,5 @@
-//! Logs side by side, as in figure 7 of the paper: a line for each entry, with its term below each
-//! server that has it.
+//! Formats the logs of several servers side by side, as in figure 7 of the Raft paper: a line for
+//! each entry, with its term below each server that has it.
 
 use std::cmp::Reverse;
 use std::iter::once;
@@ -25,11 +25,11 @@ pub(crate) enum RowKind {
     Note,
 }
 
-/// Stands in place of the index.
+/// The mark of a conflicting entry, which stands in place of the index.
 const CONFLICT: &str = "!";
-/// Follows the term.
+/// The mark of an uncommitted entry, which follows the term.
 const UNCOMMITTED: &str = "?";
-/// These stand in place of the term.
+/// This mark and the following ones stand in place of the term.
 const SNAPSHOT: &str = "s";
 const MISSING: &str = "-";
 const LOST: &str = "x";
@@ -47,7 +47,7 @@ struct Row<'a> {
     kind: RowKind,
     first: Index,
     last: Index,
-    /// One for each server.
+    /// A cell for each server.
     cells: Vec<String>,
     command: &'a str,
 }
@@ -200,7 +200,7 @@ mod tests {
         table(Index(after), logs).into_iter().map(|(_, line)| line + "\n").collect()
     }
 
-    /// The leader of term 8, then (a) to (f).
+    /// The logs are those of the figure: the leader of term 8, and then the followers (a) to (f).
     #[test]
     fn renders_figure_7() {
         let logs = [

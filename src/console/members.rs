@@ -1,4 +1,5 @@
-//! The table of the cluster's members.
+//! Formats the table of the console's `members` command: who votes, who only learns, and how far
+//! each has caught up with the leader.
 
 use jangada_actors::{ClusterStatus, Condition, Membership, ServerStatus};
 use jangada_raft::{Configuration, Fetched, Index, PeerStatus, RoleKind, ServerId};

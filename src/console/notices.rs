@@ -1,4 +1,5 @@
-//! Notices of what happens in the cluster, shown while a person types.
+//! Tells a person at the prompt what happens in the cluster while they type, such as an election,
+//! in short lines called notices.
 //!
 //! They are printed on a thread of their own, because a terminal that is slow, or stopped with
 //! Ctrl-S, must not block the servers. At most 1024 notices are queued; further ones are dropped
@@ -74,7 +75,7 @@ impl NoticeFilter {
     pub(crate) fn notice(&mut self, event: &Event, paint: Paint) -> Option<Notice> {
         let shown = match &event.kind {
             EventKind::OrderIssued(_) | EventKind::OrderRefused(_) => false,
-            // All servers report it; the leader's report is enough.
+            // All servers report a new configuration; the leader's report is enough.
             EventKind::Configured { server, .. } => self.leading.contains(server),
             EventKind::Started(server) => self.ended.remove(server),
             EventKind::Ended { server, .. } => {

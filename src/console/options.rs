@@ -1,4 +1,5 @@
-//! The command line options of the console.
+//! Defines the console's flags: which cluster it starts or connects to, and how the session treats
+//! errors and colours.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -69,7 +70,7 @@ impl Options {
     /// # Errors
     /// If the token cannot be read.
     pub(super) fn remote_options(&self) -> io::Result<RemoteClusterOptions> {
-        // If clap read them, they would count as flags, which require --connect.
+        // If clap read these variables, they would count as flags, which require --connect.
         let file = |variable| std::env::var_os(variable).map(PathBuf::from);
         let token_file = self.token_file.clone().or_else(|| file("JANGADA_TOKEN_FILE"));
         let token = read_token(token_file.as_deref())?;

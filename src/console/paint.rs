@@ -1,4 +1,4 @@
-//! Colours, where a terminal shows them.
+//! Decides whether a stream of the console gets colours, and adds their escape codes to text.
 
 use std::env;
 use std::fmt::Display;

@@ -1,5 +1,6 @@
-//! Piped input that begins with settings, such as `servers 3`. It is a scenario, and runs in virtual
-//! time as `jangada run` would run it. Lines for the prompt may follow it.
+//! Recognizes a scenario in the console's piped input, by the settings that it begins with, such as
+//! `servers 3`. It runs in virtual time as `jangada run` would run it. Lines for the prompt may
+//! follow it.
 
 use std::io;
 
@@ -9,7 +10,7 @@ use jangada_storage::DiskKind;
 use super::options::Options;
 use super::prompt::Lines;
 
-/// What messages call it.
+/// The name of piped input in messages.
 pub(super) const NAME: &str = "standard input";
 
 /// Waits for the first statement, and returns whether it is a setting. It stays in the input.

@@ -1,4 +1,5 @@
-//! Results without a prompt: the same tables, as plain text.
+//! Prints the results of a scenario where there is no prompt, as in `jangada run`. The tables are
+//! those of the console, in plain text.
 
 use std::cell::{Cell, RefCell};
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! The input lines of a session, typed at a prompt or read from a pipe. A thread of its own reads
-//! them, so that the cluster keeps running meanwhile. It waits until each line has been executed.
+//! Reads the input lines of a session, from a prompt or from a pipe. A separate thread does that,
+//! so that the cluster keeps running meanwhile. It waits until each line has been executed.
 
 use std::collections::VecDeque;
 use std::env;
@@ -160,7 +160,7 @@ pub(crate) fn piped_lines() -> Lines {
     Lines::start(move || lines.next().transpose())
 }
 
-/// An error of the kind `InvalidData` is a mistake in the text.
+/// Splits an input into lines. An error of the kind `InvalidData` is a mistake in the text.
 fn read_lines(input: impl Read) -> impl Iterator<Item = io::Result<Line>> {
     jangada_text::Lines::new(input, PIPE).map(|line| {
         let jangada_text::Line { number, text, guessed, .. } = line?;

@@ -1,4 +1,5 @@
-//! Results and events as text.
+//! Formats the results of console commands and the events of a cluster as text. The terminal,
+//! `jangada run` and the page's prompt all show what this module returns.
 
 use jangada_actors::{Event, EventKind, LogLine, ServerStatus};
 use jangada_files::{ByteSize, FileInfo, escape_control};

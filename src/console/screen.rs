@@ -1,4 +1,5 @@
-//! The output of a session: results on standard output, and a progress bar on standard error.
+//! Writes the output of a console session to a terminal or a pipe. It keeps results, notices and
+//! the progress bar from overwriting each other, or the line that is being typed.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -24,7 +25,7 @@ pub(crate) struct Terminal {
     pub(super) echoes: bool,
     notice_sink: NoticeSink,
     bar: SharedProgressBar,
-    /// How wide it is, in columns.
+    /// The width of the terminal, in columns.
     columns: Cell<usize>,
     /// Whether a line is being executed, so that nobody types.
     busy: Cell<bool>,
@@ -189,8 +190,8 @@ impl Terminal {
         }
     }
 
-    /// Does the same on a terminal. Elsewhere, content is left as it is unless something follows
-    /// it.
+    /// Calls [`end_content`](Self::end_content) only on a terminal. Elsewhere, content is left as
+    /// it is unless something follows it.
     fn end_content_on_terminal(&self) {
         if self.terminal {
             self.end_content();

@@ -1,4 +1,5 @@
-//! A session in real time, from its greeting to its end.
+//! Runs the console in real time: starts a sandbox or connects to a cluster, and executes each
+//! input line while the servers keep running. [`main`] is the console's entry point.
 
 use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
@@ -118,7 +119,7 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         let remote = match RemoteCluster::connect(options.remote_options()?).await {
             Ok(remote) => remote,
             Err(error) => {
-                // It may have the words of a server.
+                // The error may quote a server, which must not control the terminal.
                 writeln!(io::stderr(), "jangada: {}", escape_control(&error.to_string()))?;
                 return Ok(ControlFlow::Break(EXIT_FAILED));
             }
@@ -271,7 +272,7 @@ impl<C: Explain> Session<C> {
     async fn save(&self, path: &str) -> Result<(), Failure> {
         let file = jangada_text::expand_home(Path::new(path));
         let text = self.runner.recorded_scenario(file.parent().unwrap_or(Path::new("")))?;
-        let (text, failed) = aside(move |_| passing(text, &file)).await??;
+        let (text, failed) = on_another_thread(move |_| passing(text, &file)).await??;
         self.runner.save_with(path, |_| Ok(text))?;
         if failed > 0 {
             let lines = pluralize(failed, "line");
@@ -307,7 +308,8 @@ impl Explain for Sandbox {
             votes: sandbox.events().votes(),
             status,
         };
-        let answer = aside(move |given_up| explain_live(given_up, live, &inquiry)).await?;
+        let answer =
+            on_another_thread(move |given_up| explain_live(given_up, live, &inquiry)).await?;
         let failed = |error| Failure::Other(format!("the question cannot be answered: {error}"));
         Ok(answer.map_err(failed)?.to_string())
     }
@@ -315,14 +317,14 @@ impl Explain for Sandbox {
 
 /// Runs replays on another thread, while the servers keep running. `work` can ask whether it was
 /// interrupted.
-async fn aside<T: Send + 'static>(
+async fn on_another_thread<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let (done, result) = oneshot::channel();
     #[expect(clippy::disallowed_methods, reason = "runs other clusters, in virtual time")]
     std::thread::spawn(move || {
         let result = work(&|| done.is_closed());
-        // It may have been interrupted.
+        // Nobody receives the result if the user has interrupted the wait.
         let _ = done.send(result);
     });
     result.await.map_err(|_| Failure::Other("the replay panicked".to_owned()))

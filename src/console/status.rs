@@ -1,4 +1,5 @@
-//! The table of the servers.
+//! Formats the table of the console's `status` command, with the role, term, log and faults of each
+//! server. On a narrow terminal it leaves out the least important columns.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ const DISPENSABLE: [&str; 7] = ["links", "apply", "disk", "speed", "vote", "time
 /// The columns whose cells are faults, unless they say `fast`.
 const PACES: [&str; 3] = ["speed", "disk", "apply"];
 
-/// How many of these a process does not report: its vote, its timer, and the faults that it has.
+/// How many of the [`DISPENSABLE`] columns a process does not report: its vote, its timer, and the
+/// faults that it has.
 const UNREPORTED: usize = 6;
 
 /// The title of a column that is left out if no server has a snapshot.
@@ -354,7 +356,7 @@ mod tests {
         assert!(text.contains("\nS4      crashed               -  S2    -       lost "), "{text}");
     }
 
-    /// They would show that no server has voted, and that all links are sound.
+    /// Such columns would claim that no server has voted, and that all links are sound.
     #[test]
     fn columns_that_processes_do_not_report_are_left_out() {
         let mut cluster = cluster();

@@ -1,4 +1,5 @@
-//! Plain tables: a title over each column, no lines, two blanks between columns.
+//! Lays out the console's tables: a title over each column, no rules, and two blanks between
+//! columns.
 
 use comfy_table::{CellAlignment, Table, presets};
 use jangada_files::escape_control;
@@ -15,7 +16,7 @@ impl<'a> Column<'a> {
         Self { title, alignment: CellAlignment::Left }
     }
 
-    /// For numbers.
+    /// A column that is aligned to the right, as numbers are.
     pub(crate) const fn right(title: &'a str) -> Self {
         Self { title, alignment: CellAlignment::Right }
     }

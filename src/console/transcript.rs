@@ -1,4 +1,5 @@
-//! The output of a session as a list, for the prompt of the page.
+//! Collects the output of a session in memory where there is no terminal, as for the prompt on the
+//! page of `jangada web`.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -31,15 +32,19 @@ pub struct Transcript {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum LineKind {
+    /// The output of a statement.
     Result,
+    /// Something that has happened in the cluster, such as an election.
     Notice,
     /// A line of a scenario, as it begins.
     Step,
+    /// The reason why a line has failed.
     Error,
 }
 
 impl Transcript {
-    /// `must_stop` stands for Ctrl-C: it is asked after every virtual second.
+    /// Creates an empty transcript. `must_stop` stands for Ctrl-C: it is asked after every virtual
+    /// second.
     pub fn new(must_stop: impl Fn() -> bool + 'static) -> Self {
         Self {
             lines: RefCell::default(),

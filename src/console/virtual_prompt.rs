@@ -1,4 +1,5 @@
-//! A session in virtual time at a terminal, or in a pipe.
+//! Connects a [`Session`] in virtual time to a terminal or a pipe. `jangada --virtual`, `replay`
+//! and `lesson` begin here.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -145,7 +146,7 @@ fn run_with(
     options: SessionOptions,
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {
-    // Before the terminal is taken over.
+    // This check must fail before the line editor takes over the terminal.
     jangada_actors::check_outside_runtime()?;
     let (context, prompt) = (SharedContext::default(), Prompt::default());
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());

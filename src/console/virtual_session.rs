@@ -1,4 +1,6 @@
-//! The console in virtual time: nothing happens while a line is typed.
+//! Executes console lines in virtual time, which stands still between them and can be played,
+//! stepped and rewound. It needs no terminal, so the page of `jangada web` and the grading of
+//! lessons use it, too.
 
 use std::cell::RefCell;
 use std::io;
@@ -29,7 +31,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The message after a write was interrupted.
 pub(super) const OUTCOME_UNKNOWN: &str =
     "interrupted: outcome unknown, the files may have changed or not; check with `list` and `stat`";
-/// The same for a user's own state machine.
+/// The message after a proposal to a user's own state machine was interrupted.
 const PROPOSAL_UNKNOWN: &str = "interrupted: outcome unknown; check with `query`";
 
 /// What a session shows besides the results of statements.
@@ -51,7 +53,7 @@ pub(crate) trait SessionScreen: Screen {
 
 /// The time of the person who waits for a session.
 pub(crate) trait RealTime {
-    /// Whether they have interrupted it since this was last asked.
+    /// Whether the person has interrupted the session since this was last asked.
     fn take_interrupt(&self) -> bool;
     /// Returns a function that waits for the next slice at this pace, and returns its virtual time;
     /// `None` if time passes as fast as possible.
@@ -61,6 +63,7 @@ pub(crate) trait RealTime {
 /// Carries out the lines that a person gives, at a terminal or on the page.
 #[doc(hidden)]
 pub struct Session {
+    /// Runs the cluster, and moves it forward and back in time.
     pub debugger: Debugger,
     /// The lesson whose rules hold, if there is one.
     pub attempt: Option<Attempt>,

@@ -1,4 +1,5 @@
-//! Real time, for a console whose cluster runs in virtual time.
+//! Gives a session in virtual time what it needs from real time: it slows `play` down to a pace
+//! that a person can follow, and notices Ctrl-C.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Connections to the servers of a cluster, over HTTP and over the native port.
+//! Connects the console to the server processes of a cluster: over HTTP for their status and for
+//! orders, and over the native port for the calls of clients. Local and remote clusters both use
+//! it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -127,7 +129,7 @@ impl Connections {
 
     /// Requests the status of these servers concurrently. Returns those that answered.
     pub(super) async fn refresh(&self, ids: &[ServerId]) -> Vec<ServerId> {
-        // The caller may have none.
+        // The caller may not be running in a `LocalSet`.
         let tasks = tokio::task::LocalSet::new();
         let requests: Vec<_> = {
             let servers = self.servers.borrow();
@@ -229,7 +231,7 @@ impl Connections {
 
     /// Returns when it is known that these servers have ended. Before that, a call would still be
     /// sent over the broken connection, and have an unknown outcome.
-    pub(super) async fn notice_end(&self, ids: &[ServerId]) {
+    pub(super) async fn wait_until_disconnected(&self, ids: &[ServerId]) {
         for id in ids {
             // Whatever the outcome of this call is, the next one finds no connection.
             let _ = self.probe(*id).await;

@@ -1,4 +1,5 @@
-//! The folder of one server of a cluster on this machine: `N` in the folder of the cluster.
+//! Lays out the files of one server of a cluster on this machine, and makes the command that serves
+//! them. Server N has the folder `N` in the folder of the cluster.
 //!
 //! | in the folder | what |
 //! |---|---|
@@ -15,7 +16,7 @@ use std::process::{Command, Stdio};
 use jangada_daemon::config::toml_string;
 use jangada_raft::ServerId;
 
-/// The files of a server that a scenario runs, or `jangada cluster`.
+/// The files of a server that is run by a scenario, a benchmark or `jangada cluster`.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ServerFolder {
@@ -29,7 +30,7 @@ impl ServerFolder {
         Self { id, path: cluster.join(id.0.to_string()) }
     }
 
-    /// Its server.
+    /// The server that the folder belongs to.
     pub fn id(&self) -> ServerId {
         self.id
     }

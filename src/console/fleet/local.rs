@@ -1,4 +1,5 @@
-//! A cluster of child processes, for scenarios.
+//! Runs a scenario's cluster as child processes, for `jangada run --cluster`. It carries out each
+//! order with a signal, by starting a process, or by a request to the servers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -201,7 +202,7 @@ impl LocalCluster {
     /// Checks which processes have exited by themselves, and logs why.
     fn reap_exited(&self) {
         let ended: Vec<_> =
-            self.processes.borrow_mut().values_mut().filter_map(Process::ended).collect();
+            self.processes.borrow_mut().values_mut().filter_map(Process::reap).collect();
         ended.iter().for_each(|why| log::warn!("{why}"));
         self.update_voters_up();
     }
@@ -266,7 +267,7 @@ impl LocalCluster {
                     self.with(*id, Process::kill);
                     self.events().record(EventKind::Ended { server: *id, orderly: false });
                 }
-                self.connections.notice_end(&ids).await;
+                self.connections.wait_until_disconnected(&ids).await;
             }
             Order::Pause(servers) => {
                 for id in self.running(servers)? {
@@ -303,7 +304,7 @@ impl LocalCluster {
                 // As in a sandbox, nobody else is asked if the leader is paused.
                 self.unpaused(&Servers::Leader)?;
                 self.connections.ask_leader(order, &self.up()).await?;
-                // Only now: if the leader refuses a member, no server is created for it.
+                // New servers are created only after the leader has accepted them as members.
                 self.create_missing(order).await?;
             }
             fault => self.inject_fault(fault).await?,
@@ -364,7 +365,7 @@ impl LocalCluster {
             Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
                 self.timing.set(order.change_timing(self.timing.get())?);
             }
-            // It heals links only: other faults stay active.
+            // `heal` mends only the links: other faults stay active.
             Order::Heal => self.active_faults.borrow_mut().retain(|order| {
                 matches!(
                     order,

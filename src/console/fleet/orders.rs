@@ -1,4 +1,6 @@
-//! Prepares orders for the servers, which may know different leaders, and asks the leader.
+//! Translates the orders of a scenario for server processes. Words such as `leader` are replaced by
+//! numbers, since the servers may disagree about them, and changes of members or leadership are
+//! sent to the leader.
 
 use jangada_actors::{Order, OrderError, Servers};
 use jangada_client::{ChangeMembers, NewMember, Priority};

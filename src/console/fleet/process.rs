@@ -1,4 +1,5 @@
-//! The process of one server: starts, stops and kills it.
+//! Tracks one server of a [`LocalCluster`](super::LocalCluster) across its restarts: its folder,
+//! its ports, its current process, and whether it is running, paused or down.
 
 use std::fs;
 use std::io;
@@ -45,11 +46,11 @@ impl Process {
         self.folder.configure(&peer, &http, peers, &more)
     }
 
-    /// Starts it with these flags, which override its configuration file. Does not wait until it
-    /// serves.
+    /// Starts the server with these flags, which override its configuration file. Does not wait
+    /// until it serves.
     pub(super) fn start(&mut self, program: &Path, flags: &[String]) -> io::Result<()> {
         let mut command = self.folder.serve(program)?;
-        // Its settings must not depend on the environment.
+        // The server's settings must not depend on the environment.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("JANGADA_") {
                 command.env_remove(name);
@@ -61,17 +62,17 @@ impl Process {
         Ok(())
     }
 
-    /// Whether it has announced that it serves. The error says why it has exited instead.
+    /// Whether the server has announced that it serves. The error says why it has exited instead.
     pub(super) fn serves(&mut self) -> Result<bool, String> {
-        if let Some(ended) = self.ended() {
+        if let Some(ended) = self.reap() {
             return Err(ended);
         }
         Ok(self.folder.has_announced())
     }
 
-    /// Checks whether it has exited by itself. Returns its exit status and the last line of its
-    /// log.
-    pub(super) fn ended(&mut self) -> Option<String> {
+    /// If the server has exited by itself, marks it as failed, and returns a message with its exit
+    /// status and the last line of its log.
+    pub(super) fn reap(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.exit_status()?;
         (self.child, self.condition) = (None, Condition::Failed);
         let last = self.folder.log_tail(0, 1).unwrap_or_default();

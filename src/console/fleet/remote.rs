@@ -1,4 +1,5 @@
-//! An existing cluster, whose processes run elsewhere.
+//! Attaches the console to a cluster that is already running, for `--connect`. Its processes are
+//! out of reach, so orders such as `crash` are refused with advice on what to do instead.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -128,7 +129,7 @@ impl RemoteCluster {
         inquiry: &AnyInquiry,
     ) -> Result<String, jangada_client::Error> {
         let server = match inquiry.question {
-            // Only the server itself can answer these.
+            // Only the server that is asked about can answer these questions.
             AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) => {
                 self.connections.http(id).ok()
             }
@@ -140,7 +141,7 @@ impl RemoteCluster {
     }
 
     async fn execute(&self, order: &Order) -> Result<(), OrderError> {
-        if let Some(instead) = instead(order) {
+        if let Some(instead) = alternative_to(order) {
             return Err(OrderError::Process(instead.to_owned()));
         }
         let up = self.up.borrow().clone();
@@ -161,7 +162,7 @@ impl RemoteCluster {
 }
 
 /// What to do instead of an order that cannot be carried out from here.
-fn instead(order: &Order) -> Option<&'static str> {
+fn alternative_to(order: &Order) -> Option<&'static str> {
     Some(match order {
         Order::Crash(_) => {
             "this console does not run the servers: kill the process where it runs, with `kill -9 \
@@ -219,7 +220,7 @@ impl Cluster for RemoteCluster {
         self.refresh().await;
         let up = self.up.borrow();
         let servers = self.connections.all().into_iter().map(|id| {
-            // Why it does not answer is not known here.
+            // The console cannot know why a server does not answer.
             let condition = if up.contains(&id) { Condition::Running } else { Condition::Crashed };
             view::server(id, condition, self.connections.last_status(id).as_ref())
         });

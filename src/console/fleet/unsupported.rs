@@ -26,7 +26,8 @@ pub fn unsupported_lines(scenario: &Scenario, path: &Path) -> Vec<String> {
     found
 }
 
-/// `seen` has the files that were checked, so that each is checked once.
+/// Checks a scenario and those that it submits. `seen` has the files that were checked, so that
+/// each is checked once.
 fn check(
     scenario: &Scenario,
     path: &Path,

@@ -1,4 +1,5 @@
-//! The console as a program of its own, for a user's state machine.
+//! Lets a program offer the console for its own state machine. [`prompt`] is the whole `main` of
+//! such a program: it parses the arguments, and opens a prompt or runs a scenario.
 
 #[cfg(test)]
 mod tests;
@@ -83,8 +84,9 @@ pub fn prompt<M: AnyMachine>() -> ExitCode {
     main(&Arguments::parse(), &Blueprint::of::<M>())
 }
 
-/// As [`prompt`], with the invariants of a simulation: a server that breaks one reports a violation.
-/// So a scenario that the simulation has saved fails here in the same way, and `why` explains it.
+/// Runs the console as [`prompt`] does, and checks the invariants of a simulation: a server that
+/// breaks one reports a violation. So a scenario that the simulation has saved fails here in the
+/// same way, and `why` explains it.
 ///
 /// # Panics
 /// As [`prompt`].

@@ -1,4 +1,5 @@
-//! Sessions on a user's own state machine.
+//! Tests the console on a state machine other than the file store: a small bank with a deliberate
+//! bug.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::{LineKind, Session, Transcript};
 #[derive(Default, Serialize, Deserialize)]
 struct Bank {
     accounts: BTreeMap<String, u64>,
-    /// A bug: snapshots lack it.
+    /// Snapshots lack this field, which is the bank's deliberate bug.
     #[serde(skip)]
     bonus: u64,
 }
