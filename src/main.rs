@@ -1,4 +1,5 @@
-//! The `jangada` command.
+//! The `jangada` program is a server, its clients and the laboratory in one. This file installs the
+//! allocator; [`cli`] parses the arguments and runs the command.
 
 mod cli;
 

@@ -1,5 +1,5 @@
-//! `jangada init`, `jangada join` and `jangada salvage`, which create data directories, and
-//! `jangada adopt`.
+//! The commands that prepare a data directory while no server runs on it. `jangada init`, `join`
+//! and `salvage` create one, and `jangada adopt` records which state machine it belongs to.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -46,7 +46,7 @@ pub(crate) struct Init {
     server: ServerArguments,
     /// The numbers of all founding servers
     #[arg(long, value_name = "N,N,...", value_parser = server_ids)]
-    // With its path, clap takes the list for one value.
+    // With the full path of `Vec`, clap takes the whole list for one value.
     voters: std::vec::Vec<ServerId>,
     /// The uuid of the cluster [default: a new one, which is printed]
     #[arg(long, env = "JANGADA_CLUSTER", value_name = "UUID")]
@@ -180,7 +180,7 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
     finish(
         "join",
         made.map(|aside| {
-            let aside = aside.map(|path| put_aside(data, &path)).unwrap_or_default();
+            let aside = aside.map(|path| moved_log_note(data, &path)).unwrap_or_default();
             let machine = machine_note(data);
             format!("{} is {id} and joins cluster {cluster}{machine}{aside}", data.display())
         }),
@@ -212,13 +212,13 @@ pub(super) fn own_machine(data: &Path) -> Option<MachineName> {
     DataDir::machine_of(data).ok()?.filter(|name| *name != MachineName::FILES)
 }
 
-/// Names the same in parentheses.
+/// Names the state machine of a directory in parentheses, unless that is the file store.
 fn machine_note(data: &Path) -> String {
     own_machine(data).map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
 }
 
 /// Says where the damaged log was moved, and what to do if there is no other server.
-fn put_aside(data: &Path, aside: &Path) -> String {
+fn moved_log_note(data: &Path, aside: &Path) -> String {
     format!(
         "; its old log is now {aside}. The server gets everything from the other servers; if there \
          are none, it never serves. To undo this, stop the server, remove {log}, and rename \

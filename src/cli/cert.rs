@@ -1,4 +1,5 @@
-//! `jangada cert`: the certificates of a cluster.
+//! `jangada cert` creates a cluster's certificate authority, issues the certificates of servers and
+//! clients, and shows what a certificate says.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! `jangada check-history`: checks a recorded history for linearizability.
+//! `jangada check-history` reads a recorded history of client calls, and checks that it is
+//! linearizable.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -44,7 +45,7 @@ mod tests {
 
     use super::*;
 
-    /// It takes many seconds to find out that a history is one.
+    /// The result is made up, because the checker takes many seconds to give up on a real history.
     #[test]
     fn undecided_history_has_its_own_exit_code() {
         let undecided =

@@ -1,4 +1,4 @@
-//! `jangada diagram`: draws a trace.
+//! `jangada diagram` reads the trace of a run, and draws its messages as a sequence diagram.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! `jangada explore`: explores all schedules of a few servers, within bounds.
+//! `jangada explore` tries every order of events on a few Raft cores, within given bounds, and
+//! reports whether a safety property can be broken.
 
 use std::fs;
 use std::io::{self, Write};

@@ -3,13 +3,28 @@
 //! The summary, `jangada -h`, has one list under `Commands:` like the help of every subcommand, so
 //! that a program can walk through all of them in the same way.
 
-use clap::Command;
+use clap::{Command, Subcommand};
 
-/// A heading, and the names of the commands below it, separated by spaces.
-pub(super) type Group = (&'static str, &'static str);
+use super::remote::FileCommand;
 
-/// Returns `program` with a help text that lists its commands in these groups.
-pub(super) fn with_groups(program: Command, groups: &[Group]) -> Command {
+/// Returns the headings, each with the names of the commands below it.
+fn groups() -> Vec<(&'static str, Vec<String>)> {
+    let named = |names: &str| names.split(' ').map(str::to_owned).collect();
+    let files = FileCommand::augment_subcommands(Command::new("files"));
+    vec![
+        ("Learn and experiment", named("console web lesson grade run replay why diagram")),
+        ("Work with files", files.get_subcommands().map(|it| it.get_name().to_owned()).collect()),
+        ("Coordinate programs", named("lock elect announce")),
+        ("Set up servers", named("cluster serve init join config cert token")),
+        ("Operate a cluster", named("status member transfer snapshot key limits upgrade")),
+        ("Back up and recover", named("backup restore log salvage adopt")),
+        ("Look for bugs", named("sim explore check-history museum")),
+        ("Get help", named("help man completions")),
+    ]
+}
+
+/// Returns `program` with a help text that lists its commands in groups.
+pub(super) fn with_groups(program: Command) -> Command {
     let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
     let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
     let line = |name: &str| {
@@ -21,8 +36,8 @@ pub(super) fn with_groups(program: Command, groups: &[Group]) -> Command {
         Some(format!("\n  {literal}{name:width$}{literal:#}  {about}"))
     };
     let (mut sections, mut summary) = (Vec::new(), format!("{header}Commands:{header:#}"));
-    for (heading, names) in groups {
-        let lines: String = names.split(' ').filter_map(line).collect();
+    for (heading, names) in groups() {
+        let lines: String = names.iter().map(String::as_str).filter_map(line).collect();
         sections.push(format!("{header}{heading}:{header:#}{lines}"));
         summary += &lines;
     }

@@ -1,4 +1,5 @@
-//! `jangada lesson` and `jangada grade`: lessons for students, and their results for a teacher.
+//! `jangada lesson` opens a lesson about Raft at the prompt, and `jangada grade` checks the files
+//! that students hand in, and prints the results as CSV.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -116,14 +117,14 @@ fn columns(Verdict { passed, goals, orders, prediction, .. }: &Verdict) -> [Stri
 
 fn print_row(cells: [&str; 7]) -> Result<(), super::Failure> {
     let mut row = csv::Writer::from_writer(Vec::new());
-    row.write_record(cells.map(as_text)).map_err(failed)?;
+    row.write_record(cells.map(escape_formulas)).map_err(failed)?;
     print_result(&row.into_inner().map_err(failed)?).map_err(failed)
 }
 
-/// Students choose the names of their files and what is in them, and a spreadsheet takes a cell
-/// that begins with one of these signs for a formula. In much of the world it also begins a new
-/// cell after a semicolon.
-fn as_text(cell: &str) -> String {
+/// Keeps a spreadsheet from taking a cell for a formula, since students choose the names of their
+/// files and what is in them. In much of the world, a spreadsheet also begins a new cell after a
+/// semicolon.
+fn escape_formulas(cell: &str) -> String {
     let one_line = cell.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = one_line.split(';').map(|part| {
         let formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);

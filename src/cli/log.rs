@@ -1,4 +1,5 @@
-//! `jangada log`: inspects a data directory without a server.
+//! `jangada log` prints or verifies the log in a data directory. It reads the files directly, and
+//! needs no server.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

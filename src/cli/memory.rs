@@ -1,4 +1,5 @@
-//! The allocator, and how long it keeps freed memory.
+//! Sets up the program's allocator, mimalloc, and decides when freed memory goes back to the
+//! system: soon, except while a server streams large contents and is about to need it again.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_long;
@@ -10,9 +11,10 @@ use mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay`, which the crate does not define.
 const PURGE_DELAY: mi_option_t = 15;
-/// The allocator's default of 1000 ms takes up to a fifth more memory, and is not faster.
+/// How long freed memory is kept. The allocator's default of 1000 ms takes up to a fifth more
+/// memory, and is not faster.
 const PURGE_DELAY_MS: c_long = 100;
-/// The delay of a server. It takes effect only while the server is streaming large contents.
+/// How long a server keeps freed memory while it is streaming large contents.
 const SERVER_DELAY_MS: c_long = 10_000;
 /// How often a server that is not streaming returns its freed memory.
 const TICK: Duration = Duration::from_millis(100);

@@ -1,4 +1,6 @@
-//! The command line: parses the arguments and runs the command.
+//! The command line of the `jangada` program. This module parses the arguments, sets up logging,
+//! and calls the module of the command. The commands that are clients of a running cluster are in
+//! [`remote`].
 
 mod bootstrap;
 mod cert;
@@ -37,18 +39,6 @@ use jangada::files::escape_control;
 
 pub(crate) use self::memory::Allocator;
 use self::remote::lock::watchdog;
-
-/// The headings of `jangada --help`, and the commands below each.
-const GROUPS: &[help::Group] = &[
-    ("Learn and experiment", "console web lesson grade run replay why diagram"),
-    ("Work with files", "put get cat ls stat append rm mv cp sync watch uploads"),
-    ("Coordinate programs", "lock elect announce"),
-    ("Set up servers", "cluster serve init join config cert token"),
-    ("Operate a cluster", "status member transfer snapshot key limits upgrade"),
-    ("Back up and recover", "backup restore log salvage adopt"),
-    ("Look for bugs", "sim explore check-history museum"),
-    ("Get help", "help man completions"),
-];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -157,7 +147,7 @@ pub(crate) fn main() -> ExitCode {
     if let Some(code) = watchdog::run_if_asked() {
         return code;
     }
-    let matches = without_empty_variables(help::with_groups(Cli::command(), GROUPS)).get_matches();
+    let matches = without_empty_variables(help::with_groups(Cli::command())).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // `args_conflicts_with_subcommands` would refuse `--log`, too.
     if cli.command.is_some() && cli.console != Cli::parse_from(["jangada"]).console {
@@ -190,13 +180,13 @@ fn run(cli: Cli) -> Outcome {
         }
     }));
     let quiet = match &cli.command {
-        // It starts logging itself, after it has read the filter from its settings.
+        // A server starts logging itself, after it has read the filter from its settings.
         Some(Command::Serve(_)) => None,
-        // They crash and restart servers on purpose: broken connections are no news there.
+        // These commands crash servers on purpose, so broken connections are not worth a warning.
         Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
             Some("warn,jangada::net=error")
         }
-        // Nor are disks that have lost something, in thousands of worlds.
+        // These commands also damage disks on purpose, in up to thousands of simulated clusters.
         Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
         #[cfg(feature = "museum")]
         Some(Command::Museum(_)) => Some("error"),

@@ -1,5 +1,5 @@
-//! `jangada museum`: enables known bugs, one at a time, and checks that the simulation finds them.
-//! Only in a build with the feature `museum`.
+//! `jangada museum` enables known bugs, one at a time, and checks that the simulation finds them.
+//! The command exists only in a build with the feature `museum`.
 
 use std::fmt::Write as _;
 use std::fs;

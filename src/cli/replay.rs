@@ -1,5 +1,5 @@
-//! `jangada replay`: steps through a scenario or a seed at the prompt, or replays the recordings of
-//! servers.
+//! `jangada replay` steps through a scenario or a seed of the simulation at the prompt, or replays
+//! what real servers have recorded.
 
 use std::ffi::OsString;
 use std::io::Write;

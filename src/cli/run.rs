@@ -1,4 +1,5 @@
-//! `jangada run`: runs scenario files, one after the other.
+//! `jangada run` runs scenario files one after the other, each on a new cluster in this process or
+//! of server processes. It can record a trace of the events, and a history of the clients' calls.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, BufWriter, Write};
@@ -171,7 +172,8 @@ fn run_in_sandbox(
     let done = jangada::actors::run(clock_kind, async {
         let sandbox = Sandbox::start(SandboxOptions {
             trace: trace.map(|trace| Box::new(trace) as Box<dyn Write>),
-            // Lines about the past, and bugs that are switched on, need it in real time, too.
+            // Lines about the past, and bugs that are switched on, need the monitor in real time,
+            // too.
             monitor: !arguments.real
                 || scenario.statements().iter().any(|(_, it)| it.needs_sandbox()),
             ..scenario.sandbox()

@@ -1,4 +1,5 @@
-//! `jangada serve` and `jangada config show`.
+//! `jangada serve` runs one server, and `jangada config show` prints the settings that it would
+//! use. Both have a flag for each entry of [`KEYS`], the table of settings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

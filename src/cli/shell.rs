@@ -1,4 +1,5 @@
-//! `jangada completions` and `jangada man`.
+//! `jangada completions` and `jangada man` generate shell completions and manual pages from the
+//! definition of the command line.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

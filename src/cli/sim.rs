@@ -1,4 +1,5 @@
-//! `jangada sim`: runs clusters with random faults, each determined by a seed.
+//! `jangada sim` runs simulated clusters with random faults, each determined by a seed. It reports
+//! the seeds that break a property, and can shrink the first of them to a short scenario.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -72,7 +73,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     check_files(arguments).map_err(invalid)?;
-    // A file on standard output has it to itself.
+    // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
         0 => print(text),
         _ => print_error(&text.trim_end()),
@@ -117,7 +118,7 @@ fn shortest(report: &Report) -> Option<Shrunk> {
     }
 }
 
-/// Writes a scenario to a file, or else says it.
+/// Writes a scenario to a file, or else prints it.
 fn show(shrunk: &Shrunk, file: Option<&Path>, say: impl Fn(String)) {
     let text = as_file(shrunk);
     match file.map(|path| (path, write(path, &text))) {

@@ -1,4 +1,5 @@
-//! Files on the command line, where `-` is standard input or output.
+//! Opens the files that are named on the command line, where `-` stands for standard input or
+//! output.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};

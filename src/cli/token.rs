@@ -1,4 +1,5 @@
-//! `jangada token`: creates tokens for HTTP clients.
+//! `jangada token` generates a token for an HTTP client, and adds its line to the file from which
+//! servers learn the tokens and their roles.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -37,7 +38,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let failed = |why| failed(format!("jangada token: {why}"));
     let Arguments { name, roles, file } = arguments;
-    let token = draw(name, roles, file).map_err(failed)?;
+    let token = generate(name, roles, file).map_err(failed)?;
     writeln!(io::stdout(), "{token}").map_err(|error| {
         let file = file.display();
         failed(format!("standard output: {error}; the token is lost: remove `{name}` from {file}"))
@@ -46,7 +47,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 }
 
 /// Generates a token, and adds its line to the token file, which must be valid with it.
-pub(super) fn draw(name: &str, roles: &str, file: &Path) -> Result<String, String> {
+pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, String> {
     // Servers would parse the line as a comment, or with too many words.
     if name.starts_with('#') || !jangada_text::words(name).eq([name]) {
         return Err(format!(
@@ -59,7 +60,7 @@ pub(super) fn draw(name: &str, roles: &str, file: &Path) -> Result<String, Strin
     let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
     let roles = jangada_text::list(roles).collect::<Vec<_>>().join(",").to_ascii_lowercase();
     let line = format!("{name} {roles} {}\n", hash_token(&token));
-    // Before the file is created.
+    // The line is checked first, so that an invalid one does not create the file.
     Tokens::parse(&line)?;
     append(file, &line).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(token)
@@ -72,7 +73,8 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // Against another process that adds the same name. Some network file systems have no locks.
+    // The lock keeps another process from adding the same name. Some network file systems have no
+    // locks.
     let _ = file.lock();
     let mut bytes = Vec::new();
     (&file).take(Tokens::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;

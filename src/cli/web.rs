@@ -1,4 +1,5 @@
-//! `jangada web`: the laboratory in a browser.
+//! `jangada web` serves the laboratory's page on a local port, and opens it in a browser. The page
+//! shows a sandbox, a running cluster, or the recordings of servers.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -69,7 +70,7 @@ pub(crate) fn web(arguments: &Arguments) -> Outcome {
 fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     let Arguments { subject, connect, cacert, token_file, .. } = arguments;
     if !connect.is_empty() {
-        // If clap read them, they would count as flags, which require --connect.
+        // If clap read these variables, they would count as flags, which require --connect.
         let given = |flag: &Option<PathBuf>, variable| {
             let set = std::env::var_os(variable).filter(|it| !it.is_empty());
             flag.clone().or(set.map(PathBuf::from))
@@ -87,7 +88,7 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
         }
         files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
             let subject = Subject::lessons(files, arguments.exam).map_err(invalid)?;
-            // This says what seems wrong with them.
+            // Loading a lesson prints what seems wrong with it.
             files.iter().for_each(|file| _ = super::lesson::find(&file.to_string_lossy()));
             Ok(subject)
         }

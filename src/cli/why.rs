@@ -1,4 +1,4 @@
-//! `jangada why`: finds the cause of something in a scenario or in a trace.
+//! `jangada why` finds the cause of an event, such as an outage, in a scenario or in a trace.
 
 use std::io;
 use std::path::{Path, PathBuf};

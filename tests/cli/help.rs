@@ -21,7 +21,7 @@ fn every_command_is_listed_once() {
     for flag in ["--help", "help", "-h"] {
         let mut listed: Vec<_> = groups(flag).into_iter().flat_map(|(_, names)| names).collect();
         listed.sort_unstable();
-        assert_eq!(listed, all, "{flag}: each command needs a place in GROUPS of src/cli/mod.rs");
+        assert_eq!(listed, all, "{flag}: each command needs a group in src/cli/help.rs");
     }
 }
 

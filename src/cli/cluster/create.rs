@@ -1,4 +1,5 @@
-//! `jangada cluster create`: the files of a cluster on several machines.
+//! `jangada cluster create` writes the settings, certificates and tokens of a cluster on several
+//! machines, in folders that are then copied to those machines.
 //!
 //! | folder | for | has |
 //! |---|---|---|
@@ -100,8 +101,8 @@ impl Machine {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// Where it listens: at all addresses, because the one that others use may be a router's, and
-    /// many systems resolve their own name to a loopback address.
+    /// The host on which the server listens. It takes all addresses, because the one that others
+    /// use may be a router's, and many systems resolve their own name to a loopback address.
     fn listening_host(&self) -> &str {
         match self.host.parse::<IpAddr>() {
             Ok(address) if address.is_loopback() => &self.host,
@@ -192,7 +193,7 @@ impl Plan<'_> {
         endpoints(ENDPOINTS, 0)?;
         if self.s3 {
             endpoints(S3_ENDPOINTS, S3_PORT_OFFSET)?;
-            let secret = s3::draw_secret();
+            let secret = s3::generate_secret();
             let give = |it: &Machine| write(&dir.join(it.folder()), s3::SECRET, &secret);
             self.machines.iter().try_for_each(give)?;
         }
@@ -207,7 +208,7 @@ impl Plan<'_> {
         let (home, client) = (dir.join(AUTHORITY), dir.join(CLIENT));
         let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
-            let token = token::draw(name, roles, &home.join(TOKENS))?;
+            let token = token::generate(name, roles, &home.join(TOKENS))?;
             write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
         }
         let copy = |from: &Path, folder: &Path| {
@@ -222,7 +223,7 @@ impl Plan<'_> {
             for file in [&home.join(CA), &home.join(TOKENS), &own.certificate, &own.key] {
                 copy(file, &folder)?;
             }
-            // They would be in the way of their renewal.
+            // The originals would be in the way when the certificate is renewed.
             [own.certificate, own.key].iter().try_for_each(fs::remove_file).map_err(at(&home))?;
         }
         Ok(())

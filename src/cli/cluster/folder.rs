@@ -1,4 +1,5 @@
-//! The folder of a cluster on this machine.
+//! Creates and opens the folder in which `jangada cluster` keeps all files of a cluster on this
+//! machine.
 //!
 //! | in the folder | what |
 //! |---|---|
@@ -36,7 +37,8 @@ pub(super) struct Shape {
     pub(super) servers: Option<u16>,
     pub(super) port: Option<u16>,
     pub(super) insecure: bool,
-    /// Unlike the others, this can be added to an existing cluster.
+    /// Whether it serves S3. Unlike the other fields, this can be turned on for an existing
+    /// cluster.
     pub(super) s3: bool,
 }
 
@@ -102,14 +104,15 @@ impl Folder {
         Ok(folder)
     }
 
-    /// A flag that does not describe this cluster, and what does.
+    /// Returns a flag that contradicts this cluster, if there is one, and the fact that it
+    /// contradicts.
     fn contradiction(&self, shape: Shape) -> Option<(&'static str, String)> {
         let count = self.servers.len();
         if shape.servers.is_some_and(|wanted| usize::from(wanted) != count) {
             let plural = if count == 1 { "" } else { "s" };
             return Some(("--servers", format!("has {count} server{plural}")));
         }
-        let Settings { id, http, tls, .. } = written(self.servers.first()?).ok()?.settings;
+        let Settings { id, http, tls, .. } = read_settings(self.servers.first()?).ok()?.settings;
         if shape.port.is_some_and(|port| !http.ends_with(&format!(":{}", u64::from(port) + id.0))) {
             return Some(("--port", format!("has {id} at {http}")));
         }
@@ -130,7 +133,7 @@ impl Folder {
     /// was founded, but the folder may have been moved or copied since.
     pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
         let mut paths = vec![("data", server.data())];
-        let (tls, s3) = written(server).map_or((None, None), |it| (it.settings.tls, it.s3));
+        let (tls, s3) = read_settings(server).map_or((None, None), |it| (it.settings.tls, it.s3));
         let secret = self.path.join(s3::SECRET);
         if s3.is_some_and(|s3| s3.secret.ends_with(s3::SECRET)) && secret.exists() {
             paths.push(("s3-secret", secret));
@@ -164,11 +167,11 @@ pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
 
 /// Where a server serves HTTP.
 pub(super) fn url(server: &ServerFolder) -> Result<String> {
-    Ok(format!("http://{}", written(server)?.settings.http))
+    Ok(format!("http://{}", read_settings(server)?.settings.http))
 }
 
 /// The settings in the file of a server.
-pub(super) fn written(server: &ServerFolder) -> Result<Config> {
+pub(super) fn read_settings(server: &ServerFolder) -> Result<Config> {
     let layers = Layers::new(&BTreeMap::new(), |_| None, Some(&server.config()));
     layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
 }
@@ -180,8 +183,9 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 }
 
 fn found(path: &Path, shape: Shape, program: &Path) -> Result {
-    make_room(path)?;
-    // Before anything is written that would contradict another --port.
+    remove_unfinished_founding(path)?;
+    // The ports are checked before anything is written, so that the user can still choose another
+    // --port.
     shape.numbers().flat_map(|number| shape.ports(number)).try_for_each(ensure_free)?;
     if shape.s3 {
         shape.numbers().try_for_each(|it| ensure_free(shape.ports(it)[0] + S3_PORT_OFFSET))?;
@@ -223,7 +227,7 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
 
 /// Removes what an interrupted founding has left: none of its servers has ever run. Fails if
 /// anything else is in the way.
-fn make_room(path: &Path) -> Result {
+fn remove_unfinished_founding(path: &Path) -> Result {
     let was_interrupted = path.join(FOUNDING).exists();
     let parts = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
     for part in parts.map(|name| path.join(name)).filter(|part| part.exists()) {

@@ -1,4 +1,6 @@
-//! `jangada cluster`: a cluster of processes on this machine, or the files for one on several.
+//! `jangada cluster` runs a cluster of server processes on this machine, or writes the files for
+//! one on several machines. This module has its arguments, and the helpers that its subcommands
+//! share.
 
 mod create;
 mod folder;
@@ -35,7 +37,7 @@ const DEFAULT_DIR: &str = "cluster";
 const DEFAULT_PORT: u16 = 3000;
 /// How far a server's port for other servers is above its port for HTTP.
 const PEER_PORT_OFFSET: u16 = 1000;
-/// The same for its port for S3.
+/// How far a server's port for S3 is above its port for HTTP.
 const S3_PORT_OFFSET: u16 = 500;
 
 #[derive(Args)]
@@ -132,7 +134,8 @@ impl Arguments {
             Verb::Env => match create::client_variables(&dir)? {
                 Some(variables) => print_exports(&variables),
                 None => {
-                    // First, because the commands that mend a cluster without a key need it.
+                    // The endpoints are printed first: getting the S3 key may fail, and the
+                    // commands that mend that need them.
                     let folder = open()?;
                     print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
                     print_exports(&jangada::client::run(s3::variables(&folder))?)
@@ -198,7 +201,7 @@ fn quote_path(path: &Path) -> String {
     quote(&path.to_string_lossy()).into_owned()
 }
 
-/// Returns what puts the path before an error.
+/// Returns a function that turns an error into a message that begins with the path.
 fn at(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }

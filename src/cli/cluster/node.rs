@@ -1,4 +1,5 @@
-//! `jangada cluster node N`: one server in a terminal of its own, for a class to watch.
+//! `jangada cluster node N` runs one server in the current terminal, and says whenever its role
+//! changes. With a terminal for each server, a class can watch elections happen.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,7 +39,8 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
                 Some((role, term, leader)) = changes.recv() => {
                     narrator.line(role, term, leader).into_iter().for_each(say);
                 }
-                // No handover, no goodbye, and nothing is flushed.
+                // Ctrl+C stands for a crash: the leadership is not handed over, and nothing is
+                // flushed.
                 _ = interrupt.recv() => std::process::exit(130),
                 _ = terminate.recv() => break,
                 () = tokio::time::sleep(POLL_INTERVAL) => {
@@ -63,7 +65,7 @@ impl Narrator {
         let has_led = matches!(self.last, Some((RoleKind::Leader, _)));
         let what = match (role, leader) {
             (RoleKind::Leader, _) => format!("leads in term {}", term.0),
-            // Without a majority, it asks twice a second, always for the same term.
+            // Without a majority, a server asks for votes twice a second, always for the same term.
             (RoleKind::PreCandidate, _) => format!("campaigns for term {}", term.0 + 1),
             (RoleKind::Candidate, _) => format!("campaigns for term {}", term.0),
             (RoleKind::Follower, Some(leader)) => format!("follows {leader} in term {}", term.0),

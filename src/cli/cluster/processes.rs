@@ -33,7 +33,7 @@ pub(super) const UP: &str = "up";
 struct Process<'a> {
     server: &'a ServerFolder,
     child: Option<ChildProcess>,
-    /// Where in its log that run begins.
+    /// The offset in the server's log at which the output of that process begins.
     log_start: u64,
 }
 
@@ -52,7 +52,8 @@ impl<'a> Process<'a> {
         self.own_pid().or_else(|| DataDir::holder(&self.server.data()))
     }
 
-    /// For people and their scripts; nothing here reads it.
+    /// The file with the process ID. It is written for people and their scripts; nothing here reads
+    /// it.
     fn pid_file(&self) -> PathBuf {
         self.server.path().join("pid")
     }
@@ -67,7 +68,7 @@ impl<'a> Process<'a> {
         for (name, value) in folder.flags(self.server) {
             command.arg(format!("--{name}={value}"));
         }
-        // Ctrl+C is for this process alone.
+        // In its own process group, the server does not get the terminal's Ctrl+C.
         let child = ChildProcess::spawn(command.process_group(0)).map_err(at(program))?;
         // The server outlives `jangada cluster start`.
         let child = self.child.insert(child.detached());
@@ -114,14 +115,15 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             for process in &mut all {
                 process.wait_until_serving().await?;
             }
-            // So that `env` has the key at hand, also while servers are down. Without it, the
-            // servers still have to run: the cure may be to raise their feature level.
+            // The S3 key is made now, so that `env` has it even while servers are down. If that
+            // fails, the servers still have to run: the cure may be to raise their feature level.
             if let Err(why) = s3::variables(&folder).await {
                 print_error(&why);
             }
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
             while is_claimed() {
-                // Whatever has ended must not stay as a zombie.
+                // This collects the exit status of servers that have ended, which would otherwise
+                // stay as zombies.
                 all.iter_mut().for_each(|process| _ = process.own_pid());
                 sleep(IDLE_INTERVAL).await;
             }
@@ -153,7 +155,7 @@ fn claim(path: &Path) -> Result<File> {
         let owner = io::read_to_string((&file).take(16)).unwrap_or_default();
         match locked {
             Err(TryLockError::Error(error)) => return Err(at(path)(error)),
-            // Its owner has removed it meanwhile.
+            // The previous `up` has removed the file since it was opened, so try again.
             Ok(()) if file.metadata().map_err(at(path))?.nlink() == 0 => {}
             Ok(()) if !is_script(owner.trim()) => {
                 let written =
@@ -205,7 +207,7 @@ pub(super) fn down(folder: &Folder) {
 async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
     end(all, Process::pid).await;
     for path in all.iter().map(Process::pid_file).chain([folder.path().join(UP)]) {
-        // It may not be there.
+        // The file may not exist.
         let _ = fs::remove_file(path);
     }
 }
@@ -261,7 +263,7 @@ pub(super) fn start(folder: &Folder, server: &ServerFolder, program: &Path) -> R
 
 pub(super) fn status(folder: &Folder) {
     client::run(async {
-        // All at once, so that the timeouts of servers that hang do not add up.
+        // All servers are asked at once, so that the timeouts of those that hang do not add up.
         let ask = |server: &ServerFolder| tokio::task::spawn_local(status_line(server.clone()));
         let lines: Vec<_> = folder.servers.iter().map(ask).collect();
         for line in lines {

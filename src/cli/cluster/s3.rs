@@ -1,4 +1,5 @@
-//! S3 for a cluster: its secret and, on this machine, its ports and a first access key.
+//! Sets up S3 for `jangada cluster`: generates the secret that the servers share and, for a cluster
+//! on this machine, assigns their ports and creates a first access key.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -12,7 +13,7 @@ use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::folder::{Folder, ensure_free, lock, url, written};
+use super::folder::{Folder, ensure_free, lock, read_settings, url};
 use super::processes::{POLL_INTERVAL, UP};
 use super::{Result, S3_PORT_OFFSET, at};
 use crate::cli::remote::keys;
@@ -25,7 +26,7 @@ const KEY_NAME: &str = "cluster-env";
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The text of a new file for `s3-secret`.
-pub(super) fn draw_secret() -> String {
+pub(super) fn generate_secret() -> String {
     format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 
@@ -43,7 +44,7 @@ pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
 pub(super) fn turn_on(dir: &Path, servers: &[ServerFolder]) -> Result {
     let mut lacking = Vec::new();
     for server in servers {
-        let config = written(server)?;
+        let config = read_settings(server)?;
         if config.s3.is_none() {
             lacking.push((server, port_beside(&config.settings.http)?));
         }
@@ -51,13 +52,13 @@ pub(super) fn turn_on(dir: &Path, servers: &[ServerFolder]) -> Result {
     lacking.iter().try_for_each(|(_, port)| ensure_free(*port))?;
     let secret = dir.join(SECRET);
     if !lacking.is_empty() && !secret.exists() {
-        replace(&secret, &draw_secret())?;
+        replace(&secret, &generate_secret())?;
     }
     let secret = toml_string(&secret.to_string_lossy());
     lacking.into_iter().try_for_each(|(server, port)| {
         let path = server.config();
         let before = fs::read_to_string(&path).map_err(at(&path))?;
-        // In front, because the file may end with a table.
+        // The new settings go first, because the file may end with a TOML table.
         replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))
     })
 }
@@ -70,7 +71,7 @@ fn port_beside(http: &str) -> Result<u16> {
 
 /// Where a server serves S3, if it does.
 pub(super) fn url_of(server: &ServerFolder) -> Result<Option<String>> {
-    Ok(written(server)?.s3.map(|s3| format!("http://{}", s3.address)))
+    Ok(read_settings(server)?.s3.map(|s3| format!("http://{}", s3.address)))
 }
 
 /// The variables for S3 clients; none if the cluster has no S3. Their key may do everything. It is
@@ -115,7 +116,7 @@ async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn s
             keys => break keys?,
         }
     };
-    // Nobody has its secret any more.
+    // Earlier keys of this name are revoked, because nobody has their secrets any more.
     for lost in existing.iter().filter(|key| key.name == KEY_NAME) {
         client.revoke_key(&lost.id).await?;
     }

@@ -1,4 +1,5 @@
-//! The attributes of files: on the command line, and of local files.
+//! Parses the flags that set a stored file's attributes, and carries modification times and
+//! permissions between stored and local files.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -26,12 +27,13 @@ pub(super) struct AttributeArguments {
 
 /// The time and the permissions of a file, as far as they are known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Stamp {
+pub(super) struct TimeAndMode {
     pub(super) modified: Option<Timestamp>,
     mode: Option<u32>,
 }
 
-/// Neither set-user-ID, set-group-ID nor sticky: no server may hand those out.
+/// The bits of a mode that are copied. No server may hand out set-user-ID, set-group-ID or the
+/// sticky bit of a file.
 const PERMISSIONS: u32 = 0o777;
 /// A folder keeps its sticky bit, without which it would be more open.
 const STICKY: u32 = 0o1000;
@@ -42,15 +44,15 @@ impl AttributeArguments {
         self.content_type.is_none() && self.meta.is_empty()
     }
 
-    /// Adds them to these attributes.
-    pub(super) fn over(&self, mut attributes: Attributes) -> Attributes {
+    /// Returns `attributes` with those that the user has given.
+    pub(super) fn added_to(&self, mut attributes: Attributes) -> Attributes {
         attributes.content_type = self.content_type.clone().or(attributes.content_type);
         attributes.metadata.extend(self.meta.iter().cloned());
         attributes
     }
 
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let given = self.over(Attributes::default());
+        let given = self.added_to(Attributes::default());
         if given.metadata.len() < self.meta.len() {
             return Err(Failure::Usage("--meta gives one name twice".to_owned()));
         }
@@ -58,7 +60,7 @@ impl AttributeArguments {
     }
 }
 
-impl Stamp {
+impl TimeAndMode {
     pub(super) const NONE: Self = Self { modified: None, mode: None };
 
     pub(super) fn new(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
@@ -69,7 +71,7 @@ impl Stamp {
         Self { modified, mode: mode.map(|mode| mode & (PERMISSIONS | STICKY)) }
     }
 
-    /// The stamp of a local file or folder. A link has no mode.
+    /// Reads the time and the mode of a local file or folder. A link has no mode.
     pub(super) fn of_local(file: &Metadata) -> Self {
         let nanos = file.mtime().saturating_mul(NANOS).saturating_add(file.mtime_nsec());
         let new = if file.is_dir() { Self::of_folder } else { Self::new };
@@ -80,23 +82,23 @@ impl Stamp {
         self.mode
     }
 
-    /// Whether a local file has the permissions that this stamp says, if it says any.
+    /// Whether a local file has this mode. Any file does if the mode is not known.
     pub(super) fn has_mode_of(self, file: &Metadata) -> bool {
         self.mode.is_none_or(|mode| (mode ^ file.mode()) & PERMISSIONS == 0)
     }
 
-    /// This stamp, with the time or the mode of the `other` where it has none.
+    /// Fills in an unknown time or mode from `other`.
     pub(super) fn or(self, other: Self) -> Self {
         Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
     }
 
-    /// Whether a file with the `other` stamp has all that this one says.
+    /// Whether `other` has the same time and mode, as far as they are known here.
     pub(super) fn holds_for(self, other: Self) -> bool {
         self.or(other) == other
     }
 
-    /// Puts it into these attributes.
-    pub(super) fn over(self, mut attributes: Attributes) -> Attributes {
+    /// Returns `attributes` with this time and mode.
+    pub(super) fn added_to(self, mut attributes: Attributes) -> Attributes {
         (attributes.modified, attributes.mode) = (self.modified, self.mode);
         attributes
     }
@@ -109,8 +111,9 @@ impl Stamp {
         self.times().map_or(Ok(()), |times| Ok(futimens(file, &times)?))
     }
 
-    /// Gives it to a file, a folder or a link, which is not followed. A folder keeps the bits for
-    /// its group and the sticky one, which its owner has set for those who share it.
+    /// Sets the time and the mode of a file, a folder or a link, which is not followed. A folder
+    /// keeps the bits for its group and the sticky one, which its owner has set for those who share
+    /// it.
     pub(super) fn apply_to(self, path: &Path) -> io::Result<()> {
         let found = fs::symlink_metadata(path)?;
         let kept = if found.is_dir() { found.mode() & 0o7000 } else { 0 };

@@ -1,4 +1,6 @@
-//! `jangada status`, `member`, `transfer` and `snapshot`.
+//! The commands that administer a running cluster: `jangada status` shows its servers and their
+//! problems, `member` changes the membership, `transfer` moves the leadership, and `snapshot` makes
+//! the servers take snapshots.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +100,7 @@ impl ClientCommand for Status {
                         runs = Some(name.escape_debug().to_string());
                         (entry["machine"], has_machines) = (name.into(), true);
                     }
-                    rows.push(answered(status, current, runs, address));
+                    rows.push(status_row(status, current, runs, address));
                     entries.push(entry);
                 }
                 Err(error) if !screen.uses_default_endpoints() || known(&address) => {
@@ -107,7 +109,7 @@ impl ClientCommand for Status {
                     silent.extend(id.filter(|_| !refuses));
                     let role = if refuses { "refuses" } else { "no answer" };
                     let server = id.map_or_else(|| "-".to_owned(), |id| format!("S{id}"));
-                    rows.push(blank(server, role, address.clone()));
+                    rows.push(row_without_status(server, role, address.clone()));
                     screen.say(format!("{address}: {error}"));
                     entries.push(json!({ "endpoint": address, "error": error.to_string() }));
                     failed.get_or_insert(code_of(error));
@@ -121,7 +123,7 @@ impl ClientCommand for Status {
             let was_asked = all.iter().any(|(endpoint, _)| is_at(member, &endpoint.to_string()));
             if let Some(http) = member.http.as_ref().filter(|_| !was_asked) {
                 let address = format!("{scheme}://{http}");
-                rows.push(blank(format!("S{}", member.id), "not asked", address));
+                rows.push(row_without_status(format!("S{}", member.id), "not asked", address));
             }
         }
         if screen.is_json() {
@@ -154,7 +156,7 @@ fn is_at(member: &Member, url: &str) -> bool {
 }
 
 /// The table row of a server that answers. It `runs` this machine, or files at this level.
-fn answered(
+fn status_row(
     status: &jangada::client::Status,
     current: &[Member],
     runs: Option<String>,
@@ -172,8 +174,8 @@ fn answered(
     row
 }
 
-/// The table row of a server that does not.
-fn blank(server: String, role: &str, address: String) -> Vec<String> {
+/// The table row of a server that has not answered.
+fn row_without_status(server: String, role: &str, address: String) -> Vec<String> {
     let mut row = vec![server, role.to_owned()];
     row.extend(std::iter::repeat_n("-".to_owned(), 7));
     row.push(address);
@@ -217,7 +219,7 @@ fn troubles(
         if own.is_empty() && !is_reached {
             troubles.push(format!("S{id} is down, or cut off from all servers that answer"));
         } else if silent.contains(&id) {
-            // It may have begun to hang a moment ago.
+            // The server may have begun to hang a moment ago.
             troubles.push(format!("S{id} does not answer, although other servers reach it"));
         } else if !is_reached && own.iter().any(is_settled) && others.iter().any(is_settled) {
             troubles.push(format!("S{id} answers, but is cut off from all others that answer"));

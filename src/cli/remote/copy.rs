@@ -1,4 +1,5 @@
-//! `jangada cp`.
+//! `jangada cp` copies a file or a folder inside the cluster. The copy shares the stored content of
+//! its original, so no bytes pass through the client.
 
 use std::slice;
 
@@ -38,9 +39,9 @@ impl Cp {
     /// The attributes of a copy, unless they are those of its original with a new time.
     fn attributes_of_copy(&self, mut own: Attributes) -> Option<Attributes> {
         own.modified = own.modified.filter(|_| self.preserve);
-        // These go with the content, whichever the file has by then.
+        // The ETag and the checksum follow the content, which may change before the copy is made.
         (own.etag, own.checksum) = (None, None);
-        self.changes_attributes().then(|| self.attributes.over(own))
+        self.changes_attributes().then(|| self.attributes.added_to(own))
     }
 
     async fn copy_file(&self, client: &Client) -> Result<FileInfo, Error> {

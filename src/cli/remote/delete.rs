@@ -1,4 +1,5 @@
-//! `jangada rm`, and deleting many files at once.
+//! `jangada rm` deletes files and folders, with one request for many files where the cluster allows
+//! that. `sync --delete` uses the same functions.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -127,7 +128,7 @@ pub(super) async fn listed(
             return Ok::<_, Infallible>(());
         }
         let deleted = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
-            // That is also the answer for a file that somebody else has deleted.
+            // A file that somebody else has deleted gets the same refusal as one that has changed.
             Err(error) if matches!(error.code(), "precondition_failed" | "no_such_file") => {
                 match client.stat(name, None, Consistency::Linearizable).await {
                     Ok(_) => Err(folder::changed_meanwhile()),

@@ -1,4 +1,5 @@
-//! The local file that a download goes to.
+//! Writes a download to a local file, which gets its name only when it is complete. So a download
+//! that fails or is interrupted leaves an existing file as it was.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
@@ -9,13 +10,13 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, linkat};
 use tempfile::TempPath;
 
-use super::attributes::Stamp;
+use super::attributes::TimeAndMode;
 
 /// The temporary names of downloads begin with this.
 pub(super) const TEMPORARY_PREFIX: &str = ".jangada-";
 /// The folder with a link to each open file of this process.
 const OPEN_FILES: &str = "/dev/fd";
-/// Creates a file without a name.
+/// The flag of `open` that creates a file without a name.
 #[cfg(target_os = "linux")]
 const WITHOUT_NAME: i32 = rustix::fs::OFlags::TMPFILE.bits() as i32;
 /// Other systems have no such files, and refuse to open a folder for writing.
@@ -32,7 +33,7 @@ pub(super) enum Destination {
 
 impl Destination {
     /// Opens the destination. Follows links: their target is written, and they stay.
-    pub(super) fn open(dest: &Path, stamp: Stamp) -> io::Result<Self> {
+    pub(super) fn open(dest: &Path, time_and_mode: TimeAndMode) -> io::Result<Self> {
         let there = match fs::metadata(dest) {
             Ok(there) => Some(there),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -43,8 +44,8 @@ impl Destination {
         }
         let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
         let mut destination =
-            Self::create(dest, there.as_ref(), stamp.mode().is_none().then_some(0o666))?;
-        stamp.set_mode_of(destination.file())?;
+            Self::create(dest, there.as_ref(), time_and_mode.mode().is_none().then_some(0o666))?;
+        time_and_mode.set_mode_of(destination.file())?;
         Ok(destination)
     }
 
@@ -76,10 +77,10 @@ impl Destination {
         }
     }
 
-    /// Completes the download: the file gets the time of the stamp, and appears under its name.
-    pub(super) fn commit(self, stamp: Stamp) -> io::Result<()> {
+    /// Completes the download: the file gets the given time, and appears under its name.
+    pub(super) fn commit(self, time_and_mode: TimeAndMode) -> io::Result<()> {
         if let Self::File { file, .. } = &self {
-            stamp.set_time_of(file)?;
+            time_and_mode.set_time_of(file)?;
             file.sync_all()?;
         }
         self.rename(true)
@@ -106,7 +107,7 @@ impl Destination {
 /// Creates a file in a folder, without a name if the file system supports that.
 fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
     match OpenOptions::new().write(true).mode(mode).custom_flags(WITHOUT_NAME).open(folder) {
-        // It gets its name through this folder.
+        // Such a file can only be given a name through its link in `/dev/fd`.
         Ok(file) if Path::new(OPEN_FILES).exists() => Ok((file, None)),
         _ => {
             let named = tempfile::Builder::new()

@@ -1,4 +1,5 @@
-//! Errors of the commands, and their exit codes.
+//! Defines how a client command can fail, and maps each failure to the exit code that scripts rely
+//! on.
 
 use std::io;
 
@@ -35,7 +36,7 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
-    /// Whether not to print it.
+    /// Whether the failure needs no message.
     pub(super) fn is_quiet(&self) -> bool {
         self.is_closed_pipe() || matches!(self, Self::AlreadyReported(_))
     }

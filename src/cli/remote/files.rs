@@ -1,10 +1,12 @@
+//! Lists all commands that work on stored files ([`FileCommand`]), and implements the small ones:
 //! `jangada ls`, `mv` and `stat`.
 
 use std::io::{self, Write};
+use std::process::ExitCode;
 use std::slice;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use jangada::actors::Consistency;
 use jangada::client::{
     Client, Content, Error, FileDetails, ListPage, Precondition, PutOptions, Refusal,
@@ -15,7 +17,57 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
-use super::{ClientCommand, Names, Screen, folder};
+use super::{
+    ClientCommand, Fenced, Names, Screen, WithOptions, copy, delete, folder, limits, sync,
+    transfer, watch,
+};
+
+#[derive(Subcommand)]
+pub(crate) enum FileCommand {
+    /// Store a file, or all files of a folder.
+    Put(Fenced<transfer::Put>),
+    /// Fetch a file, a part of it, or an earlier version; or all files of a folder.
+    Get(WithOptions<transfer::Get>),
+    /// Print a file.
+    Cat(WithOptions<transfer::Cat>),
+    /// List the files.
+    Ls(WithOptions<Ls>),
+    /// Append to a file.
+    Append(Fenced<transfer::Append>),
+    /// Delete files.
+    Rm(Fenced<delete::Rm>),
+    /// Rename a file, or a folder.
+    Mv(Fenced<Mv>),
+    /// Copy a file, or a folder, inside the cluster; no bytes are moved.
+    Cp(Fenced<copy::Cp>),
+    /// Make a stored folder like a local one, or the reverse; only what differs is sent.
+    Sync(Fenced<sync::Synchronize>),
+    /// List the unfinished uploads, or abort them.
+    Uploads(WithOptions<limits::Uploads>),
+    /// Show the metadata of a file.
+    Stat(WithOptions<Stat>),
+    /// Print the changes of files as they happen.
+    Watch(WithOptions<watch::Watch>),
+}
+
+impl FileCommand {
+    pub(super) fn run(self) -> ExitCode {
+        match self {
+            Self::Put(command) => command.run(),
+            Self::Get(command) => command.run(),
+            Self::Cat(command) => command.run(),
+            Self::Ls(command) => command.run(),
+            Self::Append(command) => command.run(),
+            Self::Rm(command) => command.run(),
+            Self::Mv(command) => command.run(),
+            Self::Cp(command) => command.run(),
+            Self::Sync(command) => command.run(),
+            Self::Uploads(command) => command.run(),
+            Self::Stat(command) => command.run(),
+            Self::Watch(command) => command.run(),
+        }
+    }
+}
 
 #[derive(Args)]
 pub(crate) struct Ls {

@@ -1,4 +1,5 @@
-//! `jangada key`: the access keys of S3.
+//! `jangada key` creates, lists and revokes the access keys with which S3 clients sign their
+//! requests.
 
 use clap::{ArgGroup, Args, Subcommand};
 use jangada::client::{AccessKey, Client, KeyRequest};

@@ -1,4 +1,5 @@
-//! `jangada limits` and `jangada uploads`: what the store may hold, and what holds space in it.
+//! `jangada limits` shows or changes how much the store may hold, and `jangada uploads` lists or
+//! aborts the unfinished uploads that take up some of that space.
 
 use clap::Args;
 use jangada::client::{Client, NewLimits};

@@ -1,4 +1,6 @@
-//! The commands that use a cluster over HTTP.
+//! The commands that are clients of a running cluster, such as `jangada put` and `status`. Each is
+//! a struct of arguments that implements [`ClientCommand`]. This module connects the HTTP client,
+//! runs the command, and turns its result into an exit code.
 
 mod attributes;
 mod backup;
@@ -28,6 +30,7 @@ use jangada::client::Client;
 use jangada::files::LockToken;
 
 use self::failure::Failure;
+pub(super) use self::files::FileCommand;
 use self::options::{Fence, Options};
 use self::screen::Screen;
 use self::twins::Names;
@@ -63,30 +66,8 @@ pub(crate) struct Fenced<T: Args> {
 
 #[derive(Subcommand)]
 pub(crate) enum Remote {
-    /// Store a file, or all files of a folder.
-    Put(Fenced<transfer::Put>),
-    /// Fetch a file, a part of it, or an earlier version; or all files of a folder.
-    Get(WithOptions<transfer::Get>),
-    /// Print a file.
-    Cat(WithOptions<transfer::Cat>),
-    /// List the files.
-    Ls(WithOptions<files::Ls>),
-    /// Append to a file.
-    Append(Fenced<transfer::Append>),
-    /// Delete files.
-    Rm(Fenced<delete::Rm>),
-    /// Rename a file, or a folder.
-    Mv(Fenced<files::Mv>),
-    /// Copy a file, or a folder, inside the cluster; no bytes are moved.
-    Cp(Fenced<copy::Cp>),
-    /// Make a stored folder like a local one, or the reverse; only what differs is sent.
-    Sync(Fenced<sync::Synchronize>),
-    /// List the unfinished uploads, or abort them.
-    Uploads(WithOptions<limits::Uploads>),
-    /// Show the metadata of a file.
-    Stat(WithOptions<files::Stat>),
-    /// Print the changes of files as they happen.
-    Watch(WithOptions<watch::Watch>),
+    #[command(flatten)]
+    File(Box<FileCommand>),
     /// Run a command while holding a lock.
     #[command(after_help = lock::EXIT_CODES)]
     Lock(WithOptions<lock::Run>),
@@ -144,8 +125,8 @@ pub(crate) trait ClientCommand: Args {
         false
     }
 
-    /// Whether it only prints. Then signals keep their default action, which ends the program even
-    /// while it is blocked on standard output.
+    /// Whether the command only prints. Then signals keep their default action, which ends the
+    /// program even while it is blocked on standard output.
     fn only_prints(&self) -> bool {
         false
     }
@@ -155,7 +136,8 @@ pub(crate) trait ClientCommand: Args {
         self.only_prints()
     }
 
-    /// The names whose twins are worth a remark.
+    /// The file names that the command uses. The user is told of stored names that look the same,
+    /// but differ in their Unicode form.
     fn names(&self) -> Names<'_> {
         Names::default()
     }
@@ -165,19 +147,8 @@ pub(crate) trait ClientCommand: Args {
 
 pub(crate) fn run(remote: Remote) -> ExitCode {
     match remote {
-        Remote::Put(with) => with.run(),
-        Remote::Get(with) => with.run(),
-        Remote::Cat(with) => with.run(),
-        Remote::Ls(with) => with.run(),
-        Remote::Append(with) => with.run(),
-        Remote::Rm(with) => with.run(),
-        Remote::Mv(with) => with.run(),
-        Remote::Cp(with) => with.run(),
-        Remote::Sync(with) => with.run(),
-        Remote::Uploads(with) => with.run(),
+        Remote::File(command) => command.run(),
         Remote::Limits(with) => with.run(),
-        Remote::Stat(with) => with.run(),
-        Remote::Watch(with) => with.run(),
         Remote::Lock(with) => with.run(),
         Remote::Elect(with) => with.run(),
         Remote::Announce(with) => with.run(),

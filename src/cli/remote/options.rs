@@ -1,4 +1,5 @@
-//! The options that all client commands share, and signals.
+//! Defines the flags that client commands share, such as endpoints, credentials and preconditions,
+//! and builds the client from them. It also ends a command when a signal arrives.
 
 use std::fmt::Display;
 use std::io;

@@ -1,4 +1,5 @@
-//! `jangada put -r` and `get -r`, which copy every file and delete none.
+//! `jangada put -r` and `get -r` store or fetch all files of a folder. Unlike `sync`, they copy
+//! every file and delete none.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

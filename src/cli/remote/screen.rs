@@ -1,4 +1,5 @@
-//! The output of the commands: data on standard output, everything else on standard error.
+//! Prints the output of client commands. Data goes to standard output, so that it can be piped;
+//! messages and progress bars go to standard error.
 
 use std::fmt::Display;
 use std::fs;
@@ -96,8 +97,8 @@ impl Screen {
             return pending().await;
         }
         let mut last = String::new();
-        // At most twice: first which server does not answer, then the reason for a retry. Each
-        // server may give a different one.
+        // There are at most two messages: which server does not answer, and then the reason for a
+        // retry. Each server may give a different reason.
         for _ in 0..2 {
             last = loop {
                 sleep(POLL_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! `jangada put`, `append`, `get` and `cat`.
+//! The commands that move the content of one file: `jangada put` and `append` send a local file or
+//! standard input, and `get` and `cat` fetch a stored file.
 
 use std::fs;
 use std::io::{self, Write};
@@ -10,7 +11,7 @@ use std::slice;
 use clap::Args;
 use jangada::client::{Client, Content, Download, Error, Precondition, PutOptions, ReadOptions};
 
-use super::attributes::{AttributeArguments, Stamp, with_guessed_type};
+use super::attributes::{AttributeArguments, TimeAndMode, with_guessed_type};
 use super::destination::Destination;
 use super::folder::{self, local_error};
 use super::options::{ConsistencyArguments, PreconditionArguments, parse_put_precondition};
@@ -58,7 +59,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "SIZE", value_parser = jangada_text::size)]
     part_size: Option<u64>,
     #[arg(skip)]
-    stamp: Stamp,
+    time_and_mode: TimeAndMode,
 }
 
 #[derive(Args)]
@@ -178,8 +179,8 @@ impl ClientCommand for Put {
             return Ok(());
         }
         if self.preserve {
-            self.stamp =
-                Stamp::of_local(&path.metadata().map_err(|error| local_error(path, error))?);
+            self.time_and_mode =
+                TimeAndMode::of_local(&path.metadata().map_err(|error| local_error(path, error))?);
         }
         self.source.prepare()
     }
@@ -190,7 +191,8 @@ impl ClientCommand for Put {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let mut options = PutOptions::default();
-        options.attributes = self.attributes.over(self.stamp.over(options.attributes));
+        options.attributes =
+            self.attributes.added_to(self.time_and_mode.added_to(options.attributes));
         options.part_bytes = self.part_size.unwrap_or(options.part_bytes);
         options.precondition = if self.no_replace {
             Precondition::Absent
@@ -281,7 +283,7 @@ impl ClientCommand for Get {
             return recursive::get(client, screen, (name, reads), dest, *preserve, *links).await;
         }
         if self.name.ends_with('/') && !self.only_prints() {
-            // Its marker may exist, but is not what is meant.
+            // The folder's marker may exist as a file, but is not what the user means.
             let absent = folder::nothing_below(&self.name);
             return Err(folder::explain_not_found(
                 client,
@@ -373,11 +375,14 @@ async fn save(
     progress: impl Fn(u64),
 ) -> Result<(), Error> {
     let failed = |error| local_error(dest, error);
-    let stamp =
-        if preserve { Stamp::new(download.modified(), download.mode()) } else { Stamp::default() };
-    let mut destination = Destination::open(dest, stamp).map_err(failed)?;
+    let time_and_mode = if preserve {
+        TimeAndMode::new(download.modified(), download.mode())
+    } else {
+        TimeAndMode::default()
+    };
+    let mut destination = Destination::open(dest, time_and_mode).map_err(failed)?;
     copy(download, destination.file(), progress).await?.map_err(failed)?;
-    destination.commit(stamp).map_err(failed)
+    destination.commit(time_and_mode).map_err(failed)
 }
 
 /// Copies a download. Calls `progress` with the size of each piece. The inner result is that of

@@ -1,4 +1,4 @@
-//! Tells of files whose names look the same as another, and differ in their Unicode form.
+//! Warns the user of *twins*: file names that look the same, but differ in their Unicode form.
 //!
 //! These are remarks on a command that has ended: stale reads are enough, and one that fails is
 //! not reported.

@@ -1,4 +1,5 @@
-//! `jangada upgrade`.
+//! `jangada upgrade` shows which feature level the cluster and each member are at, and raises the
+//! cluster's. For a program's own state machine, it does that with the machine's version.
 
 use clap::{Args, value_parser};
 use jangada::client::{Client, ClusterLevel, MachineVersions, MemberLevel, MemberVersion};
@@ -23,7 +24,7 @@ impl ClientCommand for Upgrade {
         let cluster = client.level().await?;
         if cluster.machine.is_some() {
             match client.machine_versions().await {
-                // The nodes of release 0.1.0 have only their feature level to show.
+                // The nodes of release cfe76432 have only their feature level to show.
                 Err(error) if error.code() == "needs_upgrade" && !self.raise => {}
                 versions => {
                     return self.run_for_machine(client, screen, &cluster, &versions?).await;

@@ -1,4 +1,5 @@
-//! `jangada watch`.
+//! `jangada watch` prints the changes of stored files as they happen, one on each line, as text or
+//! as JSON.
 
 use std::io::{self, Write};
 

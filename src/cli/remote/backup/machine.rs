@@ -1,4 +1,5 @@
-//! `backup` and `restore` for a program's own state machine.
+//! The part of `jangada backup` and `restore` that deals with a program's own state machine. It
+//! also tells such a backup from one of the file store, by its first bytes.
 
 use std::fs::File;
 use std::io::{Cursor, Read, Seek};
@@ -9,7 +10,7 @@ use serde_json::json;
 
 use super::super::{Failure, Screen};
 
-/// A file or a pipe that has a backup of either kind.
+/// A file or a pipe with a backup, either of the file store or of another state machine.
 pub(super) struct Input {
     /// What was read from a pipe, to see which kind it is.
     pub(super) consumed: Vec<u8>,

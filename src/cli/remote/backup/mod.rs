@@ -1,4 +1,5 @@
-//! `jangada backup` and `jangada restore`.
+//! `jangada backup` saves a cluster's state to a folder or a stream, and `jangada restore` puts it
+//! back. The client library does the work; this module opens the files and shows the progress.
 
 mod machine;
 mod report;
@@ -125,7 +126,8 @@ async fn write_to<T>(
     let failed = |error| Error::Local { what: what.to_owned(), error };
     let there = file.metadata().map_err(failed)?;
     if there.is_file() {
-        // A shell has created it for everybody to read. It may not be ours to change.
+        // A shell has created the file for everybody to read. Changing that fails if it is another
+        // user's.
         let _ = file.set_permissions(Permissions::from_mode(there.mode() & 0o700));
     }
     let backup = write(file.try_clone().map_err(failed)?).await?;

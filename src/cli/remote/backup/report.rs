@@ -1,4 +1,5 @@
-//! What `restore` and `backup --verify` say at their end.
+//! Prints the final report of `jangada restore` and `backup --verify`: what was done, what failed,
+//! and what the backup does not bring back.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +107,7 @@ fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
 fn print_failures(failed: &[FailedFile]) {
     for FailedFile { name, error, .. } in failed {
         match error {
-            // These name the file themselves.
+            // These errors name the file themselves.
             Error::Refused(_) | Error::Damaged(_) => warn(error),
             _ => warn(format!("`{name}`: {error}")),
         }

@@ -1,7 +1,13 @@
-//! A folder on this machine.
+//! Reads and changes the local side of a folder transfer, while other programs may be changing it,
+//! too.
 //!
 //! Every access first checks that its path leads through no link, and every change that the name
 //! still has what the walk has found. A download checks both again before it gets its name.
+//!
+//! A folder gets its restrictions before anything is written into it, and keeps its sticky bit.
+//! Without `-p`, an existing folder keeps its mode, and a new file or folder gets its stored mode
+//! less the umask. A link is stored as s3fs stores it: as a file whose content is the target, with
+//! the metadata `mode=41471`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +24,7 @@ use rustix::process::geteuid;
 
 use super::side::{Entry, Kind, split};
 use super::{changed_meanwhile, local_error};
-use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::attributes::TimeAndMode;
 use crate::cli::remote::destination::{self, Destination, TEMPORARY_PREFIX};
 use crate::cli::remote::transfer::copy;
 
@@ -62,7 +68,7 @@ impl<'a> LocalFolder<'a> {
         Ok(place)
     }
 
-    /// What has this path now.
+    /// Returns the metadata of whatever has this path now.
     pub(super) fn find(&self, path: &str) -> io::Result<Metadata> {
         fs::symlink_metadata(self.locate(path)?)
     }
@@ -88,8 +94,8 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// The content of a file, a link or a folder's marker, and the stamp that it has now.
-    pub(super) fn content(&self, path: &str, kind: Kind) -> Result<(Content, Stamp), Error> {
+    /// Returns the content of a file, a link or a folder's marker, with its present time and mode.
+    pub(super) fn content(&self, path: &str, kind: Kind) -> Result<(Content, TimeAndMode), Error> {
         let failed = |error| self.error(path, error);
         let place = self.locate(path).map_err(failed)?;
         let now = Entry::of_local(&fs::symlink_metadata(&place).map_err(failed)?);
@@ -104,7 +110,7 @@ impl<'a> LocalFolder<'a> {
                 fs::read_link(place).map_err(failed)?.into_os_string().into_vec(),
             ),
         };
-        Ok((content, now.stamp))
+        Ok((content, now.time_and_mode))
     }
 
     /// Creates a folder that is no more open than `mode`, except to its owner.
@@ -149,9 +155,9 @@ impl<'a> LocalFolder<'a> {
         Ok(())
     }
 
-    /// Lets the owner write to a folder until it is [closed](Self::close). If that fails, so do the
-    /// changes in it, which say why.
-    pub(super) fn open(&self, path: &str) {
+    /// Lets the owner write to a folder until [`restore_mode`](Self::restore_mode) is called. If
+    /// that fails, so do the changes in it, which say why.
+    pub(super) fn make_writable(&self, path: &str) {
         if let Ok((place, Some(found))) = self.check(path, Some(&Entry::IMPLIED))
             && found.mode() & OWNER != OWNER
             && set_mode(&place, found.mode() | OWNER).is_ok()
@@ -160,8 +166,8 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// Gives an opened folder its old mode again, if it still exists.
-    pub(super) fn close(&self, path: &str) -> Result<(), Error> {
+    /// Gives a folder that was made writable its old mode again, if it still exists.
+    pub(super) fn restore_mode(&self, path: &str) -> Result<(), Error> {
         let Some(mode) = self.opened.borrow_mut().remove(path) else { return Ok(()) };
         let Ok((place, Some(_))) = self.check(path, Some(&Entry::IMPLIED)) else { return Ok(()) };
         set_mode(&place, mode).map_err(|error| self.error(path, error))
@@ -174,27 +180,28 @@ impl<'a> LocalFolder<'a> {
         &self,
         path: &str,
         download: &mut Download<'_>,
-        listed: Stamp,
+        listed: TimeAndMode,
         preserve: bool,
         there: Option<&Entry>,
     ) -> Result<bool, Error> {
         let failed = |error| self.error(path, hint_at_name(error));
         let (place, found) = self.check(path, there)?;
         // Only the listing has the mode of a file from s3fs.
-        let stored = Stamp::new(download.modified(), download.mode().or(listed.mode()));
-        let stamp = if preserve { stored } else { Stamp::NONE };
+        let stored = TimeAndMode::new(download.modified(), download.mode().or(listed.mode()));
+        let time_and_mode = if preserve { stored } else { TimeAndMode::NONE };
         let old = found.as_ref().filter(|found| found.is_file());
-        let default_mode = stamp.mode().is_none().then(|| stored.mode().unwrap_or(0o666) & 0o666);
+        let default_mode =
+            time_and_mode.mode().is_none().then(|| stored.mode().unwrap_or(0o666) & 0o666);
         let default_mode = default_mode.map(|mode| mode | 0o600);
         let mut file = Destination::create(place, old, default_mode).map_err(failed)?;
         // Whether this has worked is seen below: some file systems refuse, and others ignore it.
-        let _ = stamp.set_mode_of(file.file());
+        let _ = time_and_mode.set_mode_of(file.file());
         copy(download, file.file(), |_| {}).await?.map_err(failed)?;
-        let has_time = stamp.set_time_of(file.file()).is_ok();
+        let has_time = time_and_mode.set_time_of(file.file()).is_ok();
         file.file().sync_all().map_err(failed)?;
         let (place, found) = self.check(path, there)?;
         file.rename(found.is_some()).map_err(|error| self.not_created(path, error))?;
-        Ok(has_time && stamp.has_mode_of(&fs::symlink_metadata(place).map_err(failed)?))
+        Ok(has_time && time_and_mode.has_mode_of(&fs::symlink_metadata(place).map_err(failed)?))
     }
 
     /// Makes a link in the place of what was `there`. Its target may be any, because nothing here
@@ -222,7 +229,9 @@ impl<'a> LocalFolder<'a> {
                 .and_then(|link| Ok(link.into_temp_path().persist(&place)?)),
         };
         made.map_err(|error| self.not_created(path, error))?;
-        Ok(Stamp::new(download.modified().filter(|_| preserve), None).apply_to(&place).is_ok())
+        Ok(TimeAndMode::new(download.modified().filter(|_| preserve), None)
+            .apply_to(&place)
+            .is_ok())
     }
 
     fn not_created(&self, path: &str, error: io::Error) -> Error {
@@ -232,24 +241,24 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// Gives a time and a mode to what is `there`. Returns the stamp that it then has, and whether
-    /// the file system has taken the new one. It may round the time.
-    pub(super) fn stamp(
+    /// Gives a time and a mode to what is `there`. Returns those that it then has, and whether the
+    /// file system has taken the new ones. It may round the time.
+    pub(super) fn set_time_and_mode(
         &self,
         path: &str,
-        stamp: Stamp,
+        time_and_mode: TimeAndMode,
         there: &Entry,
-    ) -> Result<(Stamp, bool), Error> {
+    ) -> Result<(TimeAndMode, bool), Error> {
         let (place, Some(_)) = self.check(path, Some(there))? else {
             return Err(changed_meanwhile());
         };
-        let is_taken = match stamp.apply_to(&place) {
+        let is_taken = match time_and_mode.apply_to(&place) {
             Ok(()) => true,
             Err(error) if is_refusal(&error) => false,
             Err(error) => return Err(self.error(path, error)),
         };
         let found = fs::symlink_metadata(place).map_err(|error| self.error(path, error))?;
-        Ok((Stamp::of_local(&found), is_taken && stamp.has_mode_of(&found)))
+        Ok((TimeAndMode::of_local(&found), is_taken && time_and_mode.has_mode_of(&found)))
     }
 
     /// Deletes a file, a link or an empty folder, if it is still what was `there`.

@@ -1,4 +1,6 @@
-//! Work on whole folders: what `sync`, `put -r`, `get -r` and `cp -r` have in common.
+//! Transfers whole folders, for `jangada sync`, `put -r`, `get -r` and `cp -r`. The folder that the
+//! user has named is called the *top*. In the cluster, a folder's own attributes are kept in its
+//! *marker*, an empty file whose name ends in `/`.
 //!
 //! Each command reads its source and its destination into a [`Side`], and hands both to
 //! [`transfer`]. `plan` compares them, and `run` orders the steps, which a [`LocalFolder`] or a
@@ -42,7 +44,8 @@ pub(super) fn local_error(path: &Path, error: io::Error) -> Error {
 /// space, the address is wrong, the lock is lost, or the cluster is too old.
 pub(super) fn affects_all_files(error: &Error) -> bool {
     match error {
-        // Not from a jangada server. A proxy may refuse just the files that are too large for it.
+        // This refusal is not from a jangada server. A proxy may refuse just the files that are too
+        // large for it.
         Error::Refused(refusal) if refusal.code.starts_with("http_") => refusal.status != 413,
         Error::Refused(refusal) if matches!(&*refusal.code, "lock_lost" | "needs_upgrade") => true,
         Error::Refused(refusal) => [401, 403, 421, 507].contains(&refusal.status),

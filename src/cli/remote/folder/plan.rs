@@ -1,4 +1,5 @@
-//! Compares the two sides of a transfer. Reads and changes nothing.
+//! Compares the source of a folder transfer with its destination, to find what must be copied, what
+//! is in the way, and what may be deleted. It works on listings alone, and touches no file.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ pub(crate) enum Compare {
     /// Every file is copied.
     #[default]
     Nothing,
-    /// It has the same size and time, or else the same hash.
+    /// The file has the size and time of its source, or else the same hash.
     Times,
     Hashes,
 }
@@ -18,11 +19,11 @@ pub(crate) enum Compare {
 /// How an entry of the source differs from that of the destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Difference {
-    /// It is missing there, or is of another kind or size.
+    /// The destination lacks the entry, or has one of another kind or size.
     Content,
-    /// The hashes must tell.
+    /// Only the hashes can tell whether the contents differ.
     Unknown,
-    Stamp,
+    TimeAndMode,
 }
 
 /// What keeps a path from being created in the destination.
@@ -40,7 +41,7 @@ impl Compare {
         let Some(dest) = dest.filter(|dest| !dest.is_implied() && self != Self::Nothing) else {
             return Some(Difference::Content);
         };
-        let has_other_time = source.stamp.modified != dest.stamp.modified;
+        let has_other_time = source.time_and_mode.modified != dest.time_and_mode.modified;
         if (source.kind, source.size) != (dest.kind, dest.size) {
             Some(Difference::Content)
         } else if source.size > 0
@@ -48,7 +49,7 @@ impl Compare {
         {
             Some(Difference::Unknown)
         } else {
-            (!source.stamp.holds_for(dest.stamp)).then_some(Difference::Stamp)
+            (!source.time_and_mode.holds_for(dest.time_and_mode)).then_some(Difference::TimeAndMode)
         }
     }
 }

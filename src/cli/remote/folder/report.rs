@@ -1,4 +1,5 @@
-//! What a command on a whole folder says: its changes, what it skips, and its errors.
+//! Collects and prints what a folder transfer has changed, skipped and failed at, as text or as
+//! JSON, and decides its exit code.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Write;
@@ -62,8 +63,8 @@ struct Failed {
 /// The path of the top folder in results.
 const TOP: &str = "./";
 
-/// These may apply to thousands of files at once, so a message has only their number. The text says
-/// what has not happened.
+/// The reasons for a skip that may apply to thousands of files at once, so that a message only
+/// counts them. The text says what has not happened.
 const COUNTED: [(Reason, &str); 4] = [
     (Reason::AttributesNotKept, "not given all attributes"),
     (Reason::AfterFailure, "not deleted"),

@@ -1,4 +1,5 @@
-//! What a local or a stored folder has at one moment.
+//! Describes the source or the destination of a folder transfer at one moment. Local and stored
+//! folders are listed in the same form, a [`Side`], so that any two can be compared.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -7,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 
 use jangada::client::FileDetails;
 
-use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::attributes::TimeAndMode;
 
 /// The source or the destination of a transfer. Paths are relative to its top.
 #[derive(Clone, Default)]
@@ -26,7 +27,7 @@ pub(crate) struct Entry {
     pub(super) kind: Kind,
     /// The size of a file, or of the target of a link.
     pub(super) size: u64,
-    pub(super) stamp: Stamp,
+    pub(super) time_and_mode: TimeAndMode,
     pub(super) origin: Origin,
 }
 
@@ -45,7 +46,7 @@ pub(super) enum Origin {
     Implied,
 }
 
-/// What tells whether a local file has been touched, besides its size and its stamp.
+/// What tells whether a local file has been touched, besides its size, time and mode.
 #[derive(Clone, Copy)]
 pub(super) struct Status {
     changed: (i64, i64),
@@ -94,8 +95,12 @@ impl Side {
 }
 
 impl Entry {
-    pub(super) const IMPLIED: Self =
-        Self { kind: Kind::Folder, size: 0, stamp: Stamp::NONE, origin: Origin::Implied };
+    pub(super) const IMPLIED: Self = Self {
+        kind: Kind::Folder,
+        size: 0,
+        time_and_mode: TimeAndMode::NONE,
+        origin: Origin::Implied,
+    };
 
     /// The entry of a local file; `None` for a device, a pipe or a socket.
     pub(super) fn of_local(found: &Metadata) -> Option<Self> {
@@ -108,7 +113,7 @@ impl Entry {
         let changed = (found.ctime(), found.ctime_nsec());
         let shared = (kind != Kind::Folder && found.nlink() > 1).then(|| found.ino());
         let origin = Origin::Local(Status { changed, shared });
-        Some(Self { kind, size, stamp: Stamp::of_local(found), origin })
+        Some(Self { kind, size, time_and_mode: TimeAndMode::of_local(found), origin })
     }
 
     /// Whether a local file is still what this entry has seen.
@@ -124,7 +129,8 @@ impl Entry {
             Some(inode) => inode == found.ino(),
             None => status.changed == (found.ctime(), found.ctime_nsec()),
         };
-        is_untouched && (self.kind, self.size, self.stamp) == (now.kind, now.size, now.stamp)
+        is_untouched
+            && (self.kind, self.size, self.time_and_mode) == (now.kind, now.size, now.time_and_mode)
     }
 
     /// The stored file, or the marker of the stored folder.

@@ -1,7 +1,11 @@
-//! Destinations that take several names for the same one, as those of macOS and USB sticks do.
+//! Matches the names of a download with those on a file system that takes several spellings for the
+//! same name, as those of macOS and USB sticks do.
 //!
 //! The file system itself says whether it does so: it then finds a file under a name that it has
 //! not listed. Unicode's tables serve only to look up which of the listed files that may be.
+//!
+//! If the source has `README` and `readme`, one is fetched and the other fails as a conflict. If
+//! the destination has `IMG.JPG` and the source `img.jpg`, `sync --delete` renames the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -16,7 +20,7 @@ use super::side::{Side, is_folder, split};
 ///
 /// An entry is not moved if the source has its own spelling, too. The other path then collides with
 /// it, and fails when it is to be created.
-pub(super) fn adopt(
+pub(super) fn match_spellings(
     source: &Side,
     dest: &mut Side,
     find: impl Fn(&str) -> Option<Metadata>,
@@ -109,12 +113,15 @@ mod tests {
             walk(&top, "d/", false, |_| false).unwrap()
         });
         let mut exact = dest.clone();
-        adopt(&source, &mut exact, |_| None);
+        match_spellings(&source, &mut exact, |_| None);
         assert!(exact.entries.keys().eq(dest.entries.keys()));
 
         let (top, mut decomposing) = (folder.path().join("dest"), dest);
         let find = |path: &str| top.join(path.replace('\u{e9}', "e\u{301}")).metadata().ok();
-        assert!(adopt(&source, &mut decomposing, find).is_empty(), "nothing is to be renamed");
+        assert!(
+            match_spellings(&source, &mut decomposing, find).is_empty(),
+            "nothing is to be renamed"
+        );
         assert!(decomposing.entries.keys().eq(source.entries.keys()));
     }
 }

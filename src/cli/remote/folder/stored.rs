@@ -1,4 +1,5 @@
-//! A folder in the cluster: the files whose names begin with a prefix.
+//! Reads and changes the cluster's side of a folder transfer. A stored folder is the set of files
+//! whose names begin with a prefix.
 //!
 //! Every change depends on the version that the listing has shown, or on the name being free. So
 //! none hits a file that somebody has written since, or a lock that somebody has taken.
@@ -10,7 +11,7 @@ use jangada::client::{
 use jangada::files::Attributes;
 
 use super::side::{Entry, Kind, Origin, Reason, Side, downwards, is_folder};
-use crate::cli::remote::attributes::{Stamp, with_guessed_type};
+use crate::cli::remote::attributes::{TimeAndMode, with_guessed_type};
 
 pub(crate) struct StoredFolder<'a> {
     pub(super) client: &'a Client,
@@ -88,7 +89,7 @@ impl<'a> StoredFolder<'a> {
     ) -> Result<(), Error> {
         let name = self.name(path);
         options.precondition =
-            if self.replaces_unseen { Precondition::Always } else { still(there) };
+            if self.replaces_unseen { Precondition::Always } else { if_unchanged(there) };
         if kind == Kind::Link {
             options.attributes.content_type = Some(LINK_TYPE.to_owned());
             options.attributes.metadata.insert(MODE_METADATA.to_owned(), LINK_MODE.to_string());
@@ -105,14 +106,19 @@ impl<'a> StoredFolder<'a> {
         attributes: Option<&Attributes>,
         there: Option<&Entry>,
     ) -> Result<(), Error> {
-        let copied = self.client.copy(from, &self.name(path), attributes, still(there)).await;
+        let copied =
+            self.client.copy(from, &self.name(path), attributes, if_unchanged(there)).await;
         copied.map(drop).map_err(explain)
     }
 
     /// Gives a listed file another time and mode.
-    pub(super) async fn stamp(&self, there: &FileDetails, stamp: Stamp) -> Result<(), Error> {
+    pub(super) async fn set_time_and_mode(
+        &self,
+        there: &FileDetails,
+        time_and_mode: TimeAndMode,
+    ) -> Result<(), Error> {
         let FileDetails { file, attributes, .. } = there;
-        let (attributes, version) = (stamp.over(attributes.clone()), version_of(there));
+        let (attributes, version) = (time_and_mode.added_to(attributes.clone()), version_of(there));
         self.client
             .set_attributes(&file.name, &attributes, version)
             .await
@@ -168,16 +174,21 @@ fn entry_of(details: FileDetails) -> Entry {
     let (kind, Attributes { modified, mode, .. }) = (kind_of(&details), &details.attributes);
     // Without the bits of its type, the number is some other program's.
     let of_s3fs = |bits| s3fs_mode(&details).filter(|it| it & TYPE_BITS == bits).map(u32::from);
-    let stamp = match kind {
-        Kind::File => Stamp::new(*modified, mode.or(of_s3fs(FILE_BITS))),
-        Kind::Folder => Stamp::of_folder(*modified, mode.or(of_s3fs(FOLDER_BITS))),
-        Kind::Link => Stamp::new(*modified, None),
+    let time_and_mode = match kind {
+        Kind::File => TimeAndMode::new(*modified, mode.or(of_s3fs(FILE_BITS))),
+        Kind::Folder => TimeAndMode::of_folder(*modified, mode.or(of_s3fs(FOLDER_BITS))),
+        Kind::Link => TimeAndMode::new(*modified, None),
     };
-    Entry { kind, size: details.file.size, stamp, origin: Origin::Stored(Box::new(details)) }
+    Entry {
+        kind,
+        size: details.file.size,
+        time_and_mode,
+        origin: Origin::Stored(Box::new(details)),
+    }
 }
 
 /// The condition that a name still has what the listing has shown, which may be nothing.
-fn still(there: Option<&Entry>) -> Precondition {
+fn if_unchanged(there: Option<&Entry>) -> Precondition {
     there.and_then(Entry::stored).map_or(Precondition::Absent, version_of)
 }
 

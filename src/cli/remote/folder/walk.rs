@@ -1,4 +1,4 @@
-//! Finds what is below a local folder. Follows no links.
+//! Lists everything below a local folder as one [`Side`] of a transfer. It follows no links.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
@@ -47,7 +47,7 @@ pub(crate) fn walk(
             let examined = match child.metadata() {
                 _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
                 Ok(found) => examine(&found, prefix, &path, with_links),
-                // It was deleted a moment ago.
+                // The entry was deleted after its folder was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => Err(Reason::Unreadable(error.to_string())),
             };

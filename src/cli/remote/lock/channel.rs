@@ -1,4 +1,5 @@
-//! The messages between the wrapper and its watchdog, as lines of JSON on a pair of sockets.
+//! Carries the messages between the process that holds a lock (the wrapper) and the one that runs
+//! its command (the watchdog), as lines of JSON on a pair of sockets.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,4 +1,5 @@
-//! The command of a lock and all that it starts, as the wrapper sees them through its watchdog.
+//! Lets `jangada lock` (the wrapper) start, signal and end its job through the watchdog process.
+//! The job is the user's command with all processes that it starts.
 //!
 //! The terminal stays with the wrapper's process group until the command needs it, which shows in
 //! a stop by SIGTTIN or SIGTTOU. So Ctrl+C still reaches the script around the wrapper, and a pager
@@ -37,7 +38,7 @@ pub(super) struct Watchdog {
     /// The descendants that the wrapper had before, such as the `tee` of a shell's `> >(tee log)`.
     /// They are no part of the job.
     earlier: Vec<Pid>,
-    /// It may have started the command, and then has to outlive the job.
+    /// Whether the watchdog may have started the command. It then has to outlive the job.
     has_job: bool,
 }
 
@@ -65,7 +66,8 @@ impl Watchdog {
         fcntl_setfd(&theirs, FdFlags::empty())?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0(OsStr::from_bytes(watchdog::NAME.to_bytes()));
-        // In a group of its own, it is not reached by what stops or kills the wrapper's group.
+        // In a group of its own, the watchdog is not reached by what stops or kills the wrapper's
+        // group.
         command.arg(theirs.as_raw_fd().to_string()).process_group(0);
         let channel = Channel::new(ours)?;
         Ok(Self { process: command.spawn()?, channel, earlier, has_job: false })

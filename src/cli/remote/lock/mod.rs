@@ -1,4 +1,7 @@
-//! `jangada lock`, `elect` and `announce`.
+//! `jangada lock`, `elect` and `announce` hold a lock or a file in the cluster for as long as they
+//! run. When this process, the *wrapper*, is given a command, it renews the lock while a second
+//! process, the [`watchdog`], runs the command. The command and all that it starts, the *job*, are
+//! killed if the lock is lost.
 
 mod channel;
 mod job;
@@ -26,7 +29,7 @@ use super::failure::{USAGE, code_of};
 use super::options::exit_by_signal;
 use super::{ClientCommand, Failure, Screen, print_error, print_result};
 
-/// Like those of `timeout` and `env`, they are apart from the codes that most commands use.
+/// Like those of `timeout` and `env`, these exit codes avoid the ones that most commands use.
 pub(super) const EXIT_CODES: &str = "\
 Exit codes: that of the command, or 128 plus its signal; 2 the arguments are invalid; 123 the lock
 was lost, and the command ended; 124 another held the lock until the wait was over; 125 it could not
@@ -138,7 +141,7 @@ impl ClientCommand for Announce {
         loop {
             let announced = json!({ "name": name, "value": value, "token": lock.token() });
             screen.show(&announced, format!("announced {name}"))?;
-            let loss = stay(lock, screen, &mut signals).await;
+            let loss = hold_until_lost(lock, screen, &mut signals).await;
             screen.say(format_args!("jangada: `{name}` is lost: {loss}; announcing it again"));
             let again = |left| client.lock(name, value, *ttl, left);
             let again = despite_outage(screen, Duration::MAX, again);
@@ -158,7 +161,8 @@ impl Terms {
         command: &[OsString],
     ) -> Result<(), Failure> {
         let mut signals = catch_signals()?;
-        // Before the wait, during which this program's file may be replaced.
+        // The watchdog is started before the wait for the lock, during which an upgrade may replace
+        // this program's file.
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
         let watchdog = watchdog
             .map_err(|error| fail(NOT_TAKEN, format!("the watchdog cannot be started: {error}")))?;
@@ -177,7 +181,7 @@ impl Terms {
         let Some(watchdog) = watchdog else {
             let elected = json!({ "name": name, "value": value, "token": lock.token() });
             print_line(screen, &elected, &lock.token().to_string())?;
-            return Err(lost(stay(lock, screen, &mut signals).await));
+            return Err(lost(hold_until_lost(lock, screen, &mut signals).await));
         };
         let outcome = match watchdog.run(command, lock.token(), lock.deadline()).await {
             Ok(mut job) => {
@@ -280,7 +284,7 @@ async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Si
 }
 
 /// Holds a lock until it is lost. A signal releases it, and ends the program.
-async fn stay(lock: Lock, screen: &Screen, signals: &mut Signals) -> Loss {
+async fn hold_until_lost(lock: Lock, screen: &Screen, signals: &mut Signals) -> Loss {
     tokio::select! {
         loss = lock.lost() => loss,
         signal = signals.fatal() => {

@@ -1,4 +1,5 @@
-//! Finds and signals the processes of a job.
+//! Finds and signals all processes of a job: the command that runs under a lock, and its
+//! descendants.
 //!
 //! A step of a job may have a process group or a session of its own, as `timeout` and daemons do.
 //! But it cannot leave the descendants of a *subreaper*: a process to which Linux gives the
@@ -58,7 +59,7 @@ pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
     let is_in_group = |process: &Process| process.group == group.as_raw_pid();
     let job = descendants(spared);
     // A signal to a group also reaches a process that has been started since the listing. But the
-    // number of an empty group may have passed to a stranger.
+    // number of an empty group may have passed to an unrelated process.
     if job.as_ref().is_none_or(|job| job.iter().any(is_in_group)) {
         let _ = kill_process_group(group, signal);
     }

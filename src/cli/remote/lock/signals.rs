@@ -1,4 +1,5 @@
-//! The signals and the terminal of a wrapper.
+//! Catches the signals that `jangada lock` passes on to its command, and hands the terminal back
+//! and forth between the two, so that Ctrl+C and Ctrl+Z work as in a shell.
 #![expect(unsafe_code, reason = "signal dispositions and terminals are set through libc")]
 
 use std::fs::File;
@@ -25,7 +26,8 @@ const CAUGHT: [Signal; 8] = [
 ];
 
 impl Signals {
-    /// Catches them, except those that are ignored, as under `nohup`: the command inherits that.
+    /// Catches the signals, except those that are ignored, as under `nohup`, so that the command
+    /// ignores them, too.
     pub(super) fn catch() -> io::Result<Self> {
         let caught = CAUGHT.into_iter().filter(|it| action(*it).sa_sigaction != libc::SIG_IGN);
         let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
@@ -41,7 +43,8 @@ impl Signals {
         .await
     }
 
-    /// While there is no command: waits for a signal that ends a program, and stops at Ctrl+Z.
+    /// Waits for a signal that ends a program, and suspends this process at Ctrl+Z. It is used
+    /// while no command runs.
     pub(super) async fn fatal(&mut self) -> Signal {
         loop {
             match self.next().await {

@@ -1,4 +1,5 @@
-//! The watchdog: a second process, which runs the command of a lock as its child.
+//! The watchdog is a second process of `jangada lock`. It runs the user's command (the job) as its
+//! child, while the first process (the wrapper) renews the lock.
 //!
 //! It kills the job also if the wrapper cannot ask for that, because the wrapper was killed, or is
 //! stopped and renews nothing. It exits when the last process of the job has ended, and so tells

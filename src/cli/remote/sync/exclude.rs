@@ -1,4 +1,5 @@
-//! The rules of `--exclude` and `--exclude-from`.
+//! Parses the rules of `sync --exclude` and `--exclude-from`, and decides which paths they leave
+//! out.
 //!
 //! A rule means what it means in rsync. One that can match nothing there, or that hardly means what
 //! its author wanted, is refused, because `--delete` would take what it was to spare.

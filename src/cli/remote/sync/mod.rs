@@ -1,4 +1,5 @@
-//! `jangada sync`: makes a stored folder like a local one, or the reverse.
+//! `jangada sync` makes a stored folder like a local one, or the reverse. This module lists both
+//! folders, and leaves comparing and copying to [`super::folder`].
 
 mod exclude;
 mod wildcard;
@@ -81,7 +82,7 @@ impl ClientCommand for Synchronize {
                 self.source.display()
             )));
         }
-        // An unset variable would make it the current folder.
+        // An unset shell variable gives an empty argument, which must not mean the current folder.
         if self.dir().as_os_str().is_empty() || jangada_text::is_standard(self.dir()) {
             return Err(Failure::Usage("name a local folder; `.` is the current one".to_owned()));
         }

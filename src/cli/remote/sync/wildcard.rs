@@ -1,4 +1,5 @@
-//! The wildcards of rsync: `?`, `*`, `**`, classes and escapes. They match bytes, not characters.
+//! Matches the patterns of `sync --exclude`, with the wildcards of rsync: `?`, `*`, `**`, classes
+//! and escapes. They match bytes, not characters.
 //!
 //! The libraries for globs differ from rsync in `**` inside a name, in classes and in escapes, and
 //! every difference is a file that `--delete` should have spared.

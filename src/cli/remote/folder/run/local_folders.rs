@@ -1,11 +1,12 @@
-//! The folders of a local destination: before, while and after files are written into them.
+//! Handles the folders of a download. They are created and restricted before files are written into
+//! them, and get their final times and modes afterwards, since each write changes the time.
 
 use std::collections::BTreeSet;
 
 use jangada::client::Error;
 
 use super::{Route, Run, Step};
-use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::attributes::TimeAndMode;
 use crate::cli::remote::folder::plan::Difference;
 use crate::cli::remote::folder::side::{Entry, downwards, is_folder, split};
 use crate::cli::remote::folder::{Action, Compare, LocalFolder};
@@ -19,30 +20,30 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The stamp that a folder of the destination is to get.
-    fn folder_stamp(&self, path: &str) -> Stamp {
+    /// The time and the mode that a folder of the destination is to get.
+    fn time_and_mode_for(&self, path: &str) -> TimeAndMode {
         let entry = self.source.entries.get(path);
         let is_kept = self.settings.preserve && self.settings.folders;
-        entry.filter(|_| is_kept).map_or(Stamp::NONE, |entry| entry.stamp)
+        entry.filter(|_| is_kept).map_or(TimeAndMode::NONE, |entry| entry.time_and_mode)
     }
 
     /// Makes the existing local folders as private as their sources, and lets the owner write to
     /// those in which something changes, if the command decides about their modes.
     pub(super) fn prepare_local_folders(&self, steps: &[Step<'_>], surplus: &BTreeSet<String>) {
         let Some(local) = self.local_dest() else { return };
-        let is_copy = |step: &&Step<'_>| step.1 != Difference::Stamp;
+        let is_copy = |step: &&Step<'_>| step.1 != Difference::TimeAndMode;
         let changed = steps.iter().filter(is_copy).map(|step| step.0);
         let changed =
             changed.chain(surplus.iter().chain(self.respelled.keys()).map(String::as_str));
         let written: BTreeSet<_> = changed.flat_map(|path| downwards(split(path).0)).collect();
         for path in self.dest.entries.keys().filter(|path| is_folder(path)) {
-            let mode = self.folder_stamp(path).mode();
+            let mode = self.time_and_mode_for(path).mode();
             if let (Some((path, _)), Some(mode)) = (self.source.entries.get_key_value(path), mode) {
                 self.check_usable(path, local.restrict(path, mode));
             }
             let is_doomed = self.settings.delete && !self.source.entries.contains_key(path);
             if written.contains(&**path) && (mode.is_some() || is_doomed) {
-                local.open(path);
+                local.make_writable(path);
             }
         }
     }
@@ -53,7 +54,7 @@ impl<'a> Run<'a> {
         let needed = steps.iter().flat_map(|step| downwards(step.0)).filter(|it| is_folder(it));
         for path in needed.chain([""]).collect::<BTreeSet<_>>() {
             if !self.dest.entries.contains_key(path) && matches!(self.check_way(path), Ok(None)) {
-                let mode = self.source.entries[path].stamp.mode();
+                let mode = self.source.entries[path].time_and_mode.mode();
                 self.check_usable(path, local.create_folder(path, mode));
             }
         }
@@ -93,13 +94,17 @@ impl<'a> Run<'a> {
     }
 
     fn finish_local_folder(&self, local: &LocalFolder<'_>, path: &str) -> Result<(), Error> {
-        local.close(path)?;
-        let (stamp, there) = (self.folder_stamp(path), self.dest.entries.get(path));
-        // One that is not there, or is another's under the same name, has been reported.
+        local.restore_mode(path)?;
+        let (time_and_mode, there) = (self.time_and_mode_for(path), self.dest.entries.get(path));
+        // A folder that is missing, or whose name collides with another, has been reported already.
         let is_usable = self.check_way(path).is_ok() && !self.is_unusable(path);
-        if stamp != Stamp::NONE && is_usable {
-            let has_changed =
-                self.stamp_local(local, path, stamp, there.unwrap_or(&Entry::IMPLIED))?;
+        if time_and_mode != TimeAndMode::NONE && is_usable {
+            let has_changed = self.set_local_time_and_mode(
+                local,
+                path,
+                time_and_mode,
+                there.unwrap_or(&Entry::IMPLIED),
+            )?;
             if has_changed && there.is_some() && self.settings.compare != Compare::Nothing {
                 self.done(Action::Update, path);
             }

@@ -1,4 +1,4 @@
-//! Carries out a transfer, in an order that is safe to interrupt.
+//! Carries out a folder transfer, in an order that is safe to interrupt.
 //!
 //! What is in the way is deleted first. Folders come before what is in them, so that no file is
 //! ever in a folder that is more open than its source. All other deletions come last, and then the
@@ -74,7 +74,9 @@ pub(crate) async fn transfer(
     report: &Report<'_>,
 ) {
     let respelled = match route {
-        Route::Down(_, local) => spelling::adopt(source, &mut dest, |path| local.find(path).ok()),
+        Route::Down(_, local) => {
+            spelling::match_spellings(source, &mut dest, |path| local.find(path).ok())
+        }
         Route::Up(..) | Route::Within(..) => BTreeMap::new(),
     };
     let unusable = RefCell::default();
@@ -98,7 +100,8 @@ impl<'a> Run<'a> {
         }
         self.report.bar.set_length(steps.len() as u64);
         let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|it| is_folder(it.0));
-        // The top goes alone, and shows whether the destination takes anything.
+        // The top folder is copied first and alone, which shows whether the destination accepts
+        // anything.
         let (top, folders) = folders.split_at(folders.partition_point(|it| it.0.is_empty()));
         self.create_local_folders(&steps);
         for steps in [top, folders, &files] {

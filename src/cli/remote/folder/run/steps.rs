@@ -1,11 +1,12 @@
-//! The step that makes one entry of the destination like that of the source.
+//! Carries out one step of a folder transfer: makes a single file, link or folder of the
+//! destination like that of the source, by copying it or by updating its time and mode.
 
 use std::io;
 
 use jangada::client::Error;
 
 use super::{Route, Run, Step};
-use crate::cli::remote::attributes::Stamp;
+use crate::cli::remote::attributes::TimeAndMode;
 use crate::cli::remote::folder::plan::{self, Difference, Obstacle};
 use crate::cli::remote::folder::side::{Entry, Kind, downwards, is_folder};
 use crate::cli::remote::folder::{Action, LocalFolder, Reason};
@@ -21,7 +22,7 @@ impl Run<'_> {
     pub(super) async fn take(&self, (path, difference): Step<'_>) {
         let outcome = match self.report.is_stopped() {
             true => Ok(Outcome::Skipped(Reason::NotTried)),
-            false => self.align(path, difference).await,
+            false => self.copy_or_update(path, difference).await,
         };
         self.report.bar.inc(1);
         match outcome {
@@ -36,7 +37,8 @@ impl Run<'_> {
     /// the user counts, and its time changes with them.
     pub(super) fn done(&self, action: Action, path: &str) {
         let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
-        let has_new_mode = there.and_then(|it| it.stamp.mode()) != entry.stamp.mode();
+        let has_new_mode =
+            there.and_then(|it| it.time_and_mode.mode()) != entry.time_and_mode.mode();
         match action {
             Action::Copy if !path.is_empty() => self.report.done(action, path, entry.size),
             Action::Update if !path.is_empty() || has_new_mode => self.report.done(action, path, 0),
@@ -45,7 +47,7 @@ impl Run<'_> {
     }
 
     /// Makes one entry of the destination like that of the source.
-    async fn align(&self, path: &str, difference: Difference) -> Result<Outcome, Error> {
+    async fn copy_or_update(&self, path: &str, difference: Difference) -> Result<Outcome, Error> {
         if let Some(reason) = self.check_way(path)? {
             return Ok(Outcome::Skipped(reason));
         }
@@ -71,10 +73,12 @@ impl Run<'_> {
             }
             Difference::Content => None,
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
-            Difference::Unknown | Difference::Stamp => there,
+            Difference::Unknown | Difference::TimeAndMode => there,
         };
         match (equal, self.respelled.get(path)) {
-            (Some(there), _) if entry.stamp.holds_for(there.stamp) => Ok(Outcome::Nothing),
+            (Some(there), _) if entry.time_and_mode.holds_for(there.time_and_mode) => {
+                Ok(Outcome::Nothing)
+            }
             (Some(_), _) if self.settings.dry_run => Ok(Outcome::Done(Action::Update)),
             (Some(there), _) => self.update(path, entry, there).await,
             (None, Some(name)) if !self.settings.delete && entry.kind != Kind::Folder => {
@@ -149,10 +153,10 @@ impl Run<'_> {
         let has_become_lock = Ok(Outcome::Skipped(Reason::TimeToLive));
         match self.route {
             Route::Up(local, stored, options) => {
-                let (content, stamp) = local.content(path, entry.kind)?;
+                let (content, time_and_mode) = local.content(path, entry.kind)?;
                 let mut options = options.clone();
                 if preserve {
-                    options.attributes = stamp.over(options.attributes);
+                    options.attributes = time_and_mode.added_to(options.attributes);
                 }
                 stored.put(path, (entry.kind, &content), options, there).await?;
             }
@@ -176,7 +180,11 @@ impl Run<'_> {
                 };
                 let is_kept = match entry.kind {
                     Kind::Link => local.write_link(path, &mut read, preserve, there).await?,
-                    _ => local.write_file(path, &mut read, entry.stamp, preserve, there).await?,
+                    _ => {
+                        local
+                            .write_file(path, &mut read, entry.time_and_mode, preserve, there)
+                            .await?
+                    }
                 };
                 if !is_kept {
                     self.report.skip(path, &Reason::AttributesNotKept);
@@ -190,13 +198,16 @@ impl Run<'_> {
     async fn update(&self, path: &str, entry: &Entry, there: &Entry) -> Result<Outcome, Error> {
         match (self.route, there.stored()) {
             (Route::Up(_, stored, _) | Route::Within(_, stored, _), Some(details)) => {
-                stored.stamp(details, entry.stamp.or(there.stamp)).await?;
+                stored
+                    .set_time_and_mode(details, entry.time_and_mode.or(there.time_and_mode))
+                    .await?;
                 Ok(Outcome::Done(Action::Update))
             }
-            // The other names of the file, such as those in a snapshot, must keep their stamp.
+            // Hard links to the file, such as those in a snapshot, must keep their time and mode.
             (Route::Down(..), _) if there.is_shared() => self.copy(path, entry, Some(there)).await,
             (Route::Down(_, local), _) if entry.kind != Kind::Folder => {
-                let has_changed = self.stamp_local(local, path, entry.stamp, there)?;
+                let has_changed =
+                    self.set_local_time_and_mode(local, path, entry.time_and_mode, there)?;
                 Ok(if has_changed { Outcome::Done(Action::Update) } else { Outcome::Nothing })
             }
             // The turn of a local folder comes when nothing in it changes any more.
@@ -204,19 +215,19 @@ impl Run<'_> {
         }
     }
 
-    /// Gives a stamp to a local entry. Returns whether that has made a difference, which it does not
-    /// if the file system has only rounded the same time again.
-    pub(super) fn stamp_local(
+    /// Sets the time and the mode of a local entry. Returns whether that has made a difference,
+    /// which it does not if the file system has only rounded the same time again.
+    pub(super) fn set_local_time_and_mode(
         &self,
         local: &LocalFolder<'_>,
         path: &str,
-        stamp: Stamp,
+        time_and_mode: TimeAndMode,
         there: &Entry,
     ) -> Result<bool, Error> {
-        let (now, is_kept) = local.stamp(path, stamp, there)?;
+        let (now, is_kept) = local.set_time_and_mode(path, time_and_mode, there)?;
         if !is_kept {
             self.report.skip(path, &Reason::AttributesNotKept);
         }
-        Ok(now != there.stamp)
+        Ok(now != there.time_and_mode)
     }
 }
