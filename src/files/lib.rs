@@ -1,6 +1,6 @@
 //! The replicated file store: the state machine behind the log.
 //!
-//! The log carries opaque bytes; this module interprets them. Every server passes the same entries,
+//! The log carries opaque bytes; this crate interprets them. Every server passes the same entries,
 //! in the same order, to [`FileStore::apply`], so every server holds the same files and gives the
 //! same answers: the result depends on the store and the entry alone. Applying an entry uses
 //! neither a clock nor randomness, and cannot fail in a way that differs between servers: what
@@ -50,108 +50,70 @@
 //! [`HistoryLimits`] in changes and in the bytes that only the history still holds; active reads
 //! add at most 256 MiB. A [`FrozenStore`] shares its memory with the live store. What the live
 //! store drops meanwhile is kept until the frozen one has handed it out or is dropped.
+//!
+//! The source has five folders, each of which uses only those before it: `protocol/` defines
+//! commands, queries and answers; `content/` holds bytes; `tables/` holds files, sessions and
+//! locks; `store/` applies entries to the tables; and `snapshot/` writes and restores a store.
 
 #![forbid(unsafe_code)]
 
-mod access_keys;
-mod active_reads;
-mod attributes;
-mod batch;
-mod capacity;
-mod catalogue;
-#[doc(hidden)]
-pub mod checksum;
-mod chunk_cache;
-mod cleanup;
-mod command;
-mod condition;
 mod content;
-mod damage;
-mod declined;
-mod escape;
-mod execute;
-mod file;
-mod history;
-mod idempotency;
-mod level;
-mod limits;
-mod listing;
-mod lock_token;
-mod locks;
-mod logged;
-mod multipart;
-mod name;
-mod nested;
-mod operation;
-mod pieces;
-mod put;
-mod query;
-mod refusal;
-mod reply;
-#[doc(hidden)]
-pub mod session;
-mod shards;
+mod protocol;
 mod snapshot;
 mod store;
-mod timestamp;
-mod tree_hash;
-mod undo_log;
-mod upload;
-mod versions;
+mod tables;
 
-#[cfg(test)]
-mod properties;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
-mod traps;
+mod tests;
 
-pub use access_keys::{Access, AccessKey};
-pub use attributes::{Attributes, FileDetails, Written};
-pub use capacity::{Capacity, Usage};
-pub use chunk_cache::ChunkStore;
-pub use command::{BatchPart, Command, IdempotencyKey, Request};
-pub use condition::{Condition, Deletion, Removal, Test};
-pub use escape::escape_control;
-pub use file::{ContentHash, FileInfo};
-pub use history::{Change, ChangeKind};
-pub use level::FeatureLevel;
-pub use limits::{
+pub use content::chunk_cache::ChunkStore;
+pub use protocol::access_keys::{Access, AccessKey};
+pub use protocol::attributes::{Attributes, FileDetails, Written};
+pub use protocol::capacity::{Capacity, Usage};
+pub use protocol::change::{Change, ChangeKind};
+pub use protocol::command::{BatchPart, Command, IdempotencyKey, Request};
+pub use protocol::condition::{Condition, Deletion, Removal, Test};
+pub use protocol::escape::escape_control;
+pub use protocol::level::FeatureLevel;
+pub use protocol::limits::{
     ByteSize, CHUNK_BYTES, HistoryLimits, KEY_WINDOW, Limits, MAX_ACCESS_KEYS, MAX_BATCH,
     MAX_CONDITIONS, MAX_DATA, MAX_DELETIONS, MAX_FOLDER, MAX_HEADERS, MAX_LISTING, MAX_LOCKS,
     MAX_METADATA, MAX_PAGE, MAX_PARTS, MAX_READ, MAX_REHASH, MAX_TTL, MAX_VERSIONS, MAX_WAITERS,
     MIN_TTL, MULTIPART_LIFETIME,
 };
-pub use listing::{Excerpt, Folder, Listing, Selection, Span};
-pub use lock_token::{LockToken, TokenError};
-pub use locks::LockInfo;
-pub use multipart::{
+pub use protocol::listing::{Excerpt, Folder, Listing, Selection, Span};
+pub use protocol::locks::{LockInfo, LockToken, TokenError};
+pub use protocol::metadata::{ContentHash, FileInfo, VersionInfo};
+pub use protocol::multipart::{
     Completion, JoinedPart, Multipart, MultipartInfo, MultipartListing, PartInfo, PartLabel,
     PartListing,
 };
-pub use name::{FileName, NameError};
-pub use operation::{close_session, makes_room, open_session, renew};
-pub use query::Query;
-pub use refusal::Refusal;
-pub use reply::{Answer, PendingUploads, Reply};
+pub use protocol::name::{FileName, NameError};
+pub use protocol::operation::{close_session, makes_room, open_session, renew};
+pub use protocol::query::Query;
+pub use protocol::refusal::Refusal;
+pub use protocol::reply::{Answer, PendingUploads, Reply};
+pub use protocol::timestamp::Timestamp;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub use snapshot::snapshot;
 pub use snapshot::{FrozenStore, Restore, RestoreError};
 pub use store::FileStore;
-pub use timestamp::Timestamp;
-pub use versions::VersionInfo;
 
 // For the other crates of the workspace: hidden, and not promised to programs.
-pub use attributes::is_playable;
-pub use damage::Damage;
-pub use escape::is_control;
-pub use limits::{MAX_AGES, MAX_EXPIRED};
-pub use logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
-pub use operation::{
+pub use protocol::attributes::is_playable;
+pub use protocol::escape::is_control;
+pub use protocol::limits::{MAX_AGES, MAX_EXPIRED};
+pub use protocol::logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
+pub use protocol::operation::{
     command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
     raised_level, renews, report_ages, reports_ages, stamp, timed,
 };
-pub use query::awaited_turn;
-pub use reply::encode as encode_reply;
+pub use protocol::query::awaited_turn;
+pub use protocol::reply::encode as encode_reply;
+pub use snapshot::Damage;
 pub use snapshot::begins_snapshot;
+#[doc(hidden)]
+pub use {content::checksum, tables::session};

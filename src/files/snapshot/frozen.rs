@@ -1,39 +1,39 @@
-//! A store that no longer changes, and is handed out chunk by chunk.
+//! Writes a snapshot. A [`FrozenStore`] is a cheap copy of the store at one log index, which is
+//! handed out chunk by chunk while the live store goes on applying entries.
 
 use std::any::Any;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::iter;
-use std::mem;
 use std::rc::{Rc, Weak};
+use std::{iter, mem};
 
 use bytes::Bytes;
 use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
-use super::super::access_keys::AccessKey;
-use super::super::checksum;
-use super::super::chunk_cache::{ChunkCache, DurableBlock};
-use super::super::content::{Content, Piece};
-use super::super::execute::Files;
-use super::super::file::{ContentHash, File};
-use super::super::idempotency::IdempotencyKeys;
-use super::super::level::FeatureLevel;
-use super::super::limits::CHUNK_BYTES;
-use super::super::locks::Lock;
-use super::super::multipart::{OpenMultipart, Part};
-use super::super::pieces::{RUN_PIECES, Run};
-use super::super::session::Sessions;
-use super::super::store::FileStore;
-use super::super::upload::{Base, Upload, Uploads};
-use super::layout::{Contents, Group, Layout};
-use super::order::{FilesInOrder, Key};
-use super::parts::{Item, PartBlock, PartBlocks, PartKey};
+use super::order::FilesInOrder;
+use super::parts::Item;
 use super::record::{
-    ContentSummary, LIST_LENGTH, MAGIC, MAX_CHUNK, PieceHashes, PieceSummary, Record, TREE_VERSION,
-    Totals, counts_of, durable_block, ends_block, is_block_boundary,
+    ContentSummary, LIST_LENGTH, MAGIC, MAX_CHUNK, PieceSummary, Record, TREE_VERSION, Totals,
+    counts_of, durable_block, ends_block, is_block_boundary,
 };
-use super::tree::{ListFormat, Subtree, Tree};
+use super::tree::{ListFormat, Tree};
+use crate::content::chunk_cache::{ChunkCache, DurableBlock, DurableBlocks};
+use crate::content::pieces::{RUN_PIECES, Run};
+use crate::content::subtree::{PieceHashes, Subtree};
+use crate::content::{Content, Piece, checksum};
+use crate::protocol::access_keys::AccessKey;
+use crate::protocol::level::FeatureLevel;
+use crate::protocol::limits::CHUNK_BYTES;
+use crate::protocol::metadata::ContentHash;
+use crate::store::FileStore;
+use crate::store::execute::Files;
+use crate::tables::file::File;
+use crate::tables::idempotency::IdempotencyKeys;
+use crate::tables::layout::{Contents, Group, Key, Layout, PartBlock, PartBlocks, PartKey};
+use crate::tables::locks::Lock;
+use crate::tables::multiparts::{OpenMultipart, Part};
+use crate::tables::session::Sessions;
+use crate::tables::upload::{Base, Upload, Uploads};
 
 /// A chunk, and its bytes unless the chunk store has them.
 type Chunk = (ContentHash, Option<Bytes>);
@@ -75,18 +75,18 @@ pub struct FrozenStore {
     /// The runs whose pieces were handed out. They are found by their addresses, which copies have
     /// in common, and which the weak references keep from being used again.
     sent_runs: BTreeMap<*const Run, (Weak<Run>, Option<Subtree>)>,
-    /// The same for the pieces that were handed out with their bytes, except for those after a gap.
+    /// The pieces that were handed out with their bytes, by address, except for those after a gap.
     sent_pieces: BTreeMap<*const Piece, Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
     sent_blocks: Vec<DurableBlock>,
     /// Where the live store finds these blocks when the snapshot is durable.
     durable_blocks: DurableBlocks,
     cache: ChunkCache,
-    /// What the end says; `None` once that was handed out.
+    /// The totals for the last block; `None` once that was handed out.
     totals: Option<Totals>,
 }
 
-/// What a snapshot with lists has besides.
+/// The additional state of a snapshot that gathers its chunks in lists.
 #[derive(Debug)]
 struct Lists {
     tree: Tree,
@@ -121,9 +121,6 @@ struct BlockBuilder {
     /// The files that it describes.
     files: Vec<Key>,
 }
-
-/// The blocks of files in a durable snapshot that the live store has yet to evict.
-pub(in super::super) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
 
 impl PieceSource {
     fn content(&self) -> &Content {
@@ -189,7 +186,7 @@ impl BlockBuilder {
 
 impl FrozenStore {
     /// Freezes a store, for a chunk store that may know lists.
-    pub(in super::super) fn new(store: &FileStore, format: Option<ListFormat>) -> Self {
+    pub(super) fn new(store: &FileStore, format: Option<ListFormat>) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, locks, cache, .. } = files;
         let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());

@@ -1,4 +1,5 @@
-//! Snapshots from arbitrary bytes, for `fuzz/` and for property tests.
+//! Restores stores from arbitrary and from corrupted chunks, to check that no snapshot makes a
+//! server panic. The targets in `fuzz/` and the property tests both call it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -22,7 +22,7 @@
 //!
 //! For a chunk store that knows lists of chunks, a large store gathers the same sequence in a tree
 //! (`tree.rs`). Then a snapshot does not even look at what has not changed: groups of files
-//! (`layout.rs`), runs of pieces and blocks of parts (`parts.rs`) are each named by one ID.
+//! (`tables/layout.rs`), runs of pieces and blocks of parts (`parts.rs`) are each named by one ID.
 //!
 //! Blocks contain the length and the checksum of each piece, so a store whose chunk store has the
 //! pieces can be [restored](Restore::skip) without reading them. Blocks do not contain the hashes
@@ -39,27 +39,71 @@
 //! In versions 1 and 2 of the format, files are ordered by uuid. In version 1, blocks do not
 //! describe the pieces, and all pieces are read.
 
+mod damage;
 mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
-mod layout;
 mod order;
 mod parts;
 mod record;
 mod restore;
-mod sharing;
 mod tree;
 
 #[cfg(test)]
 mod tests;
 
-pub(super) use frozen::DurableBlocks;
+use std::rc::Rc;
+
+use self::record::{Record, records};
+use self::tree::ListFormat;
+use crate::protocol::metadata::ContentHash;
+use crate::store::FileStore;
+use crate::store::execute::Files;
+
+pub use damage::Damage;
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;
-pub(super) use layout::Layout;
 pub use record::begins_snapshot;
-pub(super) use record::{Record, records, stored_bytes};
 pub use restore::{Restore, RestoreError};
-pub(super) use sharing::Shared;
-pub(super) use tree::{ListFormat, Subtree};
+
+impl FileStore {
+    /// Returns the store in its current state, for a snapshot, while this one continues. Takes less
+    /// than a millisecond for a million files, and shares all content.
+    pub fn freeze(&self) -> FrozenStore {
+        FrozenStore::new(self, None)
+    }
+
+    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
+    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
+    /// what is in them, and those of the last durable snapshot without what is in them.
+    #[doc(hidden)]
+    pub fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
+        FrozenStore::new(self, Some(ListFormat { length, id }))
+    }
+
+    /// Evicts some of the small contents that a snapshot holds, now that it [is
+    /// durable](FrozenStore::mark_durable). Returns whether there is more to do. All of it must be
+    /// done before the next snapshot is taken, whose chunks may replace those that are read here.
+    pub fn evict_next_block(&mut self) -> bool {
+        let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
+        let Files { catalogue, cache, .. } = &mut self.files;
+        // If it is missing, the chunk store has declared this store unusable.
+        let (chunk, block) = (cache.read_uncached(block.id).unwrap_or_default(), Rc::new(block));
+        for (record, end) in records(&chunk).map_while(Result::ok) {
+            if let Record::File { uuid, content, .. } = record {
+                catalogue.evict_tail(uuid, content.tail, &block, end - content.tail.len());
+            }
+        }
+        true
+    }
+
+    /// Begins to rebuild a store from a snapshot, with the limits of this store, which does not
+    /// change.
+    pub fn restore(&self) -> Restore {
+        let limits = self.history.limits().clone();
+        let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
+        empty.files.cache = self.files.cache.clone();
+        Restore::new(empty)
+    }
+}

@@ -10,15 +10,12 @@ use std::rc::Rc;
 
 use uuid::Uuid;
 
-use super::super::file::File;
-use super::super::shards::Shards;
-use super::layout::Group;
+use crate::tables::file::File;
+use crate::tables::layout::{Group, Key};
+use crate::tables::shards::Shards;
 
 /// How many files are sorted in one step.
 const SORT_STEP: usize = 4096;
-
-/// The place of a file in the order.
-pub(super) type Key = (u64, Uuid);
 
 type Run = Vec<(Key, Rc<File>)>;
 
@@ -158,9 +155,9 @@ impl FilesInOrder {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::content::Content;
-    use super::super::super::name::FileName;
     use super::*;
+    use crate::content::Content;
+    use crate::protocol::name::FileName;
 
     #[test]
     fn many_files_are_sorted_in_steps() {

@@ -1,33 +1,20 @@
-//! The uploads in parts of a frozen store. They may have a TiB, of which a part or two are new, so
-//! their blocks are reused like groups of files.
+//! Lists the open uploads in parts for a snapshot. They may hold a TiB of which only a part or two
+//! are new, so the blocks of the previous snapshot are reused where nothing has changed.
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use uuid::Uuid;
 
-use super::super::multipart::{Multiparts, OpenMultipart, Part};
-use super::tree::Subtree;
-
-/// The ID of an upload, and the number of a part, or 0 for the upload itself.
-pub(super) type PartKey = (Uuid, u32);
-
-/// The blocks of a snapshot that end regardless of what follows, by their first records.
-pub(super) type PartBlocks = BTreeMap<PartKey, Rc<PartBlock>>;
+use crate::tables::layout::{PartBlock, PartKey};
+use crate::tables::multiparts::{Multiparts, OpenMultipart, Part};
 
 /// What a record describes. Either is replaced by another allocation when it changes.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Upload(Uuid, Rc<OpenMultipart>),
     Part(Uuid, Rc<Part>),
-}
-
-/// A block with its pieces.
-#[derive(Debug)]
-pub(super) struct PartBlock {
-    pub(super) items: Vec<Weak<dyn Any>>,
-    pub(super) subtree: Subtree,
 }
 
 impl Item {

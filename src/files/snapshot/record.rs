@@ -1,27 +1,31 @@
-//! The records of which blocks consist.
+//! The stored format of a snapshot's blocks. A block is a sequence of postcard records, each of
+//! which describes a file, a session, an upload or another item of the store. The rules for where a
+//! block ends are here, too.
 
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
-use super::super::access_keys::AccessKey;
-use super::super::attributes::Attributes;
-use super::super::capacity::Capacity;
-use super::super::checksum;
-use super::super::chunk_cache::DurableBlock;
-use super::super::content::{Content, Piece};
-use super::super::file::{ContentHash, File};
-use super::super::level::FeatureLevel;
-use super::super::limits::MAX_DATA;
-use super::super::locks::Lock;
-use super::super::multipart::PartInfo;
-use super::super::name::FileName;
-use super::super::pieces::RUN_PIECES;
-use super::super::session::Sessions;
-use super::super::store::FileStore;
-use super::super::timestamp::Timestamp;
-use super::super::upload::Uploads;
+use crate::content::chunk_cache::DurableBlock;
+use crate::content::pieces::RUN_PIECES;
+use crate::content::subtree::PieceHashes;
+use crate::content::{Content, Piece, checksum};
+use crate::protocol::access_keys::AccessKey;
+use crate::protocol::attributes::Attributes;
+use crate::protocol::capacity::Capacity;
+use crate::protocol::level::FeatureLevel;
+use crate::protocol::limits::MAX_DATA;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::multipart::PartInfo;
+use crate::protocol::name::FileName;
+use crate::protocol::timestamp::Timestamp;
+use crate::store::FileStore;
+use crate::tables::file::File;
+use crate::tables::layout::{FILE_BYTES, PIECE_SUMMARY_BYTES};
+use crate::tables::locks::Lock;
+use crate::tables::session::Sessions;
+use crate::tables::upload::Uploads;
 
 pub(super) const MAGIC: &str = "jangada files";
 
@@ -30,7 +34,8 @@ pub(super) const VERSION: u32 = 5;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
-/// On average, a block ends after this many files (before [`TREE_VERSION`]), sessions or uploads. Their uuids or IDs decide.
+/// On average, a block ends after this many files (before [`TREE_VERSION`]), sessions or uploads.
+/// Their uuids or IDs decide where.
 const BLOCK_ITEMS: u64 = 256;
 
 /// A block that has reached this size ends sooner, after this many on average: all of it is written
@@ -46,12 +51,9 @@ pub(super) const TREE_VERSION: u32 = 5;
 const BLOCK_BYTES_PER_ID: usize = 64;
 pub(super) const LIST_LENGTH: usize = 64;
 
-/// About the size of the records of a file, without its name, content and attributes.
-const FILE_BYTES: usize = 48;
-
 /// A record of a block, encoded with postcard. New variants are only ever added at the end.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in super::super) enum Record<'a> {
+pub(super) enum Record<'a> {
     Header {
         magic: &'a str,
         version: u32,
@@ -114,7 +116,8 @@ pub(in super::super) enum Record<'a> {
         checksum: u64,
     },
     Lock(Lock),
-    /// What a store above the first level has besides. Comes after the locks.
+    /// The feature level, and the leader's last report on the ages of locks. Comes after the locks,
+    /// from the second level on.
     Level {
         level: FeatureLevel,
         /// How many locks there are.
@@ -151,7 +154,7 @@ pub(in super::super) enum Record<'a> {
         place: u64,
         key: Box<AccessKey>,
     },
-    /// What a store above the second level has besides. Comes after the level.
+    /// The limits of the store. Comes after the level, from the third level on.
     Capacity {
         capacity: Capacity,
         /// How many uploads in parts, parts and access keys there are.
@@ -178,7 +181,7 @@ pub(super) fn counts_of(store: &FileStore) -> [u64; 3] {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(in super::super) struct Totals {
+pub(super) struct Totals {
     files: u64,
     sessions: u64,
     uploads: u64,
@@ -227,7 +230,7 @@ pub(super) struct PieceSummary {
 
 impl PieceSummary {
     /// The size of an encoded summary: length and checksum, little-endian.
-    const BYTES: usize = 4 + 8;
+    const BYTES: usize = PIECE_SUMMARY_BYTES;
 
     pub(super) fn of(piece: &Piece) -> Self {
         Self { length: piece.len(), checksum: piece.checksum() }
@@ -258,18 +261,7 @@ impl PieceSummary {
     }
 }
 
-/// The checksum of the hashes of consecutive pieces. From [`TREE_VERSION`] on it is a polynomial,
-/// so that a snapshot can add that of many pieces at once.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PieceHashes {
-    pub(super) checksum: u64,
-    /// How many they are, modulo 2^32, which no subtree reaches.
-    count: u32,
-}
-
 impl PieceHashes {
-    const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
-
     /// Adds a piece, in a snapshot with this version of the format.
     pub(super) fn add(&mut self, ContentHash(name): &ContentHash, version: u32) {
         let checksum = checksum::of(name);
@@ -279,26 +271,11 @@ impl PieceHashes {
             self.extend(Self { checksum, count: 1 });
         }
     }
-
-    pub(super) fn extend(&mut self, more: Self) {
-        self.checksum = self.shifted(more.count).wrapping_add(more.checksum);
-        self.count = self.count.wrapping_add(more.count);
-    }
-
-    /// Returns those that were added to `before`.
-    pub(super) fn since(self, before: Self) -> Self {
-        let count = self.count.wrapping_sub(before.count);
-        Self { checksum: self.checksum.wrapping_sub(before.shifted(count)), count }
-    }
-
-    fn shifted(self, count: u32) -> u64 {
-        self.checksum.wrapping_mul(Self::BASE.wrapping_pow(count))
-    }
 }
 
 /// Content, except for the pieces that follow the block.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(in super::super) struct ContentSummary<'a> {
+pub(super) struct ContentSummary<'a> {
     pub(super) pieces: u64,
     /// Their total size.
     pub(super) bytes: u64,
@@ -306,7 +283,7 @@ pub(in super::super) struct ContentSummary<'a> {
     pub(super) checksum: u64,
     /// What follows them: the last bytes of the record.
     #[serde(serialize_with = "raw")]
-    pub(in super::super) tail: &'a [u8],
+    pub(super) tail: &'a [u8],
 }
 
 impl<'a> ContentSummary<'a> {
@@ -317,7 +294,7 @@ impl<'a> ContentSummary<'a> {
 }
 
 /// Returns the records of a block, and the offset at which each of them ends.
-pub(in super::super) fn records(
+pub(super) fn records(
     block: &[u8],
 ) -> impl Iterator<Item = Result<(Record<'_>, usize), postcard::Error>> {
     let mut rest = block;
@@ -352,13 +329,6 @@ pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     let (average, (high, low)) = (BLOCK_BYTES_PER_ID * list_length, uuid.as_u64_pair());
     // Each block takes memory, so on average it has two files at least.
     checksum::of_words(&[high, low]) % (average as u64) < bytes.min(average / 2) as u64
-}
-
-/// Returns about how many bytes a file takes in a snapshot, if it shares none with another file.
-pub(in super::super) fn stored_bytes(file: &File) -> u64 {
-    let records = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes();
-    let (pieces, ..) = file.content().frozen();
-    file.size() + records as u64 + pieces * PieceSummary::BYTES as u64
 }
 
 /// Returns what to remember of a block that describes this many files, the last with this uuid.

@@ -1,4 +1,6 @@
-//! Rebuilds a store from the chunks of a snapshot.
+//! Rebuilds a store from the chunks of a snapshot, when a server starts or has fallen behind its
+//! leader. It checks the order of the records and the final checksums, and refuses a snapshot that
+//! does not add up.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -8,26 +10,28 @@ use jangada_museum::{Bug, is_on};
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::super::attributes::PackedAttributes;
-use super::super::chunk_cache::{ChunkCache, DurableBlock};
-use super::super::command::IdempotencyKey;
-use super::super::content::{Content, Piece, TAIL_BYTES};
-use super::super::damage::Damage;
-use super::super::execute::Files;
-use super::super::file::{ContentHash, File};
-use super::super::level::FeatureLevel;
-use super::super::locks::Lock;
-use super::super::multipart::{OpenMultipart, Part};
-use super::super::reply::EncodedReply;
-use super::super::session::Session;
-use super::super::store::FileStore;
-use super::super::tree_hash::TreeHash;
-use super::super::upload::{Base, Upload, UploadKey};
+use super::damage::Damage;
 use super::record::{
-    ContentSummary, MAGIC, MAX_CHUNK, PieceHashes, PieceSummary, Record, Totals, VERSION,
-    counts_of, durable_block, records,
+    ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, counts_of,
+    durable_block, records,
 };
-use super::sharing::Shared;
+use crate::content::chunk_cache::{ChunkCache, DurableBlock};
+use crate::content::sharing::Shared;
+use crate::content::subtree::PieceHashes;
+use crate::content::tree_hash::TreeHash;
+use crate::content::{Content, Piece, TAIL_BYTES};
+use crate::protocol::command::IdempotencyKey;
+use crate::protocol::level::FeatureLevel;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::reply::EncodedReply;
+use crate::store::FileStore;
+use crate::store::execute::Files;
+use crate::tables::attributes::{PackedAttributes, SharedAttributes};
+use crate::tables::file::File;
+use crate::tables::locks::Lock;
+use crate::tables::multiparts::{OpenMultipart, Part};
+use crate::tables::session::Session;
+use crate::tables::upload::{Base, Upload, UploadKey};
 
 /// A store that is being rebuilt from a snapshot; see [`FileStore::restore`]. Feed it the chunks in
 /// order, except for those that it can [skip](Self::skip), then finish.
@@ -43,6 +47,7 @@ pub struct Restore {
     /// The block that describes it, if the chunk store has that.
     block: Option<Rc<DurableBlock>>,
     shared: Shared,
+    shared_attributes: SharedAttributes,
     /// The checksum of the hashes of all pieces so far.
     piece_hashes: PieceHashes,
     /// Whether pieces were skipped, and the snapshot has not confirmed their hashes yet.
@@ -332,7 +337,7 @@ impl PendingContent {
 }
 
 impl Restore {
-    pub(in super::super) fn new(store: FileStore) -> Self {
+    pub(super) fn new(store: FileStore) -> Self {
         Self {
             store,
             version: VERSION,
@@ -341,6 +346,7 @@ impl Restore {
             pending: VecDeque::new(),
             block: None,
             shared: Shared::default(),
+            shared_attributes: SharedAttributes::default(),
             piece_hashes: PieceHashes::default(),
             has_unconfirmed: false,
             has_lost: false,
@@ -569,7 +575,7 @@ impl Restore {
                 let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
                 file.attributes = PackedAttributes::restored(modified, others, layout);
-                file.attributes.share(&mut self.shared);
+                file.attributes.share(&mut self.shared_attributes);
             }
             Record::Multipart { id, name, attributes, began, touched } => {
                 let mut upload = OpenMultipart::new(name, *attributes, began);

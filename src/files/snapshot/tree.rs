@@ -9,28 +9,20 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::super::checksum;
-use super::super::file::ContentHash;
-use super::record::PieceHashes;
+use crate::content::checksum;
+use crate::content::subtree::{PieceHashes, Subtree};
+use crate::protocol::metadata::ContentHash;
 
 /// No list has more than this many times the average number of IDs.
 const LONGEST: usize = 16;
 
 /// The lists that a chunk store knows.
 #[derive(Clone, Copy, Debug)]
-pub(in super::super) struct ListFormat {
+pub(super) struct ListFormat {
     /// How many IDs one should have on average.
-    pub(in super::super) length: usize,
+    pub(super) length: usize,
     /// Returns the ID of the list with these bytes.
-    pub(in super::super) id: fn(&[u8]) -> ContentHash,
-}
-
-/// Consecutive chunks of a snapshot, which the next one can name without looking at them.
-#[derive(Clone, Copy, Debug)]
-pub(in super::super) struct Subtree {
-    /// Their list, or the only one of them.
-    pub(super) id: ContentHash,
-    pub(super) pieces: PieceHashes,
+    pub(super) id: fn(&[u8]) -> ContentHash,
 }
 
 /// The lists that are not complete yet.

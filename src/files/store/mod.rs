@@ -1,8 +1,23 @@
-//! The store as its server uses it: bytes in, bytes out.
+//! The state machine itself: [`FileStore`] applies log entries and answers queries.
+//!
+//! [`FileStore::apply`] decodes an entry, and looks up its session and its idempotency key. A retry
+//! gets the stored answer. A new command goes to [`execute`], which changes the tables, and its
+//! answer is stored. [`queries`] answers reads. Each of the other modules has the rules of one
+//! family of commands.
+
+mod batch;
+mod capacity;
+mod cleanup;
+mod condition;
+pub(crate) mod execute;
+mod listing;
+mod locks;
+mod multipart;
+mod put;
+mod queries;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 use blake3::Hasher;
@@ -10,45 +25,42 @@ use bytes::Bytes;
 use jangada_museum::{Bug, is_on};
 use uuid::Uuid;
 
-use super::active_reads::ActiveReads;
-use super::capacity::{Capacity, Usage};
-use super::checksum;
-use super::chunk_cache::{ChunkCache, ChunkStore, LostChunk};
-use super::command::{Command, IdempotencyKey, Request};
-use super::content::{Content, HASH_STEP_BYTES, Piece};
-use super::execute::{Entry, Files, file_name};
-use super::file::{ContentHash, File};
-use super::history::{Change, History};
-use super::idempotency::IdempotencyKeys;
-use super::level::FeatureLevel;
-use super::limits::{CHUNK_BYTES, HistoryLimits, Limits, MAX_PAGE, MAX_READ, bounded};
-use super::listing::{Excerpt, Span};
-use super::locks::LockInfo;
-use super::name::FileName;
-use super::operation::{Operation, describe, open_envelope};
-use super::query::Query;
-use super::refusal::Refusal;
-use super::reply::{Answer, EncodedReply, PendingUploads, Reply, encode, encode_inline};
-use super::session::{Session, Sessions};
-use super::snapshot::{DurableBlocks, FrozenStore, ListFormat, Record, Restore, records};
-use super::timestamp::Timestamp;
-use super::tree_hash::TreeHash;
-use super::upload::Uploads;
-use super::versions::{Version, Versions};
+use self::execute::{Entry, Files};
+use crate::content::chunk_cache::{ChunkCache, ChunkStore, DurableBlocks};
+use crate::content::tree_hash::TreeHash;
+use crate::content::{Content, HASH_STEP_BYTES, Piece, checksum};
+use crate::protocol::capacity::{Capacity, Usage};
+use crate::protocol::change::Change;
+use crate::protocol::command::{Command, IdempotencyKey, Request};
+use crate::protocol::level::FeatureLevel;
+use crate::protocol::limits::{CHUNK_BYTES, HistoryLimits, Limits};
+use crate::protocol::locks::LockInfo;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::name::FileName;
+use crate::protocol::operation::{Operation, describe, open_envelope};
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, EncodedReply, Reply, encode_inline};
+use crate::protocol::timestamp::Timestamp;
+use crate::tables::active_reads::ActiveReads;
+use crate::tables::file::File;
+use crate::tables::history::History;
+use crate::tables::idempotency::IdempotencyKeys;
+use crate::tables::session::Sessions;
+use crate::tables::upload::Uploads;
 
 /// The replicated files, and the sessions of the clients that change them.
 #[derive(Debug, Default)]
 pub struct FileStore {
-    pub(super) level: FeatureLevel,
+    pub(crate) level: FeatureLevel,
     /// The limits that it began with. Those in force are the files'.
-    first_limits: Limits,
-    pub(super) files: Files,
-    pub(super) sessions: Sessions,
-    pub(super) keys: IdempotencyKeys,
-    pub(super) history: History,
+    pub(crate) first_limits: Limits,
+    pub(crate) files: Files,
+    pub(crate) sessions: Sessions,
+    pub(crate) keys: IdempotencyKeys,
+    pub(crate) history: History,
     active_reads: RefCell<ActiveReads>,
     /// The blocks of a durable snapshot whose content is yet to be evicted from memory.
-    pub(super) durable_blocks: DurableBlocks,
+    pub(crate) durable_blocks: DurableBlocks,
     /// The index of the last entry that was applied.
     applied: u64,
     last_executed: Option<(u64, u64)>,
@@ -83,7 +95,7 @@ impl FileStore {
     }
 
     /// Sets where content is read from once its snapshot is durable, so that it need not stay in
-    /// memory; see [`FrozenStore::mark_durable`]. Stores that this one restores use the same chunk
+    /// memory; see [`mark_durable`](crate::FrozenStore::mark_durable). Stores that this one restores use the same chunk
     /// store.
     pub fn set_chunk_store(&mut self, chunks: Box<dyn ChunkStore>) {
         self.files.cache = ChunkCache::new(chunks);
@@ -148,7 +160,7 @@ impl FileStore {
             Operation::Keyed(key, request) => {
                 return self.apply_request(index, Some(key), request, Uuid::nil(), time, &data);
             }
-            Operation::Stamped { cluster, key, request } => {
+            Operation::WithCluster { cluster, key, request } => {
                 return self.apply_request(
                     index,
                     key,
@@ -196,20 +208,6 @@ impl FileStore {
         self.applied = self.applied.max(index);
     }
 
-    /// Returns the store in its current state, for a snapshot, while this one continues. Takes less
-    /// than a millisecond for a million files, and shares all content.
-    pub fn freeze(&self) -> FrozenStore {
-        FrozenStore::new(self, None)
-    }
-
-    /// Like [`freeze`](Self::freeze), for a chunk store that knows lists of chunks, with `length`
-    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
-    /// what is in them, and those of the last durable snapshot without what is in them.
-    #[doc(hidden)]
-    pub fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
-        FrozenStore::new(self, Some(ListFormat { length, id }))
-    }
-
     /// Frees part of a store that is no longer used. Returns whether there is more.
     #[doc(hidden)]
     pub fn dismantle(&mut self) -> bool {
@@ -226,31 +224,6 @@ impl FileStore {
         }
         content.set_hash_of_pieces(TreeHash::unknown());
         self.files.catalogue.insert(uuid, File::new(name, content, self.applied));
-    }
-
-    /// Evicts some of the small contents that a snapshot holds, now that it [is
-    /// durable](FrozenStore::mark_durable). Returns whether there is more to do. All of it must be
-    /// done before the next snapshot is taken, whose chunks may replace those that are read here.
-    pub fn evict_next_block(&mut self) -> bool {
-        let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
-        let Files { catalogue, cache, .. } = &mut self.files;
-        // If it is missing, the chunk store has declared this store unusable.
-        let (chunk, block) = (cache.read_uncached(block.id).unwrap_or_default(), Rc::new(block));
-        for (record, end) in records(&chunk).map_while(Result::ok) {
-            if let Record::File { uuid, content, .. } = record {
-                catalogue.evict_tail(uuid, content.tail, &block, end - content.tail.len());
-            }
-        }
-        true
-    }
-
-    /// Begins to rebuild a store from a snapshot, with the limits of this store, which does not
-    /// change.
-    pub fn restore(&self) -> Restore {
-        let limits = self.history.limits().clone();
-        let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
-        empty.files.cache = self.files.cache.clone();
-        Restore::new(empty)
     }
 
     /// Forgets the files that were removed up to and including the entry at `index`, once no
@@ -270,12 +243,6 @@ impl FileStore {
     /// updates it, so servers that have applied the same entries can compare it at no cost.
     pub fn state_hash(&self) -> u64 {
         self.state_hash_with(&self.files.uploads, &self.sessions)
-    }
-
-    /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
-    /// in common: this one only records [which files are being read](Self::chunks_in_use).
-    pub fn query(&self, query: &Bytes) -> Bytes {
-        encode(&Query::decode(query).and_then(|query| self.answer(query)))
     }
 
     /// Returns a digest of all files: uuid, name, size, hash and revision. It is equal on servers
@@ -372,7 +339,7 @@ impl FileStore {
     }
 
     /// Returns the state hash that the store would have with these uploads and sessions.
-    pub(super) fn state_hash_with(&self, uploads: &Uploads, sessions: &Sessions) -> u64 {
+    pub(crate) fn state_hash_with(&self, uploads: &Uploads, sessions: &Sessions) -> u64 {
         let parts = [self.files.catalogue.checksum(), uploads.checksum(), sessions.checksum()];
         let hash = checksum::of_words(&parts).wrapping_add(self.keys.checksum());
         if self.level == FeatureLevel::FIRST {
@@ -477,168 +444,6 @@ impl FileStore {
         self.sessions.close(session)?;
         self.files.uploads.discard_all(session);
         Ok(Answer::SessionClosed)
-    }
-
-    fn answer(&self, query: Query) -> Reply {
-        let catalogue = &self.files.catalogue;
-        match query {
-            Query::Stat { file } => {
-                let (uuid, file) = catalogue.resolve(&file)?;
-                Ok(Answer::Stat(file.info(uuid)))
-            }
-            Query::List { after, limit } => {
-                let limit = bounded(limit, MAX_PAGE);
-                let mut following = catalogue.after(after.as_deref());
-                let page = following.by_ref().take(limit);
-                let files = page.map(|(uuid, file)| file.info(uuid)).collect();
-                Ok(Answer::List { files, more: following.next().is_some() })
-            }
-            Query::Read { uuid, offset, limit } => {
-                let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
-                let bytes = self.read(file.content(), offset, limit)?;
-                let size = file.size();
-                if !bytes.is_empty() && offset + (bytes.len() as u64) < size {
-                    let gone = catalogue.get(uuid).is_none().then_some(file);
-                    self.active_reads.borrow_mut().touch(uuid, gone);
-                }
-                Ok(Answer::Content { offset, size, bytes })
-            }
-            Query::Checksum => Ok(Answer::Checksum {
-                checksum: catalogue.checksum(),
-                files: catalogue.len() as u64,
-                bytes: catalogue.bytes(),
-            }),
-            Query::Changes { after, limit } => {
-                let limit = bounded(limit, MAX_PAGE);
-                let (changes, next) = self.history.changes(after, limit, self.applied)?;
-                Ok(Answer::Changes { changes, next })
-            }
-            Query::StatAt { file, index } => {
-                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
-                Ok(Answer::Version(version.info(uuid)))
-            }
-            Query::ReadAt { file, index, offset, limit } => {
-                let (_, version) = self.versions().at(&file, index, self.applied)?;
-                self.page(&version, offset, limit)
-            }
-            Query::ReadRevision { uuid, revision, offset, limit } => {
-                let version = self.versions().at_revision(uuid, revision)?;
-                self.page(&version, offset, limit)
-            }
-            Query::Fetch { file, offset, limit } => {
-                let (uuid, file) = catalogue.resolve(&file)?;
-                let bytes = self.read(file.content(), offset, limit)?;
-                Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
-            }
-            Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
-            Query::Level => Ok(Answer::Level(self.level)),
-            Query::WithLocks { query } => Ok(self.with_locks(self.answer(*query)?)),
-            Query::Turn { name, place, .. } => {
-                let free = self.is_free(file_name(&name)?.as_str());
-                Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
-            }
-            Query::Get { file, span, limit } => self.get(&file, span, limit),
-            Query::AttributesAt { file, index } => {
-                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
-                let attributes = Box::new(version.attributes.unpack());
-                Ok(Answer::VersionAttributes { version: version.info(uuid), attributes })
-            }
-            Query::Browse(selection) => Ok(Answer::Listing(self.files.browse(&selection))),
-            Query::InBucket { bucket, query } => {
-                self.files.check_bucket(&bucket)?;
-                self.answer(*query)
-            }
-            Query::Multiparts { selection, after_id } => {
-                Ok(Answer::Multiparts(self.files.multiparts.list(&selection, after_id)))
-            }
-            Query::Parts { upload, after, limit } => Ok(Answer::Parts(Box::new(
-                self.files.multiparts.list_parts(&upload, after, limit)?,
-            ))),
-            Query::Layout { uuid } => {
-                let file = catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-                Ok(Answer::Layout(file.attributes.layout()))
-            }
-            Query::LayoutAt { file, index } => {
-                let (_, version) = self.versions().at(&file, index, self.applied)?;
-                Ok(Answer::Layout(version.attributes.layout()))
-            }
-            Query::Granted { key, bucket, access, query } => {
-                self.files.access_keys.check(&key, &bucket, access)?;
-                self.answer(*query)
-            }
-            Query::Usage => Ok(Answer::Usage(self.usage())),
-            Query::AccessKeys { id } => {
-                Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
-            }
-            Query::RecallKey(key) => {
-                self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
-            }
-            Query::RecallSerial { session, serial } => {
-                let mut kept = self.sessions.get(session).into_iter().flat_map(Session::replies);
-                let kept = kept.find(|it| it.serial == serial);
-                kept.map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it.reply))
-            }
-        }
-    }
-
-    fn get(&self, file: &str, span: Span, limit: u64) -> Reply {
-        let (uuid, file) = self.files.catalogue.resolve(file)?;
-        let span = span.of(file)?;
-        let length = span.end - span.start;
-        let bytes = self.read(file.content(), span.start, limit.min(length))?;
-        if (1..length).contains(&(bytes.len() as u64)) {
-            self.active_reads.borrow_mut().touch(uuid, None);
-        }
-        Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
-    }
-
-    fn pending_uploads(&self) -> Vec<PendingUploads> {
-        let mut all: Vec<PendingUploads> = Vec::new();
-        for (session, bytes) in self.files.uploads.owners() {
-            if let Some(last) = all.last_mut().filter(|last| last.session == session) {
-                last.uploads += 1;
-                last.bytes += bytes;
-                continue;
-            }
-            let last_used = self.sessions.last_used(session);
-            all.push(PendingUploads { session, last_used, uploads: 1, bytes });
-        }
-        all
-    }
-
-    /// Returns the file, if there is one, or a removed one if this part of it is still stored.
-    fn readable(&self, uuid: Uuid, offset: u64, limit: u64) -> Option<Rc<File>> {
-        if let Some(file) = self.files.catalogue.files().get(uuid) {
-            return Some(Rc::clone(file));
-        }
-        let limit = bounded(limit, MAX_READ);
-        let read = self.active_reads.borrow().get(uuid).cloned();
-        let gone = read.or_else(|| self.history.last_removed(uuid).cloned());
-        gone.filter(|file| file.content().is_available(offset, limit, &self.files.cache))
-    }
-
-    fn read(&self, content: &Content, offset: u64, limit: u64) -> Result<Bytes, Refusal> {
-        Ok(content.read(offset, bounded(limit, MAX_READ), &self.files.cache)?)
-    }
-
-    /// Reads part of a version. If its file was removed, the content may no longer be stored.
-    fn page(&self, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
-        let Version { content, size, .. } = *version;
-        let (start, limit) = (offset.min(size), limit.min(size.saturating_sub(offset)));
-        if !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache) {
-            return Err(Refusal::HistoryGone { first: self.applied });
-        }
-        Ok(Answer::Content { offset, size, bytes: self.read(content, start, limit)? })
-    }
-
-    fn versions(&self) -> Versions<'_> {
-        Versions { catalogue: &self.files.catalogue, history: &self.history }
-    }
-}
-
-impl From<LostChunk> for Refusal {
-    fn from(LostChunk(chunk): LostChunk) -> Self {
-        Self::ContentLost { chunk }
     }
 }
 

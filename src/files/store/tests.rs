@@ -1,6 +1,10 @@
-use super::super::testing::{Harness, MemoryChunkStore, append, create_from, delete, rename, uuid};
-use super::super::{FileName, MAX_BATCH, MAX_DATA, close_session};
+//! Tests the store through the interface that a server uses: encoded entries and queries.
+
+use std::rc::Rc;
+
 use super::*;
+use crate::testing::{Harness, MemoryChunkStore, append, create_from, delete, rename, uuid};
+use crate::{FileName, MAX_BATCH, MAX_DATA, MAX_READ, Query, close_session};
 
 #[test]
 fn describe_marks_retries() {

@@ -1,4 +1,4 @@
-//! A store with one client, for the tests of this module.
+//! The harness for this crate's tests: a store with one client, and shorthands for its commands.
 
 pub(super) mod objects;
 
@@ -246,7 +246,7 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
             (Command::RenameFolder { folder, name }, Vec::new())
         }),
         2 => prop::collection::vec(maybe, 0..5).prop_map(|commands| {
-            let commands = commands.iter().filter(|(command, _)| !command.is_alone());
+            let commands = commands.iter().filter(|(command, _)| !command.is_barred_from_batches());
             let commands = commands.map(|(command, data)| (command.clone(), &data[..]));
             let (command, data) = Command::batch(commands);
             (command, data.to_vec())

@@ -1,4 +1,4 @@
-//! The commands and queries of the level that has attributes, for tests.
+//! Shorthands with which tests write attributes, copies and uploads in parts.
 
 use bytes::Bytes;
 

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::content::Content;
-use crate::file::File;
-use crate::pieces::RUN_PIECES;
+use crate::content::pieces::RUN_PIECES;
+use crate::tables::file::File;
 use crate::testing::objects::{complete, copy, label, typed};
 
 /// How many parts the original has, each of which is a piece.

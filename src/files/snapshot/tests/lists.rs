@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::pieces::RUN_PIECES;
+use crate::content::pieces::RUN_PIECES;
 use crate::{BatchPart, FeatureLevel, FileName, Multipart, PartLabel, raise_level};
 
 /// A chunk store that keeps only what its snapshot reaches.

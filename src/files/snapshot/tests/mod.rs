@@ -13,14 +13,14 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::super::testing::{
+use super::*;
+use crate::testing::{
     Harness, MemoryChunkStore, cases, command, create, create_from, name, pattern, uuid,
 };
-use super::super::{
+use crate::{
     Answer, ChunkStore, Command, ContentHash, FileStore, Limits, MAX_DATA, Query, Request,
     close_session, open_session,
 };
-use super::*;
 
 /// Returns the chunks of a store that evicts nothing.
 fn chunks(mut frozen: FrozenStore) -> Vec<(ContentHash, Bytes)> {
@@ -328,7 +328,7 @@ fn many_pieces() -> Harness {
     harness.create(1 << 100, "many", b"").unwrap();
     harness.create(2 << 100, "few", &pattern(20_000, 1)).unwrap();
     // A large append makes two pieces: one of the bytes before it, and one of its own.
-    for number in 0..crate::pieces::RUN_PIECES + 50 {
+    for number in 0..crate::content::pieces::RUN_PIECES + 50 {
         harness.append("many", &[number as u8]).unwrap();
         harness.append("many", &pattern(16 << 10, number)).unwrap();
     }

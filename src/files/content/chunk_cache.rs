@@ -1,0 +1,359 @@
+//! Reads content that was evicted from memory. The server provides a [`ChunkStore`] with the chunks
+//! of its durable snapshot, and a bounded cache keeps those that were read last.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::{Piece, checksum};
+use crate::protocol::metadata::ContentHash;
+
+/// The maximum size of recently read chunks that are kept in memory. Otherwise, a piece would be
+/// read and verified again for each small page of a file, and a block for each small file.
+const RECENT_BYTES: usize = 4 << 20;
+
+/// How many chunks are remembered of which a part was read. If another part is requested, the whole
+/// chunk is read.
+const RECENT_PARTS: usize = 16;
+
+/// Stores the chunks of the snapshots that a store has handed out: those of the latest durable one
+/// and of the one before.
+pub trait ChunkStore {
+    /// Returns the bytes of a chunk, which match its hash. Chunks of live files are always stored:
+    /// if one cannot be read, the chunk store has to ensure that this store is discarded, and sends
+    /// no more answers.
+    fn chunk(&self, id: &ContentHash) -> Option<Bytes>;
+
+    /// Reads part of a chunk, if that is cheaper than all of it. The bytes need not be verified
+    /// against the hash: if they are wrong or missing, the whole chunk is requested.
+    fn chunk_range(&self, _id: &ContentHash, _place: Range<usize>) -> Option<Bytes> {
+        None
+    }
+
+    /// Returns whether a chunk is stored.
+    fn has_chunk(&self, id: &ContentHash) -> bool;
+}
+
+/// A block of files in a durable snapshot. The tails of these files can be read from it, and need
+/// not be in memory.
+#[derive(Debug)]
+pub(crate) struct DurableBlock {
+    pub(crate) id: ContentHash,
+    pub(crate) files: usize,
+    /// The highest log index at which one of them was changed.
+    pub(crate) last_change: u64,
+    /// The version of the format that it was written in.
+    pub(crate) version: u32,
+    /// Whether the block ends there regardless of what follows, by the rule of versions 3 and 4.
+    pub(crate) is_complete: bool,
+}
+
+/// A chunk store, if there is one, and what was recently read from it. Copies share both.
+#[derive(Clone, Default)]
+pub(crate) struct ChunkCache(Option<Rc<ReadThrough>>);
+
+struct ReadThrough {
+    chunks: Box<dyn ChunkStore>,
+    recent: RefCell<Recent>,
+}
+
+/// Chunks, the most recent last.
+#[derive(Default)]
+struct Recent {
+    chunks: VecDeque<(ContentHash, Bytes)>,
+    bytes: usize,
+    /// Other chunks of which a part was read: at most [`RECENT_PARTS`].
+    parts: VecDeque<ContentHash>,
+}
+
+/// The ID of a chunk with content that cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LostChunk(pub(crate) ContentHash);
+
+impl ChunkCache {
+    pub(crate) fn new(chunks: Box<dyn ChunkStore>) -> Self {
+        Self(Some(Rc::new(ReadThrough { chunks, recent: RefCell::default() })))
+    }
+
+    /// Returns whether there is a chunk store; without one, all content is in memory.
+    pub(crate) fn has_store(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(crate) fn has(&self, piece: &Piece) -> bool {
+        piece.bytes().is_some() || self.has_chunk(&piece.hash())
+    }
+
+    pub(crate) fn has_chunk(&self, id: &ContentHash) -> bool {
+        self.0.as_ref().is_some_and(|inner| inner.chunks.has_chunk(id))
+    }
+
+    /// Returns the bytes of a piece, from memory or from the chunk store.
+    pub(crate) fn bytes(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
+        if let Some(bytes) = piece.bytes() {
+            return Ok(bytes);
+        }
+        let id = piece.hash();
+        // The length comes from a snapshot, perhaps of another server, which may have been wrong.
+        let bytes = self.cached(id, || self.read_piece(piece))?;
+        if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
+    }
+
+    /// Returns the bytes of a piece to hash them. If it is missing, the chunk store has declared
+    /// this store unusable, and zeros take its place, so that the hash still covers the right
+    /// number of bytes.
+    pub(crate) fn bytes_to_hash(&self, piece: &Piece) -> Bytes {
+        self.bytes(piece).unwrap_or_else(|_| vec![0; piece.len()].into())
+    }
+
+    /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
+    /// that is wrong, the chunk store finds out why.
+    fn read_piece(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
+        let id = piece.hash();
+        let read = self.0.as_ref().and_then(|inner| inner.chunks.chunk_range(&id, 0..piece.len()));
+        let sound = read.filter(|bytes| checksum::of(bytes) == piece.checksum());
+        sound.map_or_else(|| self.read_uncached(id), Ok)
+    }
+
+    /// Returns a chunk that will soon be needed again: from the cache, or else from `read`.
+    fn cached(
+        &self,
+        id: ContentHash,
+        read: impl FnOnce() -> Result<Bytes, LostChunk>,
+    ) -> Result<Bytes, LostChunk> {
+        let recent = self.0.as_ref().map(|inner| &inner.recent);
+        if let Some(bytes) = recent.and_then(|recent| recent.borrow().get(&id)) {
+            return Ok(bytes);
+        }
+        let bytes = read()?;
+        if let Some(recent) = recent {
+            recent.borrow_mut().add(id, bytes.clone());
+        }
+        Ok(bytes)
+    }
+
+    /// Reads part of a chunk, which `read` decodes; it returns `None` if the bytes are wrong. If
+    /// parts of a chunk are requested repeatedly, all of it is read.
+    pub(crate) fn read_range<T>(
+        &self,
+        id: ContentHash,
+        place: Range<usize>,
+        read: impl Fn(&[u8]) -> Option<T>,
+    ) -> Result<T, LostChunk> {
+        let inner = self.0.as_ref().ok_or(LostChunk(id))?;
+        let should_read_whole = inner.recent.borrow_mut().should_read_whole(id);
+        let part =
+            if should_read_whole { None } else { inner.chunks.chunk_range(&id, place.clone()) };
+        if let Some(part) = part.and_then(|part| read(&part)) {
+            return Ok(part);
+        }
+        let part = self.cached(id, || self.read_uncached(id))?.get(place).and_then(read);
+        // Continuing without it would silently truncate the file.
+        Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
+    }
+
+    /// Reads a chunk that will not be needed again.
+    pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
+        self.0.as_ref().and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
+    }
+
+    /// Clears the cache, whose contents were read for a snapshot.
+    pub(crate) fn clear(&self) {
+        if let Some(inner) = &self.0 {
+            inner.recent.take();
+        }
+    }
+}
+
+impl Recent {
+    fn get(&self, id: &ContentHash) -> Option<Bytes> {
+        let found = self.chunks.iter().rev().find(|(known, _)| known == id);
+        found.map(|(_, bytes)| bytes.clone())
+    }
+
+    /// Returns whether to read all of a chunk of which a part is requested: it is in the cache, or
+    /// should be.
+    fn should_read_whole(&mut self, id: ContentHash) -> bool {
+        if self.parts.contains(&id) || self.get(&id).is_some() {
+            return true;
+        }
+        self.parts.truncate(RECENT_PARTS - 1);
+        self.parts.push_front(id);
+        false
+    }
+
+    fn add(&mut self, id: ContentHash, bytes: Bytes) {
+        self.bytes += bytes.len();
+        self.chunks.push_back((id, bytes));
+        while self.bytes > RECENT_BYTES
+            && let Some((_, oldest)) = self.chunks.pop_front()
+        {
+            self.bytes -= oldest.len();
+        }
+    }
+}
+
+impl fmt::Debug for ChunkCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ChunkCache").field(&self.has_store()).finish()
+    }
+}
+
+/// The blocks of files in a durable snapshot that the live store has yet to evict.
+pub(crate) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Harness, MemoryChunkStore, pattern, uuid};
+    use crate::{Query, Refusal, Reply};
+
+    /// Returns a store whose file of three pieces has been evicted from memory.
+    fn harness() -> (Harness, MemoryChunkStore, Vec<u8>) {
+        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        harness.store.set_chunk_store(Box::new(chunk_store.clone()));
+        harness.create(1 << 100, "large", &pattern(100_000, 1)).unwrap();
+        for seed in [2, 3] {
+            harness.append("large", &pattern(20_000, seed)).unwrap();
+        }
+        harness.append("large", b"end").unwrap();
+        let plain = harness.cat("large").unwrap();
+        // Version, files, three pieces, sessions, end.
+        assert_eq!(chunk_store.take_snapshot(&mut harness.store), 7);
+        (harness, chunk_store, plain)
+    }
+
+    fn read(harness: &Harness, offset: u64, limit: u64) -> Reply {
+        harness.query(&Query::Read { uuid: uuid(1 << 100), offset, limit })
+    }
+
+    #[test]
+    fn durable_content_is_evicted_from_memory() {
+        let (mut harness, chunk_store, plain) = harness();
+        assert_eq!(harness.cat("large").unwrap(), plain);
+        // Evicted pieces come without their bytes, and nothing else has changed.
+        assert_eq!(chunk_store.take_snapshot(&mut harness.store), 4);
+        harness.append("large", &pattern(30_000, 4)).unwrap();
+        let plain = [plain, pattern(30_000, 4)].concat();
+        assert_eq!(harness.stat("large").unwrap().hash, blake3::hash(&plain).into());
+        assert_eq!(harness.cat("large").unwrap(), plain);
+        assert_eq!(chunk_store.take_snapshot(&mut harness.store), 6, "the tail and what was added");
+        harness.store = chunk_store.restored(&harness.store, 9);
+        assert_eq!(harness.cat("large").unwrap(), plain);
+        assert_eq!(
+            chunk_store.take_snapshot(&mut harness.store),
+            4,
+            "what is restored is not in memory either"
+        );
+    }
+
+    #[test]
+    fn lost_chunks_are_reported() {
+        let (mut harness, chunk_store, _) = harness();
+        let chunks = std::mem::take(&mut *chunk_store.chunks.borrow_mut());
+        for offset in [99_999, 140_000] {
+            assert!(matches!(read(&harness, offset, 1), Err(Refusal::ContentLost { .. })));
+        }
+        harness.delete("large").unwrap();
+        let past = Query::ReadAt { file: "large".into(), index: 5, offset: 0, limit: 9 };
+        let gone = Err(Refusal::HistoryGone { first: 6 });
+        assert_eq!(harness.query(&past), gone, "nobody promised to keep what is gone");
+        *chunk_store.chunks.borrow_mut() = chunks;
+        assert!(harness.query(&past).is_ok());
+    }
+
+    /// The server has yet to notice that it must stop.
+    #[test]
+    fn append_to_lost_content_does_not_panic() {
+        let (mut harness, chunk_store, plain) = harness();
+        chunk_store.chunks.borrow_mut().clear();
+        harness.append("large", b"!").unwrap();
+        assert_eq!(harness.store.size(), (1, (plain.len() - b"end".len() + 1) as u64));
+    }
+
+    #[test]
+    #[should_panic(expected = "invariant")]
+    fn corrupt_tail_panics_instead_of_truncating() {
+        let (mut harness, chunk_store, _) = harness();
+        chunk_store
+            .chunks
+            .borrow_mut()
+            .values_mut()
+            .for_each(|chunk| *chunk = "other bytes".into());
+        let _ = harness.append("large", b"!");
+    }
+
+    /// Otherwise, reading the file would panic at the end of the chunk.
+    #[test]
+    fn piece_of_another_length_than_announced_is_lost() {
+        let (_, chunk_store, _) = harness();
+        let cache = ChunkCache::new(Box::new(chunk_store.clone()));
+        let chunks = chunk_store.chunks.borrow();
+        let (&id, bytes) = chunks.first_key_value().unwrap();
+        let read = |length| cache.bytes(&Piece::stored(id, length, 0));
+        assert_eq!(read(bytes.len()).as_ref(), Ok(bytes));
+        assert_eq!(read(bytes.len() + 1), Err(LostChunk(id)));
+    }
+
+    /// A disk whose only chunk has these bytes, and does not match its hash.
+    struct Unhashed(&'static [u8]);
+
+    impl ChunkStore for Unhashed {
+        fn chunk(&self, _: &ContentHash) -> Option<Bytes> {
+            None
+        }
+
+        fn chunk_range(&self, _: &ContentHash, place: Range<usize>) -> Option<Bytes> {
+            self.0.get(place).map(Bytes::from_static)
+        }
+
+        fn has_chunk(&self, _: &ContentHash) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn a_piece_is_verified_by_its_checksum() {
+        let piece = Piece::new(Bytes::from_static(b"sail"));
+        piece.evict();
+        let read = |stored| ChunkCache::new(Box::new(Unhashed(stored))).bytes(&piece);
+        assert_eq!(read(b"sail"), Ok(Bytes::from_static(b"sail")));
+        assert_eq!(read(b"tail"), Err(LostChunk(piece.hash())));
+    }
+
+    #[test]
+    fn recently_read_pieces_are_cached() {
+        let (harness, chunk_store, _) = harness();
+        read(&harness, 0, 10).unwrap();
+        chunk_store.chunks.borrow_mut().clear();
+        assert!(read(&harness, 90_000, 10_000).is_ok());
+        assert!(read(&harness, 90_000, 10_001).is_err());
+    }
+
+    /// Small files that are read often are cached; others are read one by one.
+    #[test]
+    fn repeated_part_reads_fetch_the_whole_chunk() {
+        let mut recent = Recent::default();
+        let id = |number: usize| ContentHash::from(blake3::hash(&number.to_le_bytes()));
+        let should_read_whole: Vec<_> =
+            [1, 2, 1].map(|number| recent.should_read_whole(id(number))).into();
+        assert_eq!(should_read_whole, [false, false, true]);
+        assert!((3..100).all(|number| !recent.should_read_whole(id(number))), "none comes again");
+        assert!(!recent.should_read_whole(id(1)), "it was asked for long ago");
+        assert_eq!(recent.parts.len(), RECENT_PARTS);
+    }
+
+    #[test]
+    fn cache_size_is_bounded() {
+        let mut recent = Recent::default();
+        for number in 0..20 {
+            let bytes = Bytes::from(vec![number; 1 << 20]);
+            recent.add(blake3::hash(&bytes).into(), bytes);
+        }
+        assert_eq!((recent.chunks.len(), recent.bytes), (4, RECENT_BYTES));
+    }
+}

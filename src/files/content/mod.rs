@@ -1,0 +1,738 @@
+//! Holds the bytes of files and uploads, in memory or on disk.
+//!
+//! A [`Content`] is a list of immutable [`pieces`], followed by a small tail that collects appends.
+//! Copies and snapshots share the pieces. Once a durable snapshot has a piece, it leaves memory,
+//! and is read through the [`chunk_cache`]. Nothing here knows the names of files, or commands.
+
+#[doc(hidden)]
+pub mod checksum;
+pub(crate) mod chunk_cache;
+pub(crate) mod pieces;
+pub(crate) mod sharing;
+pub(crate) mod subtree;
+pub(crate) mod tree_hash;
+
+use std::borrow::Cow;
+use std::cell::{OnceCell, RefCell};
+use std::mem;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use self::chunk_cache::{ChunkCache, DurableBlock, LostChunk};
+use self::pieces::{Pieces, PlacedPiece, Run};
+use self::sharing::Shared;
+use self::tree_hash::TreeHash;
+use crate::protocol::limits::MIN_SHARED_BYTES;
+use crate::protocol::metadata::ContentHash;
+
+/// The maximum size of the tail, before it becomes a piece.
+pub(crate) const TAIL_BYTES: usize = 64 * 1024;
+
+/// The minimum number of bytes to hash again in one step, if there are as many: this takes some
+/// milliseconds. Lower in tests, whose uploads are small.
+pub(crate) const HASH_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
+
+/// The checksum of the tail is computed in blocks of this size. An append only processes what
+/// follows the last full block, so small ones do not pay for the whole tail.
+const CHECKSUM_BLOCK_BYTES: usize = 256;
+
+/// Bytes that only grow at the end: frozen pieces, then a tail that collects small appends, so that
+/// a million appends of one byte do not create a million pieces.
+///
+/// Pieces are hashed when they are frozen, the tail when its hash is needed. An append therefore
+/// costs as much as its data, however large the file is, and small ones are hashed together, which
+/// is 8 times faster than one by one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Content {
+    /// Allocated separately, since most files are small and have none; and shared by copies until a
+    /// piece is added, since large files have many.
+    frozen: Option<Rc<FrozenPieces>>,
+    tail: Tail,
+}
+
+/// What follows the pieces: everything, for most files.
+#[derive(Clone, Debug)]
+enum Tail {
+    InMemory(TailBuffer),
+    /// Evicted from memory, until something is appended.
+    OnDisk(StoredTail),
+}
+
+#[derive(Clone, Debug, Default)]
+struct TailBuffer {
+    bytes: Vec<u8>,
+    /// The checksum of its full blocks, in order.
+    checksum: u64,
+}
+
+/// Bytes in a block of a durable snapshot, and what is known about the content that ends with them.
+#[derive(Clone, Debug)]
+struct StoredTail {
+    block: Rc<DurableBlock>,
+    start: u32,
+    length: u32,
+    checksum: u64,
+    hash: ContentHash,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FrozenPieces {
+    pieces: Pieces,
+    /// Their total size, which is the offset of the tail.
+    size: u64,
+    /// Their checksum, in order.
+    checksum: u64,
+    /// The hash of the first of them, continued from that of the content this one is to follow.
+    hash: TreeHash,
+    /// How many are in the hash: all of them, except in an upload that is to follow something else
+    /// by now.
+    hashed: usize,
+}
+
+/// Bytes that never change, and what is known about them, shared by every copy of their content.
+///
+/// Once they are a chunk of a durable snapshot, they need not be in memory any more, and are
+/// [evicted](Piece::evict). From then on, they are read through the [`ChunkCache`].
+#[derive(Debug)]
+pub(crate) struct Piece {
+    length: usize,
+    checksum: u64,
+    hash: OnceCell<ContentHash>,
+    /// `None` once they are evicted.
+    bytes: RefCell<Option<Bytes>>,
+}
+
+impl Piece {
+    pub(crate) fn new(bytes: Bytes) -> Self {
+        let (length, checksum) = (bytes.len(), checksum::of(&bytes));
+        Self { length, checksum, hash: OnceCell::new(), bytes: RefCell::new(Some(bytes)) }
+    }
+
+    /// Returns a piece that is not in memory, but in the chunk store.
+    pub(crate) fn stored(id: ContentHash, length: usize, checksum: u64) -> Self {
+        Self { length, checksum, hash: id.into(), bytes: RefCell::new(None) }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    /// Returns its bytes, if they are in memory.
+    pub(crate) fn bytes(&self) -> Option<Bytes> {
+        self.bytes.borrow().clone()
+    }
+
+    /// Returns the hash of this piece alone, which is computed when it is first needed.
+    pub(crate) fn hash(&self) -> ContentHash {
+        *self.hash.get_or_init(|| {
+            let bytes = self.bytes().expect("invariant: what is evicted was hashed before");
+            blake3::hash(&bytes).into()
+        })
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (self.length, self.checksum, self.hash()) == (other.length, other.checksum, other.hash())
+    }
+
+    /// Evicts its bytes from memory; the chunk store has them.
+    pub(crate) fn evict(&self) {
+        self.hash();
+        self.bytes.take();
+    }
+}
+
+impl Content {
+    /// Creates empty content that will follow `base` in its current state, and whose hash continues
+    /// that of `base`.
+    pub(crate) fn based_on(base: &Self, cache: &ChunkCache) -> Self {
+        let mut content = Self::default();
+        content.rebase(base, cache);
+        content
+    }
+
+    /// Creates empty content for a part that is expected at this offset of a file.
+    pub(crate) fn at(offset: u64) -> Self {
+        Self::hashed_by(TreeHash::at(offset))
+    }
+
+    /// Creates empty content that is never hashed.
+    pub(crate) fn without_hash() -> Self {
+        Self::hashed_by(TreeHash::unknown())
+    }
+
+    fn hashed_by(hash: TreeHash) -> Self {
+        let mut content = Self::default();
+        content.set_hash_of_pieces(hash);
+        content
+    }
+
+    /// Returns the hash of the pieces that are hashed.
+    pub(crate) fn hash_of_pieces(&self) -> TreeHash {
+        self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_hash_of_pieces(&mut self, hash: TreeHash) {
+        self.resume_hash(hash, self.pieces().len());
+    }
+
+    /// Returns how many pieces are in the [hash](Self::hash_of_pieces) so far.
+    pub(crate) fn hashed_pieces(&self) -> usize {
+        self.frozen.as_deref().map_or(0, |frozen| frozen.hashed)
+    }
+
+    /// Sets the hash of the first pieces.
+    pub(crate) fn resume_hash(&mut self, hash: TreeHash, pieces: usize) {
+        let frozen = self.frozen_mut();
+        (frozen.hash, frozen.hashed) = (hash, pieces);
+    }
+
+    /// Adds a piece of other content, without reading or hashing it. There must be no tail.
+    pub(crate) fn share_piece(&mut self, piece: Rc<Piece>) {
+        self.frozen_mut().push(piece);
+    }
+
+    /// Returns how many pieces end in this range.
+    pub(crate) fn count_pieces(&self, range: &Range<u64>) -> usize {
+        self.pieces().number_at(range.end) - self.pieces().number_at(range.start)
+    }
+
+    /// Returns the content in a range that this one has, without a hash. It shares all pieces but
+    /// those at its ends.
+    ///
+    /// # Errors
+    /// If the chunk store does not have one of those.
+    pub(crate) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Result<Self, LostChunk> {
+        let (mut slice, mut offset) = (Self::default(), range.start);
+        let mut pieces = self.pieces_at(offset);
+        while offset < range.end {
+            let next = pieces.next();
+            let end = next
+                .as_ref()
+                .map_or(range.end, |it| range.end.min(it.start + it.piece.len() as u64));
+            let length = (end - offset) as usize;
+            slice.share_piece(match next {
+                Some(whole) if whole.piece.len() == length => whole.piece,
+                // A copy, or a few bytes would keep the whole piece in memory.
+                _ => {
+                    Rc::new(Piece::new(Bytes::copy_from_slice(&self.read(offset, length, cache)?)))
+                }
+            });
+            offset = end;
+        }
+        slice.set_hash_of_pieces(TreeHash::unknown());
+        Ok(slice)
+    }
+
+    /// Changes what this content will follow to `base` in its current state. Its pieces have to be
+    /// [hashed](Self::hash_some) again.
+    pub(crate) fn rebase(&mut self, base: &Self, cache: &ChunkCache) {
+        let frozen = self.frozen_mut();
+        (frozen.hash, frozen.hashed) = (base.tree_hash(cache), 0);
+    }
+
+    /// Hashes some of the pieces that are not hashed yet. Returns whether there are more.
+    pub(crate) fn hash_some(&mut self, cache: &ChunkCache) -> bool {
+        let unhashed = self.frozen.as_mut().filter(|frozen| frozen.hashed < frozen.pieces.len());
+        let Some(frozen) = unhashed.map(Rc::make_mut) else { return false };
+        let mut bytes = 0;
+        while bytes < HASH_STEP_BYTES
+            && let Some(PlacedPiece { piece, .. }) = frozen.pieces.get(frozen.hashed)
+        {
+            frozen.hash.update(&cache.bytes_to_hash(&piece));
+            frozen.hashed += 1;
+            bytes += piece.len();
+        }
+        frozen.hashed < frozen.pieces.len()
+    }
+
+    /// Restores a piece from the chunk of a snapshot with this ID, after the other pieces and
+    /// before the tail. Its bytes stay in memory only if there is no chunk store.
+    pub(crate) fn restore_piece(&mut self, id: ContentHash, bytes: Bytes, cache: &ChunkCache) {
+        let piece = Rc::new(Piece { hash: id.into(), ..Piece::new(bytes) });
+        self.frozen_mut().add(Rc::clone(&piece));
+        if cache.has_store() {
+            piece.evict();
+        }
+    }
+
+    /// Adds a piece that the chunk store has, without reading it. The hash does not include it yet.
+    pub(crate) fn restore_stored_piece(&mut self, piece: Piece) {
+        self.frozen_mut().push(Rc::new(piece));
+    }
+
+    /// Shares the run that the last restored piece has completed, if it has. A copy of a large file
+    /// would otherwise take the memory of all its pieces until it is complete.
+    pub(crate) fn share_last_run(&mut self, shared: &mut Shared) {
+        let frozen = self.frozen_mut();
+        frozen.pieces.share_last_run(frozen.checksum, shared);
+    }
+
+    /// Shares the pieces of a content that is completely restored with the earlier contents.
+    pub(crate) fn share_pieces(&mut self, shared: &mut Shared) {
+        let Some(frozen) = &mut self.frozen else { return };
+        if frozen.pieces.len() > 1 {
+            Rc::make_mut(frozen).pieces.share_rest(shared);
+        }
+        // The same pieces may come with and without a hash.
+        let checksum = checksum::mix(frozen.checksum, frozen.hash.offset().unwrap_or(u64::MAX));
+        shared.contents.share(frozen, checksum, |one, other| {
+            (one.hashed, &one.hash) == (other.hashed, &other.hash)
+                && one.pieces.is_copy_of(&other.pieces)
+        });
+    }
+
+    /// Sets the hash of all pieces that a snapshot contains. Returns false if all pieces were read
+    /// and have another hash.
+    pub(crate) fn restore_tree_hash(&mut self, hash: TreeHash) -> bool {
+        let matches = !self.is_hashed() || !hash.is_known() || self.frozen_mut().hash == hash;
+        self.set_hash_of_pieces(hash);
+        matches
+    }
+
+    /// Returns the hash of all pieces for a snapshot. It is empty if the hash of the only piece is
+    /// that of the whole content.
+    pub(crate) fn tree_hash_bytes(&self) -> Vec<u8> {
+        let frozen = self.frozen.as_ref().filter(|_| self.only_piece().is_none());
+        frozen.map(|frozen| frozen.hash.to_bytes()).unwrap_or_default()
+    }
+
+    /// Returns the piece that is the whole content, if there is one.
+    fn only_piece(&self) -> Option<Rc<Piece>> {
+        (self.pieces().len() == 1 && self.tail_len() == 0).then(|| self.piece(0))?
+    }
+
+    pub(crate) fn is_hashed(&self) -> bool {
+        self.hashed_pieces() == self.pieces().len()
+    }
+
+    pub(crate) fn has_pieces(&self) -> bool {
+        !self.pieces().is_empty()
+    }
+
+    pub(crate) fn piece(&self, number: usize) -> Option<Rc<Piece>> {
+        self.pieces().get(number).map(|placed| placed.piece)
+    }
+
+    pub(crate) fn pieces_from(&self, number: usize) -> impl Iterator<Item = Rc<Piece>> {
+        self.pieces().from(number).map(|placed| placed.piece)
+    }
+
+    pub(crate) fn run(&self, number: usize) -> Option<&Rc<Run>> {
+        self.pieces().run(number)
+    }
+
+    /// Returns the number of pieces, their total size, and their checksum.
+    pub(crate) fn frozen(&self) -> (u64, u64, u64) {
+        let frozen = self.frozen.as_deref();
+        frozen
+            .map_or((0, 0, 0), |frozen| (frozen.pieces.len() as u64, frozen.size, frozen.checksum))
+    }
+
+    /// Returns what follows the pieces.
+    ///
+    /// # Errors
+    /// If the chunk store does not have it.
+    pub(crate) fn tail(&self, cache: &ChunkCache) -> Result<Cow<'_, [u8]>, LostChunk> {
+        match &self.tail {
+            Tail::InMemory(tail) => Ok(Cow::Borrowed(&tail.bytes)),
+            Tail::OnDisk(stored) => Ok(Cow::Owned(self.read_tail(stored, cache)?.bytes)),
+        }
+    }
+
+    fn read_tail(&self, tail: &StoredTail, cache: &ChunkCache) -> Result<TailBuffer, LostChunk> {
+        if tail.length == 0 {
+            return Ok(TailBuffer::default());
+        }
+        let start = tail.start as usize;
+        cache.read_range(tail.block.id, start..start + tail.length as usize, |bytes| {
+            let mut gathered = TailBuffer::default();
+            gathered.add(bytes);
+            (self.checksum_with(&gathered) == tail.checksum).then_some(gathered)
+        })
+    }
+
+    fn tail_len(&self) -> usize {
+        match &self.tail {
+            Tail::InMemory(tail) => tail.bytes.len(),
+            Tail::OnDisk(tail) => tail.length as usize,
+        }
+    }
+
+    /// Returns the block that contains the tail, if that is not in memory.
+    pub(crate) fn block(&self) -> Option<&Rc<DurableBlock>> {
+        match &self.tail {
+            Tail::InMemory(_) => None,
+            Tail::OnDisk(tail) => Some(&tail.block),
+        }
+    }
+
+    /// Returns the size of the tail, if it is in memory.
+    pub(crate) fn tail_in_memory(&self) -> u64 {
+        if self.block().is_none() { self.tail_len() as u64 } else { 0 }
+    }
+
+    /// Returns whether this is the tail, or was when it was evicted.
+    pub(crate) fn ends_with(&self, tail: &[u8]) -> bool {
+        match &self.tail {
+            Tail::InMemory(here) => here.bytes == tail,
+            // It has not changed since an earlier snapshot.
+            Tail::OnDisk(stored) => stored.length as usize == tail.len(),
+        }
+    }
+
+    /// Evicts the tail from memory; a block contains it from `start` on.
+    pub(crate) fn evict_tail(&mut self, block: &Rc<DurableBlock>, start: usize) {
+        let (start, length) = (start as u32, self.tail_len() as u32);
+        let (block, checksum, hash) = (Rc::clone(block), self.checksum(), self.hash());
+        self.tail = Tail::OnDisk(StoredTail { block, start, length, checksum, hash });
+    }
+
+    /// Loads the tail into memory, so that something can be appended.
+    pub(crate) fn load_tail(&mut self, cache: &ChunkCache) {
+        // A restored file that consists of one piece is hashed only now.
+        while self.hash_some(cache) {}
+        if let Tail::OnDisk(tail) = &self.tail {
+            // If it is missing, the chunk store has declared this store unusable.
+            self.tail = Tail::InMemory(self.read_tail(tail, cache).unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        match &self.tail {
+            Tail::InMemory(tail) => self.checksum_with(tail),
+            Tail::OnDisk(tail) => tail.checksum,
+        }
+    }
+
+    fn checksum_with(&self, TailBuffer { bytes, checksum: full_parts }: &TailBuffer) -> u64 {
+        let rest =
+            checksum::of(&bytes[bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES..]);
+        let (_, size, checksum) = self.frozen();
+        checksum::of_words(&[checksum, size + bytes.len() as u64, *full_parts, rest])
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.frozen().1 + self.tail_len() as u64
+    }
+
+    pub(crate) fn hash(&self) -> ContentHash {
+        match (&self.tail, self.only_piece()) {
+            (Tail::OnDisk(tail), _) => tail.hash,
+            (_, Some(only)) if !self.is_hashed() => only.hash(),
+            (Tail::InMemory(tail), _) if self.frozen.is_none() => blake3::hash(&tail.bytes).into(),
+            (Tail::InMemory(_), _) => self.tree_hash(&ChunkCache::default()).finish(),
+        }
+    }
+
+    pub(crate) fn append(&mut self, data: &Bytes) {
+        if data.len() < MIN_SHARED_BYTES {
+            return self.append_to_tail(data);
+        }
+        self.freeze();
+        self.frozen_mut().add(Rc::new(Piece::new(data.clone())));
+    }
+
+    /// Appends a piece that is in memory. A large one is not [hashed](Self::hash_some) yet.
+    pub(crate) fn append_piece(&mut self, piece: Rc<Piece>) {
+        let bytes = piece.bytes().expect("invariant: the caller has it in memory");
+        if bytes.len() < MIN_SHARED_BYTES {
+            return self.append_to_tail(&bytes);
+        }
+        self.freeze();
+        self.frozen_mut().push(piece);
+    }
+
+    /// Appends all of `other`, without copying or reading its pieces. Their hash must
+    /// [continue](Self::based_on) that of this content in its current state.
+    pub(crate) fn append_content(&mut self, mut other: Self) {
+        let Some(added) = other.frozen.take().filter(|frozen| !frozen.pieces.is_empty()) else {
+            return self.append_to_tail(&other.tail_buffer().bytes);
+        };
+        self.freeze();
+        let frozen = self.frozen_mut();
+        if frozen.pieces.is_empty() {
+            // An upload may have millions.
+            frozen.clone_from(&added);
+        } else {
+            added.pieces.from(0).for_each(|placed| frozen.push(placed.piece));
+        }
+        (frozen.hash, frozen.hashed) = (added.hash.clone(), frozen.pieces.len());
+        self.tail = other.tail;
+    }
+
+    /// Reads at most `limit` bytes from `offset` on; fewer at the end, none beyond it.
+    ///
+    /// # Errors
+    /// If the chunk store does not have a piece of it.
+    pub(crate) fn read(
+        &self,
+        offset: u64,
+        limit: usize,
+        cache: &ChunkCache,
+    ) -> Result<Bytes, LostChunk> {
+        let left = self.size().saturating_sub(offset);
+        let wanted = usize::try_from(left).map_or(limit, |left| left.min(limit));
+        let mut read = Vec::new();
+        for PlacedPiece { start, piece } in self.pieces_at(offset) {
+            if read.len() == wanted {
+                return Ok(read.into());
+            }
+            let bytes = cache.bytes(&piece)?;
+            let from = offset.saturating_sub(start) as usize;
+            let to = bytes.len().min(from + wanted - read.len());
+            if to - from == wanted {
+                return Ok(bytes.slice(from..to));
+            }
+            read.reserve_exact(wanted - read.len());
+            read.extend_from_slice(&bytes[from..to]);
+        }
+        if read.len() < wanted {
+            let (tail, left) = (self.tail(cache)?, wanted - read.len());
+            let from = offset.saturating_sub(self.frozen().1) as usize;
+            read.extend_from_slice(&tail[from..][..left]);
+        }
+        Ok(read.into())
+    }
+
+    /// Returns whether the chunk store has everything in this range that is not in memory.
+    pub(crate) fn is_available(&self, offset: u64, length: usize, cache: &ChunkCache) -> bool {
+        let end = offset.saturating_add(length as u64).min(self.size());
+        let mut wanted = self.pieces_at(offset).take_while(|placed| placed.start < end);
+        let has_tail = || self.block().is_none_or(|block| cache.has_chunk(&block.id));
+        wanted.all(|placed| cache.has(&placed.piece)) && (end <= self.frozen().1 || has_tail())
+    }
+
+    fn pieces(&self) -> &Pieces {
+        self.frozen.as_deref().map_or(const { &Pieces::NONE }, |frozen| &frozen.pieces)
+    }
+
+    /// Returns the pieces from the one on that contains `offset`.
+    fn pieces_at(&self, offset: u64) -> impl Iterator<Item = PlacedPiece> {
+        self.pieces().from(self.pieces().number_at(offset))
+    }
+
+    /// Returns the hash of all of it, in a form that can be continued.
+    fn tree_hash(&self, cache: &ChunkCache) -> TreeHash {
+        let mut hash = self.hash_of_pieces();
+        for piece in self.pieces_from(self.hashed_pieces()) {
+            hash.update(&cache.bytes_to_hash(&piece));
+        }
+        // If the tail is missing, the chunk store has declared this store unusable.
+        hash.update(&self.tail(cache).unwrap_or_default());
+        hash
+    }
+
+    fn tail_buffer(&mut self) -> &mut TailBuffer {
+        match &mut self.tail {
+            Tail::InMemory(tail) => tail,
+            Tail::OnDisk(_) => unreachable!("invariant: it is loaded before something is added"),
+        }
+    }
+
+    /// Appends `data` without making it a piece of its own.
+    pub(crate) fn append_to_tail(&mut self, data: &[u8]) {
+        if self.tail_len() + data.len() > TAIL_BYTES {
+            self.freeze();
+        }
+        self.tail_buffer().add(data);
+    }
+
+    /// Makes the tail a piece.
+    pub(crate) fn freeze(&mut self) {
+        let TailBuffer { mut bytes, .. } = mem::take(self.tail_buffer());
+        if !bytes.is_empty() {
+            bytes.shrink_to_fit();
+            self.frozen_mut().add(Rc::new(Piece::new(bytes.into())));
+        }
+    }
+
+    fn frozen_mut(&mut self) -> &mut FrozenPieces {
+        Rc::make_mut(self.frozen.get_or_insert_default())
+    }
+}
+
+impl TailBuffer {
+    fn add(&mut self, data: &[u8]) {
+        let full = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;
+        self.bytes.extend_from_slice(data);
+        for part in self.bytes[full..].chunks_exact(CHECKSUM_BLOCK_BYTES) {
+            self.checksum = checksum::mix(self.checksum, checksum::of(part));
+        }
+    }
+}
+
+impl Default for Tail {
+    fn default() -> Self {
+        Self::InMemory(TailBuffer::default())
+    }
+}
+
+impl FrozenPieces {
+    /// Adds a piece that is in memory, and hashes it if all pieces before it are hashed.
+    fn add(&mut self, piece: Rc<Piece>) {
+        if self.hashed == self.pieces.len()
+            && let Some(bytes) = piece.bytes()
+        {
+            self.hash.update(&bytes);
+            self.hashed += 1;
+        }
+        self.push(piece);
+    }
+
+    fn push(&mut self, piece: Rc<Piece>) {
+        let start = self.size;
+        self.size += piece.len() as u64;
+        self.checksum = checksum::mix(self.checksum, piece.checksum);
+        self.pieces.push(PlacedPiece { start, piece });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::cases;
+
+    fn pattern(length: usize) -> Bytes {
+        (0..length).map(|i| (i % 251) as u8).collect()
+    }
+
+    fn read(content: &Content, offset: u64, limit: usize) -> Bytes {
+        content.read(offset, limit, &ChunkCache::default()).unwrap()
+    }
+
+    #[test]
+    fn large_data_is_shared_not_copied() {
+        let data = pattern(MIN_SHARED_BYTES);
+        let mut content = Content::default();
+        content.append(&data);
+        assert_eq!(read(&content, 0, MIN_SHARED_BYTES).as_ptr(), data.as_ptr());
+    }
+
+    #[test]
+    fn small_appends_make_few_pieces() {
+        let mut content = Content::default();
+        let byte = Bytes::from_static(b"x");
+        for _ in 0..200_000 {
+            content.append(&byte);
+        }
+        assert_eq!(content.size(), 200_000);
+        assert_eq!(content.pieces().len(), 200_000 / TAIL_BYTES);
+        assert!(content.pieces().from(0).all(|placed| placed.piece.len() == TAIL_BYTES));
+    }
+
+    #[test]
+    fn reading_past_the_end_gives_nothing() {
+        let mut content = Content::default();
+        content.append(&pattern(10));
+        assert!(read(&content, 10, 5).is_empty());
+        assert!(read(&content, u64::MAX, usize::MAX).is_empty());
+        assert_eq!(read(&content, 7, 5), pattern(10).slice(7..));
+    }
+
+    #[test]
+    fn small_content_has_only_a_tail() {
+        let mut content = Content::default();
+        for _ in 0..TAIL_BYTES / 1024 {
+            content.append(&pattern(1024));
+        }
+        assert!(content.frozen.is_none());
+        content.append(&pattern(1));
+        assert!(content.frozen.is_some());
+    }
+
+    /// Appending to a large file that is shared with a batch or a snapshot does not copy the whole
+    /// list.
+    #[test]
+    fn clones_share_pieces_until_one_is_added() {
+        let mut content = Content::default();
+        content.append(&pattern(MIN_SHARED_BYTES));
+        let copy = content.clone();
+        content.append(&pattern(1));
+        assert!(std::ptr::eq(content.pieces(), copy.pieces()));
+        content.append(&pattern(MIN_SHARED_BYTES));
+        assert_eq!((content.pieces().len(), copy.pieces().len()), (3, 1));
+    }
+
+    #[test]
+    fn checksum_is_independent_of_append_sizes() {
+        let whole = pattern(1000);
+        for step in [1, 7, 255, 256, 257, 1000] {
+            let (mut one, mut other) = (Content::default(), Content::default());
+            one.append(&whole);
+            for start in (0..whole.len()).step_by(step) {
+                other.append(&whole.slice(start..whole.len().min(start + step)));
+            }
+            assert_eq!(one.checksum(), other.checksum());
+            other.append(&pattern(1));
+            assert_ne!(one.checksum(), other.checksum());
+        }
+    }
+
+    #[test]
+    fn checksum_covers_every_byte() {
+        let mut sums = Vec::new();
+        for flipped in [None, Some(0), Some(255), Some(256), Some(999), Some(20_000)] {
+            let mut bytes = pattern(1000).to_vec();
+            bytes.resize(if flipped == Some(20_000) { 1001 } else { 1000 }, 0);
+            if let Some(byte) = flipped.and_then(|place| bytes.get_mut(place)) {
+                *byte ^= 1;
+            }
+            let mut content = Content::default();
+            content.append(&bytes.into());
+            sums.push(content.checksum());
+            content.append(&pattern(MIN_SHARED_BYTES));
+            sums.push(content.checksum());
+        }
+        let count = sums.len();
+        sums.sort_unstable();
+        sums.dedup();
+        assert_eq!(sums.len(), count);
+    }
+
+    proptest! {
+        #![proptest_config(cases(128))]
+
+        #[test]
+        fn random_appends_and_reads_match_plain_bytes(
+            lengths in prop::collection::vec(prop_oneof![0..64_usize, 10_000..70_000_usize], 0..12),
+            split in 0..12_usize,
+            follows: bool,
+            offset in 0..400_000_u64,
+            limit in 0..300_000_usize,
+        ) {
+            let mut content = Content::default();
+            let mut plain = Vec::new();
+            let (first, second) = lengths.split_at(split.min(lengths.len()));
+            for &length in first {
+                content.append(&pattern(length));
+                plain.extend_from_slice(&pattern(length));
+            }
+            let (mut staged, cache) = (Content::default(), ChunkCache::default());
+            if follows {
+                staged.rebase(&content, &cache);
+            }
+            for &length in second {
+                staged.append(&pattern(length));
+                plain.extend_from_slice(&pattern(length));
+            }
+            if !follows {
+                staged.rebase(&content, &cache);
+                while staged.hash_some(&cache) {}
+            }
+            content.append_content(staged);
+            prop_assert_eq!(content.size(), plain.len() as u64);
+            prop_assert_eq!(content.hash(), blake3::hash(&plain).into());
+            let from = plain.len().min(offset as usize);
+            let to = plain.len().min(from + limit);
+            prop_assert_eq!(read(&content, offset, limit), &plain[from..to]);
+        }
+    }
+}

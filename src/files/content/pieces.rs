@@ -1,0 +1,212 @@
+//! The pieces of a content, in a list that is cheap to copy, to keep and to drop: a file of 1 TiB
+//! has four million.
+
+use std::cell::{Cell, RefCell};
+use std::mem;
+use std::rc::Rc;
+
+use super::Piece;
+use super::sharing::Shared;
+use super::subtree::Subtree;
+use crate::protocol::metadata::ContentHash;
+
+/// How many pieces a run has. A snapshot describes each run in a block of its own, because the
+/// largest files have more pieces than one block can describe.
+pub(crate) const RUN_PIECES: usize = 1024;
+
+/// A piece, and its offset in the content.
+#[derive(Clone, Debug)]
+pub(crate) struct PlacedPiece {
+    pub(crate) start: u64,
+    pub(crate) piece: Rc<Piece>,
+}
+
+/// Pieces in order. Copies share the runs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pieces {
+    runs: Vec<Rc<Run>>,
+    /// Those that do not fill a run yet.
+    last: Vec<PlacedPiece>,
+}
+
+/// [`RUN_PIECES`] pieces, which do not change when the content grows.
+#[derive(Debug)]
+pub(crate) struct Run {
+    /// The offset after its last piece.
+    end: u64,
+    pieces: RefCell<RunPieces>,
+    /// What stands for it in the latest durable snapshot, if that has lists.
+    pub(crate) subtree: Cell<Option<Subtree>>,
+}
+
+#[derive(Debug)]
+enum RunPieces {
+    Shared(Vec<PlacedPiece>),
+    /// All are evicted, and take a third of the memory, in one allocation.
+    Stored(Box<[StoredPiece]>),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct StoredPiece {
+    start: u64,
+    checksum: u64,
+    hash: ContentHash,
+}
+
+impl PlacedPiece {
+    fn end(&self) -> u64 {
+        self.start + self.piece.len() as u64
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.start == other.start && self.piece.is_same(&other.piece)
+    }
+}
+
+impl Pieces {
+    pub(crate) const NONE: Self = Self { runs: Vec::new(), last: Vec::new() };
+
+    pub(crate) fn len(&self) -> usize {
+        self.runs.len() * RUN_PIECES + self.last.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub(crate) fn run(&self, number: usize) -> Option<&Rc<Run>> {
+        self.runs.get(number)
+    }
+
+    pub(crate) fn get(&self, number: usize) -> Option<PlacedPiece> {
+        match self.runs.get(number / RUN_PIECES) {
+            Some(run) => Some(run.get(number % RUN_PIECES)),
+            None => self.last.get(number - self.runs.len() * RUN_PIECES).cloned(),
+        }
+    }
+
+    /// Returns the pieces from this number on.
+    pub(crate) fn from(&self, number: usize) -> impl Iterator<Item = PlacedPiece> {
+        (number..).map_while(|number| self.get(number))
+    }
+
+    /// Returns the number of the piece that contains `offset`, or the number of pieces if none
+    /// does.
+    pub(crate) fn number_at(&self, offset: u64) -> usize {
+        let runs = self.runs.partition_point(|run| run.end <= offset);
+        let before = |pieces: &[PlacedPiece]| pieces.partition_point(|it| it.end() <= offset);
+        let rest = match self.runs.get(runs).map(|run| run.pieces.borrow()).as_deref() {
+            None => before(&self.last),
+            Some(RunPieces::Shared(pieces)) => before(pieces),
+            Some(RunPieces::Stored(pieces)) => pieces.partition_point(|it| it.start <= offset) - 1,
+        };
+        runs * RUN_PIECES + rest
+    }
+
+    pub(crate) fn push(&mut self, placed: PlacedPiece) {
+        let end = placed.end();
+        if self.last.is_empty() && self.runs.is_empty() {
+            // Most files that have a piece have only one.
+            self.last.reserve_exact(1);
+        }
+        self.last.push(placed);
+        if self.last.len() == RUN_PIECES {
+            let pieces = RefCell::new(RunPieces::Shared(mem::take(&mut self.last)));
+            let run = Run { end, pieces, subtree: Cell::new(None) };
+            run.shrink();
+            self.runs.push(Rc::new(run));
+        }
+    }
+
+    /// Shares the run that the last piece has completed, if it has. `checksum` is that of all
+    /// pieces.
+    pub(crate) fn share_last_run(&mut self, checksum: u64, shared: &mut Shared) {
+        if let Some(run) = self.runs.last_mut().filter(|_| self.last.is_empty()) {
+            shared.runs.share(run, checksum, Run::is_same);
+        }
+    }
+
+    /// Shares each of the pieces that are in no run.
+    pub(crate) fn share_rest(&mut self, shared: &mut Shared) {
+        self.last.shrink_to_fit();
+        for PlacedPiece { piece, .. } in &mut self.last {
+            let checksum = piece.checksum();
+            shared.pieces.share(piece, checksum, Piece::is_same);
+        }
+    }
+
+    /// Returns whether both have the same pieces, and share their runs.
+    pub(crate) fn is_copy_of(&self, other: &Self) -> bool {
+        self.len() == other.len()
+            && self.runs.iter().zip(&other.runs).all(|(one, other)| Rc::ptr_eq(one, other))
+            && self.last.iter().zip(&other.last).all(|(one, other)| one.is_same(other))
+    }
+}
+
+impl Run {
+    fn is_same(&self, other: &Self) -> bool {
+        match (&*self.pieces.borrow(), &*other.pieces.borrow()) {
+            (RunPieces::Stored(own), RunPieces::Stored(others)) => {
+                self.end == other.end && own == others
+            }
+            _ => (0..RUN_PIECES).all(|number| self.get(number).is_same(&other.get(number))),
+        }
+    }
+
+    fn get(&self, number: usize) -> PlacedPiece {
+        match &*self.pieces.borrow() {
+            RunPieces::Shared(pieces) => pieces[number].clone(),
+            RunPieces::Stored(pieces) => {
+                let StoredPiece { start, checksum, hash } = pieces[number];
+                let length = pieces.get(number + 1).map_or(self.end, |next| next.start) - start;
+                PlacedPiece {
+                    start,
+                    piece: Rc::new(Piece::stored(hash, length as usize, checksum)),
+                }
+            }
+        }
+    }
+
+    /// Keeps only what finds its pieces in the chunk store, if all of them are evicted.
+    pub(crate) fn shrink(&self) {
+        let pieces = &mut *self.pieces.borrow_mut();
+        if let RunPieces::Shared(shared) = pieces
+            && shared.iter().all(|placed| placed.piece.bytes().is_none())
+        {
+            let stored = shared.iter().map(|PlacedPiece { start, piece }| StoredPiece {
+                start: *start,
+                checksum: piece.checksum(),
+                hash: piece.hash(),
+            });
+            *pieces = RunPieces::Stored(stored.collect());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_found_in_runs_of_both_kinds_and_after_them() {
+        let (mut pieces, mut all, mut start) = (Pieces::default(), Vec::new(), 0);
+        for number in 0..2 * RUN_PIECES + 10 {
+            let piece = Rc::new(Piece::new(vec![number as u8; 1 + number % 5].into()));
+            if number < RUN_PIECES + 3 {
+                piece.evict();
+            }
+            all.push(PlacedPiece { start, piece });
+            start = all[number].end();
+            pieces.push(all[number].clone());
+        }
+        let is_stored = |run: &Rc<Run>| matches!(*run.pieces.borrow(), RunPieces::Stored(_));
+        assert_eq!(pieces.runs.iter().map(is_stored).collect::<Vec<_>>(), [true, false]);
+        let describe =
+            |it: &PlacedPiece| (it.start, it.end(), it.piece.hash(), it.piece.checksum());
+        assert!(pieces.from(0).map(|it| describe(&it)).eq(all.iter().map(describe)));
+        for (number, placed) in all.iter().enumerate() {
+            assert!((placed.start..placed.end()).all(|offset| pieces.number_at(offset) == number));
+        }
+        assert_eq!(pieces.number_at(start), all.len());
+    }
+}

@@ -1,0 +1,59 @@
+//! Lets the copies in a restored store share what they shared in the store that was frozen.
+//!
+//! A snapshot describes every copy in full, and does not say which are copies. So a store that is
+//! being restored remembers what it has built, and uses that again when the same comes once more.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::pieces::Run;
+use super::{FrozenPieces, Piece};
+
+/// What was restored so far, of each kind that copies share.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) contents: Originals<FrozenPieces>,
+    pub(crate) runs: Originals<Run>,
+    /// The pieces that are in no run.
+    pub(crate) pieces: Originals<Piece>,
+}
+
+/// The first value that was seen with each checksum.
+#[derive(Debug)]
+pub(crate) struct Originals<T: ?Sized>(BTreeMap<u64, Rc<T>>);
+
+impl<T: ?Sized> Default for Originals<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T: ?Sized> Originals<T> {
+    /// Replaces `value` by an earlier one with this checksum, if that is the same. Checksums may
+    /// collide, and only tell where to look.
+    pub(crate) fn share(
+        &mut self,
+        value: &mut Rc<T>,
+        checksum: u64,
+        is_same: impl FnOnce(&T, &T) -> bool,
+    ) {
+        let original = self.0.entry(checksum).or_insert_with(|| Rc::clone(value));
+        if !Rc::ptr_eq(original, value) && is_same(original, value) {
+            *value = Rc::clone(original);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_whose_checksums_collide_stay_apart() {
+        let mut originals = Originals::default();
+        let mut values = ["one", "other", "one"].map(Rc::new);
+        values.iter_mut().for_each(|value| originals.share(value, 7, PartialEq::eq));
+        assert!(Rc::ptr_eq(&values[0], &values[2]));
+        assert_eq!(*values[1], "other");
+    }
+}

@@ -1,0 +1,279 @@
+//! The blake3 hash of bytes that grow at the end, kept for every file that has pieces.
+//!
+//! blake3 hashes chunks of 1 KiB, and joins the results pairwise, level by level (section 2.1 of
+//! its paper). To continue a hash, only the hashes of complete subtrees are needed, one for each
+//! bit that is set in the number of chunks, and the chunk that is not full. That is a few hundred
+//! bytes, whereas the crate's own hasher reserves 2 KiB for the largest possible input.
+//!
+//! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file can
+//! be hashed apart, and their hashes joined, if their offsets are known and are those of chunks.
+
+use std::ops::RangeInclusive;
+
+use blake3::hazmat::{
+    ChainingValue, HasherExt, Mode, left_subtree_len, max_subtree_len, merge_subtrees_non_root,
+    merge_subtrees_root,
+};
+use blake3::{CHUNK_LEN, Hasher};
+
+use crate::protocol::metadata::ContentHash;
+
+const UNKNOWN: u64 = u64::MAX;
+/// The offsets for which a part can be hashed. The first chunk is hashed only with what follows it.
+const OFFSETS: RangeInclusive<u64> = 2 * CHUNK_LEN as u64..=1 << 62;
+
+/// The hash of bytes that can be continued. Equal bytes have equal ones, however they were split.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TreeHash {
+    /// The hashes of subtrees, the first and largest first. If there are only two left, they are
+    /// joined only when more follows, because the join at the root is computed differently.
+    subtrees: Vec<ChainingValue>,
+    /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] if nothing is hashed.
+    start: u64,
+    /// The number of the chunk after them.
+    chunks: u64,
+    /// What follows them: less than a chunk, or the only one.
+    rest: Vec<u8>,
+}
+
+impl TreeHash {
+    /// Begins the hash of a part at this offset; at 0 if no hash can be joined there.
+    pub(crate) fn at(offset: u64) -> Self {
+        let can_join = OFFSETS.contains(&offset) && offset.is_multiple_of(CHUNK_LEN as u64);
+        let start = if can_join { offset / CHUNK_LEN as u64 } else { 0 };
+        Self { start, chunks: start, ..Self::default() }
+    }
+
+    /// Returns a hash that stays unknown whatever is added.
+    pub(crate) fn unknown() -> Self {
+        Self { start: UNKNOWN, ..Self::default() }
+    }
+
+    pub(crate) fn is_known(&self) -> bool {
+        self.start != UNKNOWN
+    }
+
+    /// Returns the offset at which it begins, if it is known.
+    pub(crate) fn offset(&self) -> Option<u64> {
+        self.is_known().then(|| self.start * CHUNK_LEN as u64)
+    }
+
+    /// Returns how many bytes were hashed; 0 if it is unknown.
+    pub(crate) fn size(&self) -> u64 {
+        self.chunks.saturating_sub(self.start) * CHUNK_LEN as u64 + self.rest.len() as u64
+    }
+
+    /// Adds the hash of a part that begins where this one ends.
+    pub(crate) fn append(&mut self, part: &Self) {
+        if !self.is_known() {
+            return;
+        }
+        if part.start == 0 {
+            return self.clone_from(part);
+        }
+        for (subtree, chunks) in part.subtrees.iter().zip(subtree_sizes(part.start, part.chunks)) {
+            self.push_subtree(*subtree, chunks);
+        }
+        self.update(&part.rest);
+    }
+
+    pub(crate) fn update(&mut self, mut data: &[u8]) {
+        if !self.is_known() {
+            return;
+        }
+        if !self.rest.is_empty() {
+            let (front, behind) = data.split_at(data.len().min(CHUNK_LEN - self.rest.len()));
+            self.rest.extend_from_slice(front);
+            data = behind;
+            let is_only_one = self.chunks == 0 && data.is_empty();
+            if self.rest.len() < CHUNK_LEN || is_only_one {
+                return;
+            }
+            let chunk = std::mem::take(&mut self.rest);
+            self.push(&chunk);
+        }
+        while data.len() >= CHUNK_LEN {
+            let longest = match max_subtree_len(self.chunks * CHUNK_LEN as u64) {
+                Some(longest) => longest.min(1 << data.len().ilog2()),
+                None if data.len() == CHUNK_LEN => break,
+                // Never the whole input.
+                None => left_subtree_len(data.len() as u64),
+            };
+            let (subtree, behind) = data.split_at(longest as usize);
+            self.push(subtree);
+            data = behind;
+        }
+        self.rest.extend_from_slice(data);
+        while self.subtrees.len() > subtree_count(self.start, self.chunks, self.rest.len()) {
+            self.join();
+        }
+    }
+
+    /// Encodes the hash. The size follows from the number of bytes that were hashed.
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        [self.subtrees.as_flattened(), &self.rest].concat()
+    }
+
+    /// Decodes the hash of so many bytes; `None` if the size is wrong.
+    pub(crate) fn from_bytes(size: u64, bytes: &[u8]) -> Option<Self> {
+        Self::part_from_bytes(0, size, bytes)
+    }
+
+    /// Does the same for a part at this offset.
+    pub(crate) fn part_from_bytes(offset: u64, size: u64, bytes: &[u8]) -> Option<Self> {
+        let start = Self::at(offset).start;
+        let end = size.checked_add(start * CHUNK_LEN as u64)?;
+        let chunks = if end <= CHUNK_LEN as u64 { 0 } else { end / CHUNK_LEN as u64 };
+        let rest = (end - chunks * CHUNK_LEN as u64) as usize;
+        let (subtrees, behind) = bytes.split_at_checked(bytes.len().checked_sub(rest)?)?;
+        let (subtrees, odd) = subtrees.as_chunks();
+        let is_complete = odd.is_empty() && subtrees.len() == subtree_count(start, chunks, rest);
+        is_complete.then(|| Self {
+            subtrees: subtrees.to_vec(),
+            start,
+            chunks,
+            rest: behind.to_vec(),
+        })
+    }
+
+    /// Returns the hash of the bytes. That of a part only tells it from others.
+    pub(crate) fn finish(mut self) -> ContentHash {
+        match self.start {
+            0 => {}
+            UNKNOWN => return ContentHash::UNKNOWN,
+            start => {
+                let mut hasher = Hasher::new_derive_key("jangada part");
+                hasher.update(&start.to_le_bytes()).update(&self.to_bytes());
+                return hasher.finalize().into();
+            }
+        }
+        let rest = std::mem::take(&mut self.rest);
+        if self.subtrees.is_empty() {
+            return blake3::hash(&rest).into();
+        }
+        if !rest.is_empty() {
+            self.push(&rest);
+        }
+        while self.subtrees.len() > 2 {
+            self.join();
+        }
+        match &self.subtrees[..] {
+            [left, right] => merge_subtrees_root(left, right, Mode::Hash).into(),
+            _ => unreachable!("invariant: the first subtree is never all there is"),
+        }
+    }
+
+    /// Adds a subtree, or the last chunk, which may be short.
+    fn push(&mut self, bytes: &[u8]) {
+        let mut hasher = Hasher::new();
+        hasher.set_input_offset(self.chunks * CHUNK_LEN as u64).update(bytes);
+        self.push_subtree(hasher.finalize_non_root(), (bytes.len() / CHUNK_LEN) as u64);
+    }
+
+    fn push_subtree(&mut self, subtree: ChainingValue, chunks: u64) {
+        while self.subtrees.len() > subtree_sizes(self.start, self.chunks).count() {
+            self.join();
+        }
+        self.subtrees.push(subtree);
+        self.chunks += chunks;
+    }
+
+    fn join(&mut self) {
+        if let (Some(right), Some(left)) = (self.subtrees.pop(), self.subtrees.pop()) {
+            self.subtrees.push(merge_subtrees_non_root(&left, &right, Mode::Hash));
+        }
+    }
+}
+
+/// Returns the sizes of the largest subtrees of which the chunks from `start` to `end` consist. From
+/// 0 on, there is one for each bit that is set in `end`.
+fn subtree_sizes(mut start: u64, end: u64) -> impl Iterator<Item = u64> {
+    std::iter::from_fn(move || {
+        let size = 1 << (end - start).checked_ilog2()?.min(start.trailing_zeros());
+        start += size;
+        Some(size)
+    })
+}
+
+/// Returns the number of subtrees for these chunks, followed by `rest` bytes: two instead of the
+/// root.
+fn subtree_count(start: u64, end: u64, rest: usize) -> usize {
+    let least = if start > 0 || end == 0 || rest > 0 { 0 } else { 2 };
+    least.max(subtree_sizes(start, end).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::{cases, pattern};
+
+    #[test]
+    fn matches_blake3_at_chunk_boundaries() {
+        let bytes = pattern(70 * CHUNK_LEN, 0);
+        for length in (0..=70).flat_map(|chunks: usize| {
+            let whole = chunks * CHUNK_LEN;
+            [whole.saturating_sub(1), whole, (whole + 1).min(bytes.len())]
+        }) {
+            let mut tree = TreeHash::default();
+            tree.update(&bytes[..length]);
+            assert_eq!(tree.finish(), blake3::hash(&bytes[..length]).into(), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn a_large_file_takes_little_memory() {
+        let (mut tree, piece) = (TreeHash::default(), pattern(256 * CHUNK_LEN, 0));
+        for _ in 0..255 {
+            tree.update(&piece);
+        }
+        assert!(tree.subtrees.len() <= 9 && tree.rest.is_empty());
+    }
+
+    proptest! {
+        #![proptest_config(cases(256))]
+
+        #[test]
+        fn hashes_of_parts_join_to_that_of_the_whole(
+            chunks in prop::collection::vec(2..70_usize, 0..5),
+            last in prop_oneof![0..5000_usize, Just(1024), Just(2048)],
+        ) {
+            let sizes: Vec<_> = chunks.iter().map(|it| it * CHUNK_LEN).chain([last]).collect();
+            let bytes = pattern(sizes.iter().sum(), 0);
+            let (mut whole, mut at) = (TreeHash::default(), 0);
+            for size in sizes {
+                let mut part = TreeHash::at(at as u64);
+                bytes[at..at + size].chunks(5000).for_each(|piece| part.update(piece));
+                let read = TreeHash::part_from_bytes(at as u64, size as u64, &part.to_bytes());
+                prop_assert_eq!(read.as_ref(), Some(&part));
+                whole.append(&part);
+                at += size;
+                let mut at_once = TreeHash::default();
+                at_once.update(&bytes[..at]);
+                prop_assert_eq!(&whole, &at_once);
+            }
+            prop_assert_eq!(whole.finish(), blake3::hash(&bytes).into());
+        }
+
+        #[test]
+        fn matches_blake3_for_random_updates(
+            lengths in prop::collection::vec(
+                prop_oneof![0..3000_usize, Just(1024), Just(4096), 10_000..70_000_usize], 0..9),
+        ) {
+            let bytes = pattern(lengths.iter().sum(), 0);
+            let (mut tree, mut at) = (TreeHash::default(), 0);
+            for length in lengths {
+                tree.update(&bytes[at..at + length]);
+                at += length;
+                prop_assert_eq!(tree.clone().finish(), blake3::hash(&bytes[..at]).into());
+                let mut at_once = TreeHash::default();
+                at_once.update(&bytes[..at]);
+                prop_assert_eq!(&tree, &at_once);
+                let written = tree.to_bytes();
+                prop_assert_eq!(TreeHash::from_bytes(at as u64, &written), Some(tree.clone()));
+                prop_assert_eq!(TreeHash::from_bytes(at as u64 + 1, &written), None);
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The access keys of the S3 API, and the rights that they grant in buckets. The secret of an
+//! access key is derived from a root key that is not in the log, so no snapshot or backup contains
+//! it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::attributes::check_text;
+use super::limits::check_count;
+use super::name::{FileName, printable};
+use super::refusal::Refusal;
+use super::timestamp::Timestamp;
+
+/// The most bytes of an ID or a label.
+const MAX_TEXT: usize = 128;
+/// The most grants of one key.
+const MAX_GRANTS: usize = 64;
+
+/// An access key, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AccessKey {
+    /// What clients call it: up to 128 letters, digits, `_` and `-`.
+    pub id: String,
+    /// What people call it: up to 128 bytes.
+    pub label: String,
+    /// What it may do in each of up to 64 buckets; `*` stands for all.
+    pub grants: BTreeMap<String, Access>,
+    /// A check value of the key from which its secret derives, by which a server notices that it
+    /// has another one.
+    pub check: [u8; 32],
+    /// When it was added. The store sets this.
+    pub created: Option<Timestamp>,
+}
+
+/// What an [`AccessKey`] may do in a bucket. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Access {
+    /// Read and list files.
+    Read,
+    /// Write and delete them.
+    Write,
+    /// Create and delete the bucket.
+    Admin,
+}
+
+impl AccessKey {
+    /// Returns a key that may do nothing.
+    pub fn new(id: impl Into<String>, check: [u8; 32]) -> Self {
+        Self { id: id.into(), label: String::new(), grants: BTreeMap::new(), check, created: None }
+    }
+
+    /// Returns what it may do in a bucket.
+    pub fn access(&self, bucket: &str) -> Option<Access> {
+        self.grants.get(bucket).max(self.grants.get("*")).copied()
+    }
+
+    pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        if !(1..=MAX_TEXT).contains(&self.id.len()) || !self.id.bytes().all(is_allowed) {
+            let reason = format!(
+                "`{}` is not the ID of a key: use 1 to {MAX_TEXT} letters, digits, `_` and `-`",
+                printable(&self.id)
+            );
+            return Err(Refusal::BadValue { reason });
+        }
+        check_text("the label", &self.label, MAX_TEXT)?;
+        check_count("grants of a key", self.grants.len(), MAX_GRANTS)?;
+        let mut buckets = self.grants.keys();
+        buckets.try_for_each(|it| check_text("the bucket", it, FileName::MAX_BUCKET_BYTES))
+    }
+}

@@ -1,0 +1,141 @@
+//! The attributes of a file are its time, mode, media type and metadata. This module defines them
+//! as clients send and receive them, and checks that they can be served as HTTP headers.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::limits::{MAX_HEADERS, MAX_METADATA};
+use super::locks::LockInfo;
+use super::metadata::FileInfo;
+use super::name::printable;
+use super::refusal::Refusal;
+use super::timestamp::Timestamp;
+
+/// The permission bits of a file, with those for the user's and the group's ID and the sticky one.
+const MODE_BITS: u32 = 0o7777;
+
+/// The attributes of a file. An append drops its ETag and its checksum, and keeps the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Attributes {
+    /// When it was last changed, unless that was below the [level](crate::FeatureLevel::ATTRIBUTES)
+    /// that has times. In a command, `None` stands for the time of the leader. A rename keeps it.
+    pub modified: Option<Timestamp>,
+    /// Its Unix permissions, at most `0o7777`.
+    pub mode: Option<u32>,
+    /// Its media type, such as `text/plain`.
+    pub content_type: Option<String>,
+    /// Other HTTP headers that it is served with, by their names in lower case.
+    pub headers: BTreeMap<String, String>,
+    /// User metadata, by names in lower case: at most [`MAX_METADATA`] bytes.
+    pub metadata: BTreeMap<String, String>,
+    /// Its entity tag, without quotes. The store does not verify it.
+    pub etag: Option<String>,
+    /// A checksum of its content, in a form of the client's. The store does not verify it.
+    pub checksum: Option<String>,
+}
+
+/// All that is known about a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FileDetails {
+    /// Its identity, size and hash.
+    pub info: FileInfo,
+    /// Its attributes.
+    pub attributes: Attributes,
+    /// The number of parts that it was joined from; 0 if it was not.
+    pub parts: u32,
+    /// What makes it a lock, if it is one.
+    pub lock: Option<LockInfo>,
+}
+
+/// A file that was just written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Written {
+    /// Its identity, size and hash.
+    pub file: FileInfo,
+    /// Its time.
+    pub modified: Option<Timestamp>,
+    /// Its [entity tag](FileDetails::etag).
+    pub etag: String,
+    /// The file that had the name before, and was deleted.
+    pub replaced: Option<Uuid>,
+}
+
+impl Attributes {
+    /// Checks the attributes as the store will, so that a client need not send a content in vain.
+    ///
+    /// # Errors
+    /// If they are too large, or could not be HTTP headers.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let size = |map: &BTreeMap<String, String>| -> usize {
+            map.iter().map(|(name, value)| name.len() + value.len()).sum()
+        };
+        let (bytes, limit) = (size(&self.metadata) as u64, MAX_METADATA as u64);
+        if bytes > limit {
+            return Err(Refusal::MetadataTooLarge { bytes, limit });
+        }
+        let texts = || [&self.content_type, &self.etag, &self.checksum].into_iter().flatten();
+        let bytes = size(&self.headers) + texts().map(String::len).sum::<usize>();
+        if bytes > MAX_HEADERS {
+            let reason = format!("the headers have {bytes} bytes, the limit is {MAX_HEADERS}");
+            return Err(Refusal::BadValue { reason });
+        }
+        if let Some(mode) = self.mode.filter(|mode| *mode > MODE_BITS) {
+            let reason = format!("{mode:o} is not a mode: the highest is {MODE_BITS:o}");
+            return Err(Refusal::BadValue { reason });
+        }
+        let named = || self.headers.iter().chain(&self.metadata);
+        if let Some((name, _)) = named().find(|(name, _)| !is_header_name(name)) {
+            let reason = format!("`{}` is not the name of a header in lower case", printable(name));
+            return Err(Refusal::BadValue { reason });
+        }
+        let mut values = texts().chain(named().map(|(_, value)| value));
+        values.try_for_each(|value| check_text("the attribute", value, MAX_HEADERS))
+    }
+}
+
+/// Whether a browser opens a content of this type in its player, and never as a page.
+#[doc(hidden)]
+pub fn is_playable(content_type: &str) -> bool {
+    let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    // Of a list of types, browsers take the last. `codecs="a, b"` is no list.
+    let is_list = content_type.split('"').step_by(2).any(|unquoted| unquoted.contains(','));
+    let is_media = ["audio/", "video/", "application/ogg"].iter().any(|it| essence.starts_with(it));
+    is_media && !essence.contains("xml") && !is_list && !content_type.contains('\\')
+}
+
+impl FileDetails {
+    /// Returns its entity tag, without quotes: the one it was given, or else one of its uuid and
+    /// its revision. That has a `-`, by which S3 clients know that it is no MD5.
+    pub fn etag(&self) -> String {
+        etag(self.attributes.etag.clone(), self.info.uuid, self.info.revision)
+    }
+}
+
+pub(crate) fn etag(given: Option<String>, uuid: Uuid, revision: u64) -> String {
+    given.unwrap_or_else(|| format!("{}-{revision}", uuid.simple()))
+}
+
+/// Returns whether this is a token (RFC 9110, section 5.6.2) without capitals.
+fn is_header_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| {
+        byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&byte)
+    };
+    !name.is_empty() && name.bytes().all(is_allowed)
+}
+
+/// Checks that a text is short, and could be the value of a header.
+pub(crate) fn check_text(what: &str, text: &str, limit: usize) -> Result<(), Refusal> {
+    let fault = if text.len() > limit {
+        format!("has more than {limit} bytes")
+    } else if text.bytes().any(|byte| byte.is_ascii_control() && byte != b'\t') {
+        "has a control character".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::BadValue { reason: format!("{what} `{}` {fault}", printable(text)) })
+}

@@ -1,0 +1,61 @@
+//! The capacity of a store limits the size of one file, the size of all files, and their number.
+//! Unlike the other limits, it is part of the replicated state, and an operator can change it.
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::Limits;
+
+/// How much a store may hold. Below [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES), that is what
+/// its [`Limits`] say. At that level, those that were left at their defaults rise to the defaults
+/// here, and a [command](crate::Command::SetCapacity) changes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Capacity {
+    /// Bytes of one file. Default 1 TiB.
+    pub file_bytes: u64,
+    /// Bytes of all files, uploads and parts. Default 16 TiB.
+    pub store_bytes: u64,
+    /// Files. Default ten million.
+    pub files: u64,
+}
+
+/// How much a store may hold, and how much it does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The limits.
+    pub capacity: Capacity,
+    /// How many files there are.
+    pub files: u64,
+    /// Bytes of all files, uploads and parts. A copy counts in full.
+    pub bytes: u64,
+}
+
+impl Default for Capacity {
+    fn default() -> Self {
+        Self { file_bytes: 1 << 40, store_bytes: 16 << 40, files: 10_000_000 }
+    }
+}
+
+impl Limits {
+    pub(crate) fn capacity(&self) -> Capacity {
+        let Self { file_bytes, store_bytes, files, .. } = *self;
+        Capacity { file_bytes, store_bytes, files: files as u64 }
+    }
+
+    pub(crate) fn set_capacity(&mut self, Capacity { file_bytes, store_bytes, files }: Capacity) {
+        (self.file_bytes, self.store_bytes) = (file_bytes, store_bytes);
+        self.files = usize::try_from(files).unwrap_or(usize::MAX);
+    }
+
+    /// Raises what was left at its default to that of a [`Capacity`].
+    pub(crate) fn raise_defaults(&mut self) {
+        let (own, old, new) = (self.capacity(), Self::default().capacity(), Capacity::default());
+        let raised = |of: fn(Capacity) -> u64| if of(own) == of(old) { of(new) } else { of(own) };
+        self.set_capacity(Capacity {
+            file_bytes: raised(|it| it.file_bytes),
+            store_bytes: raised(|it| it.store_bytes),
+            files: raised(|it| it.files),
+        });
+    }
+}

@@ -1,0 +1,126 @@
+//! Refusals that are decided before a command reaches the store, and that the store remembers all
+//! the same.
+//!
+//! A server refuses a content that is too large before it is sent, and a command above the feature
+//! level is refused before its session is looked up. Such a refusal must not contradict an earlier
+//! attempt, and no later attempt may contradict it. So the client sends a *stand-in* in place of the
+//! command, with the same key or serial number. Whichever of the two is logged first decides the
+//! answer to both.
+//!
+//! The stand-in appends to a file that cannot exist, and the name of that file spells the refusal.
+//! Every release answers it with [`Refusal::NoSuchFile`] and remembers that, so it needs no feature
+//! level. [`Answer::decode`](crate::Answer::decode) turns the name back into the refusal.
+
+use super::command::Command;
+use super::name::FileName;
+use super::refusal::Refusal;
+
+/// What the name begins with. No name of a file begins with a `/`. This is stored, like the rest.
+const PREFIX: &str = "/declined:";
+/// The most bytes of the code and of the detail of a refusal that is too long for a name.
+const MAX_CODE: usize = 64;
+const MAX_DETAIL: usize = 400;
+
+impl Refusal {
+    /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is
+    /// too long to be remembered, the answer is [`Declined`](Self::Declined) with a part of its text.
+    #[doc(hidden)]
+    pub fn stand_in(&self) -> Command {
+        let mut name = self.to_name();
+        if name.len() > FileName::MAX_BYTES {
+            let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
+            let code = match self {
+                Self::Declined { code, .. } => cut(code, MAX_CODE),
+                _ => String::new(),
+            };
+            name = Self::Declined { code, detail: cut(&self.to_string(), MAX_DETAIL) }.to_name();
+        }
+        Command::Append { file: format!("/{name}") }
+    }
+
+    /// Returns the refusal that a stand-in stood for, if this is the answer to one.
+    pub(crate) fn resolve_stand_in(self) -> Self {
+        match &self {
+            Self::NoSuchFile { file } => Self::from_name(file).unwrap_or(self),
+            _ => self,
+        }
+    }
+
+    /// Each byte of the encoding becomes the character with that number.
+    fn to_name(&self) -> String {
+        let bytes = postcard::to_stdvec(self).expect("invariant: refusals serialize");
+        PREFIX.chars().chain(bytes.into_iter().map(char::from)).collect()
+    }
+
+    fn from_name(name: &str) -> Option<Self> {
+        let bytes = name.strip_prefix(PREFIX)?.chars().map(|char| u8::try_from(char).ok());
+        postcard::from_bytes(&bytes.collect::<Option<Vec<_>>>()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Harness, append};
+    use crate::{Answer, FeatureLevel, IdempotencyKey, Query, Request};
+
+    const KEY: IdempotencyKey = IdempotencyKey { client: 5, serial: 1, fingerprint: 7 };
+
+    fn declined(detail: &str) -> Refusal {
+        Refusal::Declined { code: "too_large".into(), detail: detail.into() }
+    }
+
+    fn request(serial: u64, command: Command) -> Request {
+        Request { session: 1, serial, acknowledged: 0, command }
+    }
+
+    #[test]
+    fn whichever_of_a_command_and_its_stand_in_comes_first_answers_both() {
+        let refusal = Refusal::StoreFull { bytes: u64::MAX, limit: 200 };
+        for mut order in [[append("a"), refusal.stand_in()], [refusal.stand_in(), append("a")]] {
+            let mut harness = Harness::new();
+            harness.create(1, "a", b"").unwrap();
+            let is_refused = order[0] != append("a");
+            let mut serial = 10;
+            let [first, second] = order.each_mut().map(|command| {
+                serial += 1;
+                harness.apply(request(serial, command.clone()).encode_keyed(KEY, b""))
+            });
+            assert_eq!(first, second);
+            assert_eq!(first.err(), is_refused.then(|| refusal.clone()));
+            assert_eq!(harness.stat("a").unwrap().revision, if is_refused { 1 } else { 2 });
+            assert_eq!(harness.store.level(), FeatureLevel::FIRST);
+        }
+    }
+
+    #[test]
+    fn a_long_refusal_keeps_its_code_and_the_front_of_its_text() {
+        let answer = Harness::new().run(declined(&"é".repeat(2000)).stand_in(), b"");
+        assert_eq!(answer, Err(declined(&"é".repeat(MAX_DETAIL / 2))));
+    }
+
+    /// Logs and snapshots hold it, and later releases have to read it.
+    #[test]
+    fn the_name_of_a_stand_in_is_a_format() {
+        let file = "//declined:\u{37}\ttoo_large\u{2}no".to_owned();
+        assert_eq!(declined("no").stand_in(), Command::Append { file });
+    }
+
+    #[test]
+    fn an_answer_is_recalled_by_its_key_or_its_serial_number_without_a_change() {
+        let mut harness = Harness::new();
+        harness.create(1, "a", b"").unwrap();
+        let queries = [Query::RecallKey(KEY), Query::RecallSerial { session: 1, serial: 9 }];
+        for query in &queries {
+            assert_eq!(harness.query(query), Ok(Answer::Unanswered));
+        }
+        let first = harness.apply(request(9, append("a")).encode_keyed(KEY, b"x"));
+        let hash = harness.store.state_hash();
+        for query in &queries {
+            assert_eq!(harness.query(query), first);
+        }
+        let other = Query::RecallKey(IdempotencyKey { fingerprint: 8, ..KEY });
+        assert_eq!(harness.query(&other), Err(Refusal::KeyReused { serial: 1 }));
+        assert_eq!(harness.store.state_hash(), hash);
+    }
+}

@@ -1,0 +1,42 @@
+//! Escapes control characters in file names and other untrusted text, so that printing the text
+//! cannot send commands to a terminal.
+
+use std::borrow::Cow;
+
+/// Escapes text from others for a terminal: control characters except newlines and tabs, and marks
+/// for the direction of text, which can disguise a name.
+pub fn escape_control(text: &str) -> Cow<'_, str> {
+    let steers = |character: char| !matches!(character, '\n' | '\t') && is_control(character);
+    if !text.contains(steers) {
+        return text.into();
+    }
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match steers(character) {
+            true => shown.extend(character.escape_unicode()),
+            false => shown.push(character),
+        }
+    }
+    shown.into()
+}
+
+/// Whether a terminal obeys this character instead of showing it.
+#[doc(hidden)]
+pub fn is_control(character: char) -> bool {
+    // `char::is_control` does not include line separators and marks for the direction of text.
+    matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') || character.is_control()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_terminal_control_characters() {
+        for same in ["one\n\ttwo", "'a' \"b\" \\", "שלום, e\u{301}, 👩\u{200d}🚀"] {
+            assert_eq!(escape_control(same), same);
+        }
+        assert_eq!(escape_control("\u{1b}[2J\r\u{7}"), "\\u{1b}[2J\\u{d}\\u{7}");
+        assert_eq!(escape_control("a\u{202e}gnp.exe"), "a\\u{202e}gnp.exe");
+    }
+}

@@ -1,0 +1,219 @@
+//! The limits that bound the store's memory and the size of each request. [`ByteSize`] prints byte
+//! counts for people, as in the refusals that name a limit.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::refusal::Refusal;
+
+/// The recommended size of a chunk of a staged upload, in bytes.
+pub const CHUNK_BYTES: usize = 256 * 1024;
+
+/// The most data one command may carry, in bytes.
+pub const MAX_DATA: usize = 1024 * 1024;
+
+/// The most content one [`Query::Read`](crate::Query::Read) returns, in bytes.
+pub const MAX_READ: usize = 1024 * 1024;
+
+/// The most files one [`Query::List`](crate::Query::List) returns.
+pub const MAX_PAGE: usize = 500;
+
+/// The most commands of one [`Command::Batch`](crate::Command::Batch).
+pub const MAX_BATCH: usize = 64;
+
+/// The most files that one [`Command::RenameFolder`](crate::Command::RenameFolder) renames. Even
+/// with the longest names, one answer to [`Query::Changes`](crate::Query::Changes) holds all of
+/// these changes.
+pub const MAX_FOLDER: usize = 1000;
+
+/// The most versions that one [`Command::IfVersion`](crate::Command::IfVersion) names.
+pub const MAX_VERSIONS: usize = 16;
+
+/// How many serial numbers of a client are remembered, counted from the highest one in its
+/// [keys](crate::IdempotencyKey), with the answers to them.
+pub const KEY_WINDOW: u64 = 128;
+
+/// The shortest time to live of a [lock](crate::Command::Acquire). A holder could not renew a
+/// shorter one across an election.
+pub const MIN_TTL: Duration = Duration::from_secs(1);
+
+/// The longest time to live of a [lock](crate::Command::Acquire).
+pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The most files with a time to live.
+pub const MAX_LOCKS: usize = 65_536;
+
+/// The most clients that wait for [their turn](crate::Query::Turn) at one server.
+pub const MAX_WAITERS: usize = 16_384;
+
+/// The most bytes in the names and values of a file's [metadata](crate::Attributes::metadata).
+pub const MAX_METADATA: usize = 2048;
+
+/// The most bytes in a file's type, other headers, ETag and checksum together.
+pub const MAX_HEADERS: usize = 4096;
+
+/// The most conditions of one [`Command::When`](crate::Command::When).
+pub const MAX_CONDITIONS: usize = 16;
+
+/// The most files of one [`Command::DeleteEach`](crate::Command::DeleteEach): one answer holds all
+/// of these changes.
+pub const MAX_DELETIONS: usize = MAX_FOLDER;
+
+/// The most files and folders in one [`Listing`](crate::Listing).
+pub const MAX_LISTING: usize = 1000;
+
+/// The most parts of one [upload](crate::Command::BeginMultipart).
+pub const MAX_PARTS: usize = 10_000;
+
+/// The most bytes that are hashed again when parts are joined, because they were hashed for another
+/// offset than they get. With more, the hash of the file is [unknown](crate::ContentHash::UNKNOWN).
+pub const MAX_REHASH: u64 = 64 << 20;
+
+/// How long an [upload in parts](crate::Command::BeginMultipart) is kept after its last part.
+pub const MULTIPART_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// The most access keys.
+pub const MAX_ACCESS_KEYS: usize = 1000;
+
+/// The most locks that one entry expires: one answer holds all of these changes.
+#[doc(hidden)]
+pub const MAX_EXPIRED: usize = MAX_FOLDER;
+
+/// The most ages that one entry reports.
+#[doc(hidden)]
+pub const MAX_AGES: usize = 1024;
+
+/// The limits of the store. They must be equal on all servers, because a refusal is part of the
+/// replicated history. The first three only hold until the store has a
+/// [`Capacity`](crate::Capacity).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Bytes of one file or one staged upload. Default 1 GiB.
+    pub file_bytes: u64,
+    /// Bytes of all files and all staged uploads together. Default 64 GiB.
+    pub store_bytes: u64,
+    /// Files. Default 1,000,000.
+    pub files: usize,
+    /// Staged uploads not yet used or discarded, over all sessions. Default 1024.
+    pub uploads: usize,
+    /// Chunks of one upload that are waiting for an earlier one. Default 256, so that the chunk
+    /// that closes a gap never causes much to be hashed at once.
+    pub chunks_ahead: usize,
+    /// Bytes of all uploads that are waiting for an earlier chunk. Every server keeps them in
+    /// memory until that arrives. Default 1 GiB.
+    pub ahead_bytes: u64,
+    /// The part of these bytes that one session may have, so that a client whose uploads are stuck
+    /// does not stop those of others. Default 256 MiB, which is as much as one upload can have.
+    pub session_ahead_bytes: u64,
+    /// Sessions; opening one more expires the least recently used. Default 4096.
+    pub sessions: usize,
+    /// Clients that use [keys](crate::IdempotencyKey), each with its latest answers; one more
+    /// replaces the least recently used. Clients that [make only one
+    /// request](crate::IdempotencyKey::ONE_SHOT) are counted separately, with the same limit.
+    /// Default 16,384, some 5 MiB if each makes one request.
+    pub keyed_clients: usize,
+    /// Answers stored for one session because the client has not acknowledged them. Most have less
+    /// than 100 bytes, none more than 16 KiB for each command. Default 256.
+    pub unacknowledged: usize,
+    /// Bytes of the answers stored for all sessions, with 128 more for each answer, for what else
+    /// it takes in memory. Beyond that, the session with most of them expires, except for the one
+    /// in use. Default 64 MiB, which is more than one session can have.
+    pub answer_bytes: u64,
+    /// Bytes of the answers stored for clients that use keys, counted in the same way, and as many
+    /// for those that make only one request. Beyond that, the least recently used are forgotten.
+    /// Default 32 MiB.
+    pub keyed_bytes: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            file_bytes: 1 << 30,
+            store_bytes: 64 << 30,
+            files: 1_000_000,
+            uploads: 1024,
+            chunks_ahead: 256,
+            ahead_bytes: 1 << 30,
+            session_ahead_bytes: 256 << 20,
+            sessions: 4096,
+            keyed_clients: 16_384,
+            unacknowledged: 256,
+            answer_bytes: 64 << 20,
+            keyed_bytes: 32 << 20,
+        }
+    }
+}
+
+/// How much of the past a store keeps beside its files, for clients that follow the changes or read
+/// earlier versions. Each server may have limits of its own: applying entries does not depend on
+/// them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// Changes; the oldest are forgotten first. Default 65,536, some 10 MiB.
+    pub changes: usize,
+    /// Bytes of files that were deleted or replaced; the oldest are forgotten first. Default
+    /// 256 MiB.
+    pub bytes: u64,
+    /// The part of these bytes that cannot be evicted from memory: the last up to 64 KiB of each
+    /// file, and therefore all of most files, if no snapshot had them when the file was removed.
+    /// Default 256 MiB.
+    pub tail_bytes: u64,
+}
+
+impl Default for HistoryLimits {
+    fn default() -> Self {
+        Self { changes: 65_536, bytes: 256 << 20, tail_bytes: 256 << 20 }
+    }
+}
+
+/// Checks that there are no more than `limit` of something.
+pub(crate) fn check_count(what: &str, count: usize, limit: usize) -> Result<(), Refusal> {
+    if count > limit {
+        return Err(Refusal::TooMany { what: what.to_owned(), limit: limit as u64 });
+    }
+    Ok(())
+}
+
+/// Returns how many of something a query gets.
+pub(crate) fn bounded(wanted: u64, limit: usize) -> usize {
+    usize::try_from(wanted).map_or(limit, |wanted| wanted.min(limit))
+}
+
+/// A number of bytes, shown in the largest binary unit it reaches: `5 B`, `256 KiB`, `1.5 GiB`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ByteSize(pub u64);
+
+impl fmt::Display for ByteSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (unit, bytes) = match self.0 {
+            0..1024 => return write!(f, "{} B", self.0),
+            bytes if bytes < 1 << 20 => ("KiB", 1 << 10),
+            bytes if bytes < 1 << 30 => ("MiB", 1 << 20),
+            bytes if bytes < 1 << 40 => ("GiB", 1 << 30),
+            _ => ("TiB", 1_u64 << 40),
+        };
+        if self.0.is_multiple_of(bytes) {
+            write!(f, "{} {unit}", self.0 / bytes)
+        } else {
+            write!(f, "{:.1} {unit}", self.0 as f64 / bytes as f64)
+        }
+    }
+}
+
+/// Data of at least this many bytes is kept as a slice of the log entry that contained it. Less is
+/// copied, because a short slice would keep a whole entry, or a whole network frame, in memory.
+pub(crate) const MIN_SHARED_BYTES: usize = 16 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_sizes_use_binary_units() {
+        let shown = [0, 5, 1023, 1024, 1536, CHUNK_BYTES as u64, 1 << 30, 3 << 29, 16 << 40]
+            .map(|bytes| ByteSize(bytes).to_string());
+        let expected =
+            ["0 B", "5 B", "1023 B", "1 KiB", "1.5 KiB", "256 KiB", "1 GiB", "1.5 GiB", "16 TiB"];
+        assert_eq!(shown, expected);
+    }
+}

@@ -1,0 +1,97 @@
+//! The arguments and answers of the two queries that serve object stores: listing names by prefix,
+//! page by page, and reading a span of a file together with its attributes.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::attributes::FileDetails;
+use super::limits::MAX_LISTING;
+use super::timestamp::Timestamp;
+
+/// A page ends when its names and attributes have this many bytes.
+pub(crate) const PAGE_BYTES: usize = 2 << 20;
+
+/// Which names to list. They are ordered byte by byte.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Selection {
+    /// Only names that begin with this text are listed.
+    pub prefix: String,
+    /// Names that contain this text after the prefix are listed as one folder, which ends with its
+    /// first occurrence.
+    pub delimiter: Option<String>,
+    /// Only names and folders after this text.
+    pub after: Option<String>,
+    /// At most this many names and folders together, and at most [`MAX_LISTING`].
+    pub limit: u64,
+}
+
+/// A page of files and folders.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The files, by name.
+    pub files: Vec<FileDetails>,
+    /// The folders, by name.
+    pub folders: Vec<Folder>,
+    /// The text after which to continue, if there is more.
+    pub next: Option<String>,
+}
+
+/// A folder in a listing: the common beginning of several names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Folder {
+    /// The full name of the folder, which ends with the delimiter.
+    pub prefix: String,
+    /// The time of the first file in it. In a bucket with a record, that is the record.
+    pub modified: Option<Timestamp>,
+}
+
+/// Which bytes of a file to read. New variants are only ever added at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Span {
+    /// Those from this offset on.
+    From(u64),
+    /// This many at the end.
+    Last(u64),
+    /// Those of a part, counted from 1. A file that was not joined from parts has one.
+    Part(u32),
+}
+
+/// A file, and the first bytes of a [`Span`] of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Excerpt {
+    /// The file.
+    pub file: FileDetails,
+    /// The offsets of the whole span, as far as the file has them.
+    pub span: Range<u64>,
+    /// The bytes with which it begins.
+    pub bytes: Bytes,
+}
+
+impl Selection {
+    /// Selects the first page of all names with this prefix.
+    pub fn new(prefix: impl Into<String>) -> Self {
+        Self { prefix: prefix.into(), delimiter: None, after: None, limit: MAX_LISTING as u64 }
+    }
+
+    /// Returns the folder in which a name with the prefix is listed, if there is one.
+    pub(crate) fn folder_of<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let delimiter = self.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
+        let place = name[self.prefix.len()..].find(delimiter)?;
+        Some(&name[..self.prefix.len() + place + delimiter.len()])
+    }
+}
+
+impl Folder {
+    /// Returns the folder with this prefix whose first file is this one.
+    #[doc(hidden)]
+    pub fn new(prefix: String, first: &FileDetails) -> Self {
+        Self { prefix, modified: first.attributes.modified }
+    }
+}

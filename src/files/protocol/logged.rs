@@ -1,0 +1,70 @@
+//! Decodes log entries for code that inspects a log without applying it, such as the model that
+//! checks the store in a simulation.
+
+use bytes::Bytes;
+
+use super::command::{IdempotencyKey, Request};
+use super::operation::{Operation, open_envelope};
+use super::timestamp::Timestamp;
+
+/// A client's request, together with the other parts of its log entry.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct LoggedRequest {
+    /// The command, with its session and serial number.
+    pub request: Request,
+    /// The idempotency key, if the client gave one.
+    pub key: Option<IdempotencyKey>,
+    /// The leader's time, if the entry has one.
+    pub time: Option<Timestamp>,
+    /// The content that follows the command.
+    pub data: Bytes,
+}
+
+/// Returns the request in a payload, if it has one.
+#[doc(hidden)]
+pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
+    let (operation, data) = Operation::decode(payload).ok()?;
+    let (request, key, _) = operation.into_request()?;
+    Some(LoggedRequest { request, key, time: open_envelope(payload).0, data })
+}
+
+/// What a command of unknown origin would be to the file store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Sample {
+    /// The payload opens a session.
+    OpensSession,
+    /// The payload is a client's request.
+    Request {
+        /// The session that the request names.
+        session: u64,
+    },
+    /// The payload is another valid operation.
+    Other,
+    /// The file store cannot decode the payload.
+    Invalid,
+}
+
+/// Returns what a payload would be to the file store. Accepts any bytes.
+#[doc(hidden)]
+pub fn sample_of(payload: &Bytes) -> Sample {
+    match Operation::decode(payload) {
+        Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
+            Sample::OpensSession
+        }
+        Ok((operation, _)) => {
+            operation.request().map_or(Sample::Other, |it| Sample::Request { session: it.session })
+        }
+        Err(_) => Sample::Invalid,
+    }
+}
+
+/// Returns the time in a payload that expires uploads in parts.
+#[doc(hidden)]
+pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
+    match Operation::decode(payload).ok()? {
+        (Operation::ExpireMultiparts { now }, _) => Some(now),
+        _ => None,
+    }
+}

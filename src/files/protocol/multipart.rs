@@ -1,0 +1,131 @@
+//! The arguments and answers of the commands for uploads in parts, which S3 calls multipart
+//! uploads. A client begins an upload, sends numbered parts, and has them joined to a file.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::attributes::Attributes;
+use super::timestamp::Timestamp;
+
+/// Identifies an upload in parts. Whoever uses it has to know both fields, so a right to some names
+/// is one to their uploads, and to no others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Multipart {
+    /// The name of the file that it will become.
+    pub name: String,
+    /// The uuid of that file.
+    pub id: Uuid,
+}
+
+/// An upload in parts that is not completed yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MultipartInfo {
+    /// The name and the ID of the upload.
+    pub upload: Multipart,
+    /// The attributes that it began with.
+    pub attributes: Attributes,
+    /// When it began.
+    pub began: Option<Timestamp>,
+    /// How many parts it has.
+    pub parts: u32,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+/// A page of uploads in parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MultipartListing {
+    /// The uploads, by name and then by ID.
+    pub uploads: Vec<MultipartInfo>,
+    /// What the names of others begin with, up to the delimiter.
+    pub folders: Vec<String>,
+    /// Whether there are more.
+    pub more: bool,
+}
+
+/// What a client says about a part. The store verifies none of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartLabel {
+    /// Its number, from 1 to [`MAX_PARTS`](crate::MAX_PARTS).
+    pub number: u32,
+    /// What tells it from other parts that were sent with that number: up to 128 bytes.
+    pub etag: String,
+    /// A checksum of its content: up to 80 bytes.
+    pub checksum: Option<String>,
+}
+
+/// A part of an upload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartInfo {
+    /// What the client has said about it.
+    pub label: PartLabel,
+    /// Its size in bytes.
+    pub size: u64,
+    /// When it arrived.
+    pub modified: Option<Timestamp>,
+}
+
+/// A page of the parts of an upload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartListing {
+    /// The upload.
+    pub upload: MultipartInfo,
+    /// The parts, by number.
+    pub parts: Vec<PartInfo>,
+    /// Whether there are more.
+    pub more: bool,
+}
+
+/// What a file remembers of a part that it was joined from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JoinedPart {
+    /// Its size in bytes.
+    pub size: u64,
+    /// The checksum that it came with.
+    pub checksum: Option<String>,
+}
+
+/// How to make a file of an upload in parts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Completion {
+    /// The numbers of the parts to join, ascending, and their ETags. Other parts are dropped.
+    pub parts: Vec<(u32, String)>,
+    /// The ETag of the file, in place of one that the upload began with.
+    pub etag: Option<String>,
+    /// Its checksum, in place of one that the upload began with.
+    pub checksum: Option<String>,
+    /// The size that every part but the last must have at least.
+    pub min_part_bytes: u64,
+    /// Whether a file that has the name is deleted, instead of the command being refused.
+    pub replace: bool,
+}
+
+impl Multipart {
+    /// Returns the upload with this name and ID.
+    pub fn new(name: impl Into<String>, id: Uuid) -> Self {
+        Self { name: name.into(), id }
+    }
+}
+
+impl PartLabel {
+    /// Returns the label of a part that has no checksum.
+    pub fn new(number: u32, etag: impl Into<String>) -> Self {
+        Self { number, etag: etag.into(), checksum: None }
+    }
+}
+
+impl Completion {
+    /// Returns a completion that joins these parts whatever their sizes, and replaces an existing
+    /// file.
+    pub fn new(parts: Vec<(u32, String)>) -> Self {
+        Self { parts, etag: None, checksum: None, min_part_bytes: 0, replace: true }
+    }
+}

@@ -1,0 +1,56 @@
+//! Limits how deep values may contain others of their kind. They are decoded recursively, and a few
+//! kilobytes from outside could nest deep enough to overflow the stack.
+
+use std::cell::Cell;
+use std::thread::LocalKey;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+pub(crate) const MAX_DEPTH: usize = 3;
+
+thread_local! {
+    /// The depth of the value that is being decoded; deserializers cannot carry it.
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+    /// Conditions on locks are counted apart, so that one can be put around any command.
+    static FENCES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A level of nesting, until it is dropped.
+struct Level(&'static LocalKey<Cell<usize>>);
+
+impl Level {
+    fn enter<E: Error>(depth: &'static LocalKey<Cell<usize>>) -> Result<Self, E> {
+        if depth.get() >= MAX_DEPTH {
+            return Err(E::custom("nested too deep"));
+        }
+        depth.set(depth.get() + 1);
+        Ok(Self(depth))
+    }
+}
+
+impl Drop for Level {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+/// Decodes a value that is nested in another; for `#[serde(deserialize_with)]`.
+pub(crate) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+where
+    T: Deserialize<'de>,
+    D: Deserializer<'de>,
+{
+    let _level = Level::enter::<D::Error>(&DEPTH)?;
+    T::deserialize(deserializer)
+}
+
+/// Decodes a command that depends on a lock.
+pub(crate) fn deserialize_fenced<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+where
+    T: Deserialize<'de>,
+    D: Deserializer<'de>,
+{
+    let _level = Level::enter::<D::Error>(&FENCES)?;
+    T::deserialize(deserializer)
+}

@@ -1,0 +1,549 @@
+//! Encodes and decodes the payloads of the store's log entries.
+//!
+//! A payload is a postcard header, the [`Operation`], followed by raw content. Most operations are
+//! requests of clients; the others manage sessions, the lifetime of locks and uploads, and the
+//! feature level. The store can look nothing up outside the log, so the leader writes its time and
+//! the uuid of its cluster into a payload before it logs it.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::command::{Command, IdempotencyKey, Request};
+use super::level::FeatureLevel;
+use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_EXPIRED};
+use super::locks::LockToken;
+use super::refusal::Refusal;
+use super::timestamp::Timestamp;
+
+/// The maximum size of a payload's header, which is everything before the data, for each command.
+const MAX_HEADER: usize = 8 * 1024;
+
+/// The maximum size of a header at the level that has attributes, and lists of parts and deletions.
+const MAX_LONG_HEADER: usize = 2 << 20;
+
+/// The uuid of the cluster that has logged an entry. The leader [fills it in](stamp).
+type ClusterId = [u8; 16];
+
+/// The first bytes of the operations that go on with a [`ClusterId`].
+const WITH_CLUSTER: [u8; 2] = [4, RENEW];
+/// The first bytes of the operations that servers recognise without decoding them.
+const RENEW: u8 = 5;
+const EXPIRE: u8 = 6;
+const AGES: u8 = 7;
+const RAISE_LEVEL: u8 = 8;
+/// The first bytes of requests.
+const REQUESTS: [u8; 3] = [2, 3, 4];
+/// The first byte of an envelope, which no operation has. A time follows, and then a request.
+const TIMED: u8 = 127;
+const ENVELOPE_BYTES: usize = 1 + size_of::<i64>();
+
+/// Everything that a log entry can be: the header of its payload. New variants are only ever added
+/// at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Operation<R = Request> {
+    OpenSession,
+    CloseSession {
+        session: u64,
+    },
+    Request(R),
+    Keyed(IdempotencyKey, R),
+    /// A request that needs more than the first level.
+    WithCluster {
+        cluster: ClusterId,
+        key: Option<IdempotencyKey>,
+        request: R,
+    },
+    Renew {
+        cluster: ClusterId,
+        token: LockToken,
+    },
+    /// Files, and the indexes of their last renewals.
+    Expire(Vec<(Uuid, u64)>),
+    Ages(Vec<(u64, u64)>),
+    RaiseLevel {
+        level: FeatureLevel,
+        opens_session: bool,
+    },
+    ExpireMultiparts {
+        now: Timestamp,
+    },
+}
+
+/// Returns the payload that opens a session; answered with `SessionOpened`. If it is logged twice,
+/// it opens two sessions, and the unused one eventually expires.
+pub fn open_session() -> Bytes {
+    Operation::<()>::OpenSession.encode(&[])
+}
+
+/// Returns the payload that closes a session, drops its uploads and forgets its answers; answered
+/// with `SessionClosed`.
+pub fn close_session(session: u64) -> Bytes {
+    Operation::<()>::CloseSession { session }.encode(&[])
+}
+
+/// Returns the payload that renews a lock; answered with `Renewed`, or refused with
+/// [`Refusal::LockLost`]. It may be logged twice, and so needs no session: however many holders
+/// there are, they take nothing from the tables of other clients.
+pub fn renew(token: LockToken) -> Bytes {
+    Operation::<()>::Renew { cluster: ClusterId::default(), token }.encode(&[])
+}
+
+/// Returns the payload that deletes these locks, at most [`MAX_EXPIRED`], each given by its file
+/// and the index of its last renewal; answered with `Expired`.
+#[doc(hidden)]
+pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
+    Operation::<()>::Expire(due).encode(&[])
+}
+
+/// Returns the payload that drops some of the uploads in parts that are abandoned at this time;
+/// answered with `Expired`.
+#[doc(hidden)]
+pub fn expire_multiparts(now: Timestamp) -> Bytes {
+    Operation::<()>::ExpireMultiparts { now }.encode(&[])
+}
+
+/// Puts a request into an envelope with the time of its changes, before it is logged. Returns any
+/// other payload as it is, and so a chunk of an upload, which needs no time and is not copied.
+///
+/// The envelope [raises the level](raise_level) to the one that has times. Otherwise a leader that
+/// has not applied all entries yet could not know whether to use it.
+#[doc(hidden)]
+pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
+    if !payload.first().is_some_and(|first| REQUESTS.contains(first)) || is_chunk(&payload) {
+        return payload;
+    }
+    [&[TIMED][..], &now.nanos().to_le_bytes(), &payload].concat().into()
+}
+
+/// Returns whether a payload stages a chunk. Small ones are not worth decoding.
+fn is_chunk(payload: &Bytes) -> bool {
+    let command = (payload.len() > 2 * MAX_HEADER).then(|| command_of(payload)).flatten();
+    matches!(command, Some(Command::Stage { .. } | Command::StagePart { .. }))
+}
+
+/// Returns the time in the envelope of a payload, if it has one, and the offset of what follows.
+pub(crate) fn open_envelope(payload: &[u8]) -> (Option<Timestamp>, usize) {
+    match payload.split_first_chunk::<ENVELOPE_BYTES>() {
+        Some(([TIMED, nanos @ ..], [first, ..])) if REQUESTS.contains(first) => {
+            (Some(Timestamp::from_nanos(i64::from_le_bytes(*nanos))), ENVELOPE_BYTES)
+        }
+        _ => (None, 0),
+    }
+}
+
+/// Returns the command of a payload, if it is a request.
+#[doc(hidden)]
+pub fn command_of(payload: &Bytes) -> Option<Command> {
+    Some(Operation::decode(payload).ok()?.0.into_request()?.0.command)
+}
+
+/// Returns the payload with which a leader tells its successors how far it has counted: log
+/// indexes, ascending and at most [`MAX_AGES`], each with how many milliseconds ago it was applied.
+/// The store keeps the last report, and concludes nothing from it.
+#[doc(hidden)]
+pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
+    Operation::<()>::Ages(ages).encode(&[])
+}
+
+/// Returns whether a payload is one of [`report_ages`].
+#[doc(hidden)]
+pub fn reports_ages(payload: &[u8]) -> bool {
+    payload.first() == Some(&AGES)
+}
+
+/// Returns whether a payload is one of [`renew`].
+#[doc(hidden)]
+pub fn renews(payload: &[u8]) -> bool {
+    payload.first() == Some(&RENEW)
+}
+
+/// Returns whether a payload only keeps the time of locks: it renews, ages or expires them.
+#[doc(hidden)]
+pub fn keeps_time(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(&(RENEW | EXPIRE | AGES)))
+}
+
+/// Returns the payload that raises the feature level, if it is lower; answered with `Level`. It
+/// must not be logged before every member understands that level: the store cannot check that.
+#[doc(hidden)]
+pub fn raise_level(level: FeatureLevel) -> Bytes {
+    Operation::<()>::RaiseLevel { level, opens_session: false }.encode(&[])
+}
+
+/// Returns the payload that does what [`raise_level`] and then [`open_session`] do, in one entry.
+#[doc(hidden)]
+pub fn open_session_at(level: FeatureLevel) -> Bytes {
+    Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
+}
+
+/// Returns the level of a payload of [`raise_level`], [`open_session_at`] or [`timed`], if it is one.
+#[doc(hidden)]
+pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
+    if let (Some(_), _) = open_envelope(payload) {
+        return Some(FeatureLevel::ATTRIBUTES);
+    }
+    // The first byte of a number that is not encoded in the shortest way has the highest bit set.
+    payload.first().filter(|first| *first & 0x7f == RAISE_LEVEL)?;
+    match Operation::decode(payload) {
+        Ok((Operation::RaiseLevel { level, .. }, _)) => Some(level),
+        _ => None,
+    }
+}
+
+/// Writes the uuid of the cluster into a payload that concerns locks, before it is logged, and
+/// returns any other as it is. The store cannot be told instead: a salvaged cluster has a new uuid,
+/// and must apply the entries of the old one as that did.
+#[doc(hidden)]
+pub fn stamp(payload: Bytes, cluster: Uuid) -> Bytes {
+    let (_, start) = open_envelope(&payload);
+    if payload.len() <= start + size_of::<ClusterId>() || !WITH_CLUSTER.contains(&payload[start]) {
+        return payload;
+    }
+    let mut stamped = Vec::from(payload);
+    stamped[start..][1..=size_of::<ClusterId>()].copy_from_slice(cluster.as_bytes());
+    stamped.into()
+}
+
+/// Describes a payload in one line, for people: `append notes.txt +5 B`. Accepts any bytes.
+pub(crate) fn describe(payload: &Bytes) -> String {
+    match Operation::decode(payload) {
+        Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
+            "open session".to_owned()
+        }
+        Ok((Operation::CloseSession { session }, _)) => format!("close session {session}"),
+        Ok((
+            Operation::Request(request)
+            | Operation::Keyed(_, request)
+            | Operation::WithCluster { request, .. },
+            data,
+        )) => request.command.describe(data.len()),
+        Ok((Operation::Renew { token, .. }, _)) => format!("renew lock {}", token.index()),
+        Ok((Operation::Expire(due), _)) => match due.len() {
+            1 => "expire a lock".to_owned(),
+            count => format!("expire {count} locks"),
+        },
+        Ok((Operation::Ages(_), _)) => "note the ages of locks".to_owned(),
+        Ok((Operation::RaiseLevel { level, .. }, _)) => {
+            format!("raise the feature level to {level}")
+        }
+        Ok((Operation::ExpireMultiparts { .. }, _)) => "expire abandoned uploads".to_owned(),
+        Err(_) => format!("not a file command ({})", ByteSize(payload.len() as u64)),
+    }
+}
+
+/// Returns whether a payload frees space, or is what a client needs before it can do that: it
+/// deletes a file, drops an upload, or opens or closes a session. Locks are renewed and expire even
+/// on full disks, so that counts, too. Accepts any bytes.
+pub fn makes_room(payload: &Bytes) -> bool {
+    Operation::decode(payload).is_ok_and(|(operation, _)| match operation {
+        Operation::Ages(_) | Operation::RaiseLevel { opens_session: false, .. } => false,
+        _ => operation.request().is_none_or(|request| request.command.makes_room()),
+    })
+}
+
+impl Request {
+    /// Encodes the request as the payload of a log entry: a postcard header, then `data` as it is.
+    pub fn encode(&self, data: &[u8]) -> Bytes {
+        self.operation(None).encode(data)
+    }
+
+    /// Encodes the request like [`encode`](Self::encode), together with an idempotency key.
+    pub fn encode_keyed(&self, key: IdempotencyKey, data: &[u8]) -> Bytes {
+        self.operation(Some(key)).encode(data)
+    }
+
+    fn operation(&self, key: Option<IdempotencyKey>) -> Operation<&Self> {
+        if self.command.level() > FeatureLevel::FIRST {
+            return Operation::WithCluster { cluster: ClusterId::default(), key, request: self };
+        }
+        key.map_or(Operation::Request(self), |key| Operation::Keyed(key, self))
+    }
+}
+
+impl<R: Serialize> Operation<R> {
+    fn encode(&self, data: &[u8]) -> Bytes {
+        /// The size in which most headers fit.
+        const TYPICAL_HEADER: usize = 128;
+        let mut buffer = [0; TYPICAL_HEADER];
+        if let Ok(header) = postcard::to_slice(self, &mut buffer) {
+            return [header, data].concat().into();
+        }
+        let mut payload =
+            postcard::to_extend(self, Vec::with_capacity(2 * TYPICAL_HEADER + data.len()))
+                .expect("invariant: a vector grows, and operations serialize");
+        payload.reserve_exact(data.len());
+        payload.extend_from_slice(data);
+        payload.into()
+    }
+}
+
+impl Operation {
+    /// Decodes a payload; the data is a slice of it.
+    pub(crate) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
+        let (_, start) = open_envelope(payload);
+        let bytes = payload.len() - start;
+        let malformed = || Refusal::Malformed { bytes: bytes as u64 };
+        let front = &payload[start..][..bytes.min(MAX_LONG_HEADER)];
+        let (operation, rest) =
+            postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
+        let header = front.len() - rest.len();
+        let is_short = header <= MAX_HEADER * operation.commands().min(MAX_BATCH);
+        if !is_short && operation.level() < FeatureLevel::ATTRIBUTES || !operation.is_well_formed()
+        {
+            return Err(malformed());
+        }
+        let data = payload.slice(start + header..);
+        if data.len() > MAX_DATA {
+            let (bytes, limit) = (data.len() as u64, MAX_DATA as u64);
+            return Err(Refusal::DataTooLarge { bytes, limit });
+        }
+        if data.is_empty() || operation.takes_data() {
+            Ok((operation, data))
+        } else {
+            Err(malformed())
+        }
+    }
+
+    /// Returns the level below which it changes nothing.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::OpenSession
+            | Self::CloseSession { .. }
+            | Self::Request(_)
+            | Self::Keyed(..)
+            | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
+            Self::WithCluster { request, .. } => request.command.level().max(FeatureLevel::LOCKS),
+            Self::Renew { .. } | Self::Expire(_) | Self::Ages(_) => FeatureLevel::LOCKS,
+            Self::ExpireMultiparts { .. } => FeatureLevel::ATTRIBUTES,
+        }
+    }
+
+    fn is_well_formed(&self) -> bool {
+        match self {
+            Self::Request(request) | Self::Keyed(_, request) => {
+                request.command.level() == FeatureLevel::FIRST
+            }
+            Self::Expire(due) => due.len() <= MAX_EXPIRED,
+            Self::Ages(ages) => ages.len() <= MAX_AGES,
+            _ => true,
+        }
+    }
+
+    fn takes_data(&self) -> bool {
+        self.request().is_some_and(|request| request.command.takes_data())
+    }
+
+    pub(crate) fn request(&self) -> Option<&Request> {
+        match self {
+            Self::Request(request)
+            | Self::Keyed(_, request)
+            | Self::WithCluster { request, .. } => Some(request),
+            _ => None,
+        }
+    }
+
+    /// Returns its request, if it is one, with its key and the cluster that has logged it.
+    pub(crate) fn into_request(self) -> Option<(Request, Option<IdempotencyKey>, Uuid)> {
+        match self {
+            Self::Request(request) => Some((request, None, Uuid::nil())),
+            Self::Keyed(key, request) => Some((request, Some(key), Uuid::nil())),
+            Self::WithCluster { cluster, key, request } => {
+                Some((request, key, Uuid::from_bytes(cluster)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns how many commands it consists of.
+    fn commands(&self) -> usize {
+        match self.request().map(|request| request.command.innermost()) {
+            Some(Command::Batch { parts }) => parts.len().max(1),
+            None if matches!(self, Self::Expire(_) | Self::Ages(_)) => MAX_BATCH,
+            _ => 1,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::protocol::nested;
+    use crate::testing::cases;
+
+    const UPLOAD: Uuid = Uuid::from_u128(0x0f3a_1111 << 96);
+
+    fn request(command: Command) -> Request {
+        Request { session: 300, serial: 2, acknowledged: 1, command }
+    }
+
+    fn append(file: &str) -> Request {
+        request(Command::Append { file: file.into() })
+    }
+
+    #[test]
+    fn the_data_is_a_slice_of_the_payload() {
+        let payload = append("notes.txt").encode(b"hello");
+        match Operation::decode(&payload) {
+            Ok((Operation::Request(decoded), data)) => {
+                assert_eq!(decoded, append("notes.txt"));
+                assert_eq!(data, &b"hello"[..]);
+                assert_eq!(data.as_ptr_range().end, payload.as_ptr_range().end);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn requests_get_one_envelope_but_chunks_are_not_copied() {
+        let now = Timestamp::from_nanos(-5);
+        let payload = timed(append("a").encode(b"hello"), now);
+        assert_eq!((open_envelope(&payload).0, &*describe(&payload)), (Some(now), "append a +5 B"));
+        let chunk = request(Command::StagePart { upload: UPLOAD, offset: 0, at: 0 });
+        for other in [payload, open_session(), chunk.encode(&[0; 1 << 16]), Bytes::new()] {
+            assert_eq!(timed(other.clone(), now).as_ptr(), other.as_ptr());
+        }
+    }
+
+    #[test]
+    fn makes_room_only_for_commands_that_free_space() {
+        let delete = || Command::Delete { file: "old".into() };
+        let makes = |command| makes_room(&request(command).encode(b""));
+        assert!(makes(delete()) && makes(Command::Discard { upload: UPLOAD }));
+        assert!(makes(delete().if_revision("old", 3)) && makes_room(&open_session()));
+        assert!(makes(Command::batch([(delete(), &b""[..]), (delete(), b"")]).0));
+        let rename = Command::Rename { file: "old".into(), name: "new".into() };
+        assert!(!makes(Command::batch([(delete(), &b""[..]), (rename, b"")]).0));
+        assert!(!makes_room(&append("old").encode(b"")) && !makes_room(&Bytes::new()));
+    }
+
+    #[test]
+    fn rejects_data_for_commands_that_take_none() {
+        let from_upload = Command::Create {
+            uuid: UPLOAD,
+            name: "a".into(),
+            size: 1,
+            upload: Some(UPLOAD),
+            replace: false,
+        };
+        let delete = Command::Delete { file: "a".into() };
+        let (batch, _) = Command::batch([(delete.clone(), &b"x"[..])]);
+        for command in [from_upload, delete, batch] {
+            let payload = request(command).encode(b"x");
+            let bytes = payload.len() as u64;
+            assert_eq!(Operation::decode(&payload).unwrap_err(), Refusal::Malformed { bytes });
+        }
+    }
+
+    #[test]
+    fn data_and_header_sizes_are_limited() {
+        assert!(Operation::decode(&append("a").encode(&vec![0; MAX_DATA])).is_ok());
+        let (bytes, limit) = (MAX_DATA as u64 + 1, MAX_DATA as u64);
+        let too_much = Operation::decode(&append("a").encode(&vec![0; MAX_DATA + 1]));
+        assert_eq!(too_much.unwrap_err(), Refusal::DataTooLarge { bytes, limit });
+        let long_name = Operation::decode(&append(&"x".repeat(MAX_HEADER)).encode(b""));
+        assert!(matches!(long_name, Err(Refusal::Malformed { .. })));
+    }
+
+    fn batch_of(count: usize) -> Bytes {
+        let part = (Command::Append { file: "a".into() }, &b"x"[..]);
+        let (command, data) = Command::batch(vec![part; count]);
+        request(command).encode(&data)
+    }
+
+    #[test]
+    fn header_limit_grows_with_batch_length() {
+        let name = "x".repeat(6000);
+        let long = |count| {
+            let part = (Command::Append { file: name.clone() }, &b""[..]);
+            request(Command::batch(vec![part; count]).0).encode(b"")
+        };
+        assert!(Operation::decode(&long(1)).is_ok());
+        assert!(Operation::decode(&long(MAX_BATCH)).is_ok());
+        // A single command with as many bytes is refused.
+        let two = format!("{name}{name}");
+        assert!(Operation::decode(&append(&two).encode(b"")).is_err());
+    }
+
+    /// With unlimited nesting, a command of 8 KiB would overflow the stack of every server.
+    #[test]
+    fn rejects_commands_nested_too_deep() {
+        let innermost = request(Command::Discard { upload: UPLOAD }).encode(b"");
+        let one = request(Command::Discard { upload: UPLOAD }.if_revision("", 0)).encode(b"");
+        let (before, command) = innermost.split_at(innermost.len() - 18);
+        let condition = &one[before.len()..one.len() - command.len()];
+        let nested = |depth: usize| {
+            let payload = [before, &condition.repeat(depth), command].concat();
+            Operation::decode(&payload.into()).map(|_| ())
+        };
+        assert_eq!(nested(nested::MAX_DEPTH), Ok(()));
+        for depth in [nested::MAX_DEPTH + 1, 2500] {
+            assert!(matches!(nested(depth), Err(Refusal::Malformed { .. })));
+        }
+        assert_eq!(nested(nested::MAX_DEPTH), Ok(()), "the depth is counted anew each time");
+    }
+
+    #[test]
+    fn payloads_are_described_in_one_line() {
+        let create = |upload, replace| {
+            let name = "notes.txt".into();
+            request(Command::Create { uuid: UPLOAD, name, size: 5, upload, replace })
+        };
+        let file = || "notes.txt".to_owned();
+        let stage = Command::Stage { upload: UPLOAD, offset: 262_144, onto: None };
+        let append_staged = Command::AppendStaged { file: file(), upload: UPLOAD, size: 1 << 20 };
+        let cases = [
+            (open_session(), "open session"),
+            (close_session(7), "close session 7"),
+            (append("notes.txt").encode(b"hello"), "append notes.txt +5 B"),
+            (append("two\nlines").encode(b""), "append two\\nlines +0 B"),
+            (request(stage).encode(&[0; 262_144]), "stage 0f3a… @262144 +256 KiB"),
+            (create(None, false).encode(b"hello"), "create notes.txt 5 B"),
+            (create(Some(UPLOAD), true).encode(b""), "replace notes.txt 5 B from 0f3a…"),
+            (request(append_staged).encode(b""), "append notes.txt +1 MiB from 0f3a…"),
+            (request(Command::Delete { file: file() }).encode(b""), "delete notes.txt"),
+            (
+                request(Command::Rename { file: file(), name: "b".into() }).encode(b""),
+                "rename notes.txt b",
+            ),
+            (
+                request(Command::RenameFolder { folder: "a".into(), name: "b".into() }).encode(b""),
+                "rename a/ b/",
+            ),
+            (request(Command::Discard { upload: UPLOAD }).encode(b""), "discard 0f3a…"),
+            (
+                request(Command::Append { file: file() }.if_revision("a", 3)).encode(b"hello"),
+                "if a is at revision 3: append notes.txt +5 B",
+            ),
+            (
+                request(Command::Discard { upload: UPLOAD }.if_revision("a", 0)).encode(b""),
+                "unless a exists: discard 0f3a…",
+            ),
+            (renew(LockToken::new(UPLOAD, 7)), "renew lock 7"),
+            (
+                request(Command::Append { file: file() }.if_lock(LockToken::new(UPLOAD, 7)))
+                    .encode(b"hello"),
+                "if lock 7 is held: append notes.txt +5 B",
+            ),
+            (batch_of(2), "batch of 2: append a +1 B; append a +1 B"),
+            (batch_of(4), "batch of 4: append a +1 B; append a +1 B; append a +1 B; …"),
+            (Bytes::from_static(b"\xff\xff"), "not a file command (2 B)"),
+            (Bytes::new(), "not a file command (0 B)"),
+        ];
+        for (payload, line) in cases {
+            assert_eq!(describe(&payload), line);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(cases(256))]
+
+        #[test]
+        fn any_bytes_are_described_in_one_line(payload: Vec<u8>) {
+            let line = describe(&payload.into());
+            prop_assert!(!line.is_empty() && !line.contains(char::is_control));
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The queries that read the store. A query changes nothing, so it does not go through the log: one
+//! server answers it from its own copy, in `store/queries.rs`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::access_keys::Access;
+use super::command::IdempotencyKey;
+use super::listing::{Selection, Span};
+use super::multipart::Multipart;
+use super::nested;
+use super::refusal::Refusal;
+
+/// A query to [`FileStore::query`](crate::FileStore::query). `file` is a reference as in
+/// [`Command`](crate::Command). New variants are only ever added at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Query {
+    /// The metadata of a file; answered with `Stat`.
+    Stat {
+        /// Which one.
+        file: String,
+    },
+    /// The files by name, page by page; answered with `List`.
+    List {
+        /// Only names after this text: the last name of the previous page, to continue.
+        after: Option<String>,
+        /// At most this many files, and at most [`MAX_PAGE`](crate::MAX_PAGE).
+        limit: u64,
+    },
+    /// Part of a file's content; answered with `Content`, which has fewer bytes at the end, and
+    /// none beyond it. The file is identified by its uuid, so that all pages are of the same one. A
+    /// client that has begun to read it can continue even if it is deleted or replaced, as long as
+    /// it reads at least once a minute.
+    Read {
+        /// Which file.
+        uuid: Uuid,
+        /// The offset of the first byte.
+        offset: u64,
+        /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
+        limit: u64,
+    },
+    /// The checksum of all files, and their number and size; answered with `Checksum`.
+    Checksum,
+    /// The changes after an index, in order and without gaps; answered with `Changes`. To follow
+    /// the files, query again with the answer's `next`. Refused with [`Refusal::HistoryGone`] if
+    /// changes after `after` have been forgotten.
+    Changes {
+        /// Only changes of entries after this log index.
+        after: u64,
+        /// At most this many changes, and at most [`MAX_PAGE`](crate::MAX_PAGE); but those of one
+        /// entry are never split.
+        limit: u64,
+    },
+    /// The metadata of a file as it was when the entry at an index had been applied; answered with
+    /// `Version`. Includes files that were deleted or replaced since, as far as the history
+    /// reaches.
+    StatAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+    },
+    /// Part of a file's content as it was when the entry at an index had been applied; answered
+    /// with `Content`. All pages of one index are of one version.
+    ReadAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+        /// The offset of the first byte.
+        offset: u64,
+        /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
+        limit: u64,
+    },
+    /// Part of a file's content at one revision, so that all pages are of one version; answered
+    /// with `Content`. Refused if the file has another revision by now, and the history does not
+    /// reach back that far.
+    ReadRevision {
+        /// Which file.
+        uuid: Uuid,
+        /// The revision.
+        revision: u64,
+        /// The offset of the first byte.
+        offset: u64,
+        /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
+        limit: u64,
+    },
+    /// The metadata of a file, and part of its content, at once; answered with `Fetched`.
+    Fetch {
+        /// Which one.
+        file: String,
+        /// The offset of the first byte.
+        offset: u64,
+        /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
+        limit: u64,
+    },
+    /// The sessions that have uploads which were not used yet; answered with `Uploads`.
+    Uploads,
+    /// The feature level; answered with `Level`.
+    Level,
+    /// A `Stat`, `StatAt`, `List` or `Fetch`, and which of the files in its answer are locks;
+    /// answered with `WithLocks`, or refused as that query is.
+    WithLocks {
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
+    },
+    /// Whether to try to [acquire](crate::Command::Acquire) a name now; answered with `Turn`. A
+    /// server holds the answer back until no file has the name and nobody has waited longer, so a
+    /// release wakes only one client. If that does not take the name at once, the next is woken.
+    Turn {
+        /// The exact name.
+        name: String,
+        /// The client's place in the queue, from the previous answer; `None` at first.
+        place: Option<u64>,
+        /// How long the answer may be held back. A server does so for a second at most.
+        wait: Duration,
+    },
+    /// All that is known about a file, and the first bytes of a span of it; answered with
+    /// `Excerpt`. `Read` returns the others.
+    Get {
+        /// Which one.
+        file: String,
+        /// Which of its bytes.
+        span: Span,
+        /// At most this many, and at most [`MAX_READ`](crate::MAX_READ).
+        limit: u64,
+    },
+    /// What `StatAt` returns, and the attributes; answered with `VersionAttributes`.
+    AttributesAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+    },
+    /// Files with their attributes, and folders, page by page; answered with `Listing`.
+    Browse(Selection),
+    /// Another query, if a [bucket](crate::Condition::Bucket) exists; answered as that query is.
+    InBucket {
+        /// Its name, without a `/`.
+        bucket: String,
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
+    },
+    /// The open uploads in parts, page by page; answered with `Multiparts`.
+    Multiparts {
+        /// Which of their names.
+        selection: Selection,
+        /// Also those with a higher ID that have the name after which the selection begins.
+        after_id: Option<Uuid>,
+    },
+    /// The parts of an upload; answered with `Parts`.
+    Parts {
+        /// The upload.
+        upload: Multipart,
+        /// Only those with higher numbers.
+        after: u32,
+        /// At most this many.
+        limit: u64,
+    },
+    /// The parts that a file was joined from; answered with `Layout`.
+    Layout {
+        /// Which file.
+        uuid: Uuid,
+    },
+    /// The limits of the store, and how full it is; answered with `Usage`.
+    Usage,
+    /// Access keys; answered with `AccessKeys`.
+    AccessKeys {
+        /// Only the one with this ID.
+        id: Option<String>,
+    },
+    /// Another query, if an access key [has a right](crate::Condition::Granted); answered as that
+    /// query is.
+    Granted {
+        /// The ID of the key.
+        key: String,
+        /// The bucket, which need not exist.
+        bucket: String,
+        /// What the key must be allowed there.
+        access: Access,
+        /// The query.
+        #[serde(deserialize_with = "nested::deserialize")]
+        query: Box<Query>,
+    },
+    /// The answer that a request with this key would get without being executed, or `Unanswered`.
+    /// Unlike a retry, this needs no room in the log.
+    RecallKey(IdempotencyKey),
+    /// The same for a request in a session.
+    RecallSerial {
+        /// The session.
+        session: u64,
+        /// The serial number of the request.
+        serial: u64,
+    },
+    /// The parts that a file was joined from, as of an index; answered with `Layout`.
+    LayoutAt {
+        /// Which file. The reference is resolved as of that index.
+        file: String,
+        /// The log index.
+        index: u64,
+    },
+}
+
+/// The first byte of an encoded [`Query::Turn`].
+const TURN: u8 = 12;
+
+/// Returns the name and the time of an encoded [`Query::Turn`]; `None` for any other bytes.
+#[doc(hidden)]
+pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
+    query.first().filter(|first| **first == TURN)?;
+    match Query::decode(query) {
+        Ok(Query::Turn { name, wait, .. }) => Some((name, wait)),
+        _ => None,
+    }
+}
+
+impl Query {
+    /// Makes this query also ask which of the files in its answer are locks.
+    pub fn with_locks(self) -> Self {
+        Self::WithLocks { query: Box::new(self) }
+    }
+
+    /// Encodes the query.
+    pub fn encode(&self) -> Bytes {
+        postcard::to_stdvec(self).expect("invariant: a vector grows, and queries serialize").into()
+    }
+
+    pub(crate) fn decode(query: &[u8]) -> Result<Self, Refusal> {
+        match postcard::take_from_bytes(query) {
+            Ok((query, [])) => Ok(query),
+            _ => Err(Refusal::Malformed { bytes: query.len() as u64 }),
+        }
+    }
+}

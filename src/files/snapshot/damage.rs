@@ -1,0 +1,57 @@
+//! Reports which files and uploads are missing or damaged in a store that was restored from a
+//! snapshot with lost chunks, so that an operator learns what a salvage costs.
+
+use std::collections::BTreeSet;
+
+use crate::content::Content;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::multipart::Multipart;
+use crate::protocol::name::FileName;
+use crate::store::FileStore;
+
+/// What is missing or damaged in a store that was restored without some chunks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Damage {
+    /// How many files are missing, because their records are lost.
+    pub missing_files: u64,
+    /// The names of those of them whose names are known.
+    pub missing_names: Vec<FileName>,
+    /// How many uploads in parts are missing.
+    pub missing_uploads: u64,
+    /// How many parts of uploads are missing.
+    pub missing_parts: u64,
+    /// How many contents are missing or damaged that were staged for a write that is not made yet.
+    pub staged: u64,
+    /// The sessions that have staged the damaged ones.
+    pub sessions: BTreeSet<u64>,
+    /// The files whose content is lost in part.
+    pub files: Vec<FileName>,
+    /// The uploads in parts that have lost content, and the numbers of the damaged parts.
+    pub uploads: Vec<(Multipart, Vec<u32>)>,
+}
+
+impl Damage {
+    /// Adds everything in a store whose content includes one of the `lost` chunks.
+    pub fn add_contents(&mut self, store: &FileStore, lost: &BTreeSet<ContentHash>) {
+        let is_damaged = |content: &Content| {
+            let mut pieces = content.pieces_from(0);
+            pieces.any(|piece| piece.bytes().is_none() && lost.contains(&piece.hash()))
+        };
+        let files = store.files.catalogue.after(None).map(|(_, file)| file);
+        let files = files.filter(|file| is_damaged(file.content()));
+        self.files.extend(files.map(|file| file.name.clone()));
+        for (id, upload) in store.files.multiparts.iter() {
+            let parts = upload.parts.iter().filter(|(_, part)| is_damaged(&part.content));
+            let numbers: Vec<_> = parts.map(|(number, _)| *number).collect();
+            if !numbers.is_empty() {
+                self.uploads.push((Multipart::new(upload.name.as_str(), id), numbers));
+            }
+        }
+        for (session, _) in store.files.uploads.contents().filter(|(_, it)| is_damaged(it)) {
+            self.staged += 1;
+            self.sessions.insert(session);
+        }
+    }
+}

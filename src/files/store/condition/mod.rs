@@ -1,0 +1,112 @@
+//! Checks the conditions of a command against the files, buckets and access keys. It also executes
+//! the deletions that have conditions of their own: that of an empty bucket, and that of many
+//! files.
+
+use uuid::Uuid;
+
+use super::execute::{Entry, Files};
+use crate::protocol::condition::{Condition, Deletion, Removal, Test};
+use crate::protocol::limits::{MAX_CONDITIONS, MAX_DELETIONS, check_count};
+use crate::protocol::name::truncated_name;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::protocol::timestamp::Timestamp;
+use crate::tables::file::File;
+
+impl Test {
+    fn passes(&self, uuid: Uuid, file: &File) -> bool {
+        let modified = file.attributes.modified.map(Timestamp::seconds);
+        match self {
+            Self::Exists => true,
+            Self::Absent => false,
+            Self::EtagIn(etags) => etags.contains(&file.etag(uuid)),
+            Self::EtagNotIn(etags) => !etags.contains(&file.etag(uuid)),
+            Self::ModifiedSince(time) => modified.is_none_or(|it| it > time.seconds()),
+            Self::UnmodifiedSince(time) => modified.is_none_or(|it| it <= time.seconds()),
+            Self::Size(size) => file.size() == *size,
+        }
+    }
+}
+
+impl Files {
+    /// Checks the conditions of a command. If the command `is_done` already, those on files are
+    /// skipped, because its own effect could make them fail.
+    pub(crate) fn check_conditions(
+        &self,
+        conditions: &[Condition],
+        is_done: bool,
+    ) -> Result<(), Refusal> {
+        check_count("conditions of a command", conditions.len(), MAX_CONDITIONS)?;
+        conditions.iter().try_for_each(|condition| match condition {
+            Condition::File { .. } if is_done => Ok(()),
+            Condition::File { file, test } => self.check_test(file, test),
+            Condition::Bucket { name } => self.check_bucket(name),
+            Condition::Granted { key, bucket, access } => {
+                self.access_keys.check(key, bucket, *access)
+            }
+        })
+    }
+
+    fn check_test(&self, reference: &str, test: &Test) -> Result<(), Refusal> {
+        let (uuid, file) = match (self.catalogue.resolve(reference), test) {
+            (Err(Refusal::NoSuchFile { .. }), Test::Absent | Test::EtagNotIn(_)) => return Ok(()),
+            (found, _) => found?,
+        };
+        if test.passes(uuid, file) {
+            return Ok(());
+        }
+        let (found, file) = (file.size(), file.name.to_string());
+        Err(match *test {
+            Test::Size(expected) => Refusal::WrongSize { file, expected, found },
+            _ => Refusal::ConditionFailed { file },
+        })
+    }
+
+    pub(crate) fn check_bucket(&self, name: &str) -> Result<(), Refusal> {
+        if self.catalogue.has_prefix(&format!("{name}/")) {
+            return Ok(());
+        }
+        Err(Refusal::NoSuchBucket { bucket: truncated_name(name) })
+    }
+
+    pub(crate) fn record_of_empty_bucket(&self, name: &str) -> Result<Uuid, Refusal> {
+        self.check_bucket(name)?;
+        let prefix = format!("{name}/");
+        let next = self.catalogue.after(Some(&prefix)).next();
+        let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&prefix));
+        let record = self.catalogue.named(&prefix).filter(|_| is_empty).map(|(uuid, _)| uuid);
+        record.ok_or_else(|| Refusal::BucketNotEmpty { bucket: truncated_name(name) })
+    }
+
+    pub(crate) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
+        self.remove(entry.index, self.record_of_empty_bucket(name)?)?;
+        // They would reappear in the next bucket of this name, which may be somebody else's.
+        self.multiparts.remove_below(&format!("{name}/"));
+        Ok(Answer::Done)
+    }
+
+    /// Returns the file that a deletion would remove now, or why there is none.
+    pub(crate) fn file_to_delete(
+        &self,
+        Deletion { name, tests }: &Deletion,
+    ) -> Result<Uuid, Removal> {
+        let (uuid, file) = self.catalogue.named(name).ok_or(Removal::Missing)?;
+        let passes = tests.iter().all(|test| test.passes(uuid, file));
+        passes.then_some(uuid).ok_or(Removal::ConditionFailed)
+    }
+
+    pub(crate) fn delete_each(&mut self, entry: Entry<'_>, files: &[Deletion]) -> Reply {
+        check_count("deletions in one command", files.len(), MAX_DELETIONS)?;
+        for Deletion { tests, .. } in files {
+            check_count("conditions of a deletion", tests.len(), MAX_CONDITIONS)?;
+        }
+        let delete = |deletion| match self.file_to_delete(deletion) {
+            Ok(uuid) => self.remove(entry.index, uuid).map(|_| Removal::Deleted),
+            Err(removal) => Ok(removal),
+        };
+        files.iter().map(delete).collect::<Result<_, _>>().map(Answer::Removals)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Lists files by prefix and sums up folders, as S3 does. It also finds the bytes of a file that a
+//! span stands for.
+
+use std::ops::{Bound, Range};
+
+use uuid::Uuid;
+
+use super::execute::Files;
+use crate::protocol::attributes::FileDetails;
+use crate::protocol::limits::{MAX_LISTING, bounded};
+use crate::protocol::listing::{Folder, Listing, PAGE_BYTES, Selection, Span};
+use crate::protocol::refusal::Refusal;
+use crate::tables::file::File;
+
+impl Span {
+    pub(crate) fn of(self, file: &File) -> Result<Range<u64>, Refusal> {
+        let size = file.size();
+        match self {
+            Self::From(offset) => Ok(offset.min(size)..size),
+            Self::Last(bytes) => Ok(size.saturating_sub(bytes)..size),
+            Self::Part(1) if file.attributes.parts() == 0 => Ok(0..size),
+            Self::Part(number) => {
+                let mut ranges = file.attributes.layout().into_iter().scan(0_u64, |end, part| {
+                    let start = std::mem::replace(end, end.saturating_add(part.size).min(size));
+                    Some(start..*end)
+                });
+                let range = number.checked_sub(1).and_then(|place| ranges.nth(place as usize));
+                range.ok_or(Refusal::NoSuchPart { number })
+            }
+        }
+    }
+}
+
+impl Files {
+    pub(crate) fn details(&self, uuid: Uuid, file: &File) -> FileDetails {
+        FileDetails {
+            info: file.info(uuid),
+            attributes: file.attributes.unpack(),
+            parts: file.attributes.parts(),
+            lock: self.locks.of_file(uuid).map(|lock| lock.info),
+        }
+    }
+
+    /// Returns a page. It seeks past each folder, so its time does not depend on what is in them.
+    pub(crate) fn browse(&self, selection: &Selection) -> Listing {
+        let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
+        let (mut left, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
+        let (mut listing, mut last) = (Listing::default(), None);
+        let start = after.filter(|after| *after >= prefix);
+        let mut files = self.catalogue.from(start.map_or(Bound::Included(prefix), Bound::Excluded));
+        while let Some((uuid, file)) = files.next()
+            && file.name.as_str().starts_with(prefix)
+        {
+            let folder = selection.folder_of(file.name.as_str());
+            let listed = folder.unwrap_or(file.name.as_str());
+            if Some(listed) > after {
+                if left == 0 || bytes >= PAGE_BYTES {
+                    listing.next = last.map(str::to_owned);
+                    break;
+                }
+                let modified = file.attributes.modified;
+                match folder {
+                    Some(it) => listing.folders.push(Folder { prefix: it.to_owned(), modified }),
+                    None => listing.files.push(self.details(uuid, file)),
+                }
+                bytes += listed.len() + file.attributes.encoded().0.len();
+                (left, last) = (left - 1, Some(listed));
+            }
+            if let Some(folder) = folder {
+                let Some(behind) = first_after_prefix(folder) else { break };
+                files = self.catalogue.from(Bound::Included(&behind));
+            }
+        }
+        listing
+    }
+}
+
+/// Returns the first text after all that begin with this one, if there is any.
+fn first_after_prefix(prefix: &str) -> Option<String> {
+    let mut text = prefix.to_owned();
+    loop {
+        if let Some(next) = (text.pop()?..=char::MAX).nth(1) {
+            text.push(next);
+            return Some(text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

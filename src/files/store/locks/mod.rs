@@ -1,0 +1,103 @@
+//! Acquires, renews and expires locks. A lock is a file with a time to live, whether a program uses
+//! it for mutual exclusion, for an election, or to show that it is alive.
+//!
+//! No clock is read here. A lock ends when an entry says so, and it is up to the leader to propose
+//! that entry in time. It names the last renewal that the leader knew of, so it does nothing if
+//! another one got into the log before it.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use jangada_museum::{Bug, is_on};
+use uuid::Uuid;
+
+use super::FileStore;
+use super::execute::{Entry, Files};
+use crate::protocol::limits::{MAX_LOCKS, MAX_TTL, MIN_TTL};
+use crate::protocol::locks::{LockInfo, LockToken};
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::tables::locks::Lock;
+
+impl Files {
+    pub(crate) fn acquire(
+        &mut self,
+        entry: Entry<'_>,
+        uuid: Uuid,
+        name: &str,
+        ttl: Duration,
+        replace: bool,
+    ) -> Reply {
+        if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
+            return Err(Refusal::BadTtl { ttl });
+        }
+        // A token is a log index, so two locks of one entry would have the same token.
+        if self.locks.touched().contains(&entry.index) {
+            return Err(Refusal::SecondLockInBatch);
+        }
+        let holder = self.catalogue.named(name).map(|(uuid, _)| uuid);
+        let adds_one = holder.is_none_or(|holder| replace && self.locks.of_file(holder).is_none());
+        if adds_one && self.locks.len() >= MAX_LOCKS {
+            return Err(Refusal::TooManyLocks { limit: MAX_LOCKS as u64 });
+        }
+        let size = entry.data.len() as u64;
+        let (file, replaced) = self.create(entry, uuid, name, size, None, replace)?;
+        let token = LockToken::new(entry.cluster, entry.index);
+        let lock = LockInfo { uuid, token, ttl, renewed: entry.index };
+        self.locks.put(Lock { info: lock, is_revoked: false });
+        Ok(Answer::Acquired { file, lock, replaced })
+    }
+
+    /// Returns the lock that a token stands for, if it is still held. `cluster` has logged the
+    /// entry: a salvaged cluster has the locks of the old one, but not all that happened to them.
+    pub(crate) fn held_lock(&self, token: LockToken, cluster: Uuid) -> Result<LockInfo, Refusal> {
+        let lock = self.locks.get(token.index()).filter(|lock| !lock.is_revoked);
+        let held = lock.filter(|lock| lock.info.token == token && token.cluster() == cluster);
+        held.map(|lock| lock.info).ok_or(Refusal::LockLost { token })
+    }
+
+    pub(crate) fn renew(&mut self, index: u64, token: LockToken, cluster: Uuid) -> Reply {
+        if is_on(Bug::RenewsLostLock) && self.held_lock(token, cluster).is_err() {
+            let (uuid, ttl) = (Uuid::nil(), MIN_TTL);
+            return Ok(Answer::Renewed(LockInfo { uuid, token, ttl, renewed: index }));
+        }
+        let info = LockInfo { renewed: index, ..self.held_lock(token, cluster)? };
+        self.locks.put(Lock { info, is_revoked: false });
+        Ok(Answer::Renewed(info))
+    }
+
+    /// Deletes those of these files whose last renewal is still the one that is named.
+    pub(crate) fn expire(&mut self, index: u64, due: &[(Uuid, u64)]) -> Answer {
+        let mut files = 0;
+        for &(uuid, renewed) in due {
+            let lock = self.locks.of_file(uuid);
+            let mut is_due = lock.is_some_and(|lock| lock.info.renewed == renewed);
+            if is_on(Bug::ExpiryIgnoresRenewal) {
+                is_due = lock.is_some();
+            }
+            if is_due {
+                files += u64::from(self.remove(index, uuid).is_ok());
+            }
+        }
+        Answer::Expired { files }
+    }
+}
+
+impl FileStore {
+    /// Adds to an answer the locks among the files that it describes.
+    pub(crate) fn with_locks(&self, answer: Answer) -> Answer {
+        let lock = |uuid| Some(self.files.locks.of_file(uuid)?.info);
+        let locks = match &answer {
+            Answer::Stat(file) | Answer::Fetched { file, .. } => Vec::from_iter(lock(file.uuid)),
+            Answer::List { files, .. } => files.iter().filter_map(|it| lock(it.uuid)).collect(),
+            Answer::Version(file) => Vec::from_iter(match self.files.catalogue.get(file.uuid) {
+                Some(_) => lock(file.uuid),
+                None => self.history.ended_lock(file.uuid),
+            }),
+            _ => Vec::new(),
+        };
+        Answer::WithLocks { answer: Box::new(answer), locks }
+    }
+}

@@ -1,0 +1,77 @@
+//! Joins the parts of a completed upload to the content of one file. The work is done in short
+//! steps, so that a very large file does not stall the server.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use crate::content::chunk_cache::ChunkCache;
+use crate::content::tree_hash::TreeHash;
+use crate::content::{Content, HASH_STEP_BYTES};
+use crate::protocol::limits::MAX_REHASH;
+use crate::tables::multiparts::Part;
+
+/// Adding a piece, or the hash of a part, takes about as long as hashing this many bytes.
+const PIECE_COST: usize = 64;
+const PART_COST: usize = 1024;
+
+/// Content that is being joined. It has no effect until it is finished, so any of the steps may be
+/// taken before the entry is applied.
+#[derive(Debug)]
+pub(crate) struct Joining {
+    /// The entry that completes the upload.
+    pub(crate) index: u64,
+    /// The parts that are left, and whether the hash of each is for the offset that it gets.
+    parts: VecDeque<(Rc<Part>, bool)>,
+    /// How many pieces of the first of them were added.
+    added: usize,
+    content: Content,
+    hash: TreeHash,
+}
+
+impl Joining {
+    pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>) -> Self {
+        let (mut offset, mut to_hash) = (0, 0);
+        let place = |part: Rc<Part>| {
+            let fits = part.content.hash_of_pieces().offset() == Some(offset);
+            offset += part.info.size;
+            to_hash += if fits { 0 } else { part.info.size };
+            (part, fits)
+        };
+        let parts = parts.into_iter().map(place).collect();
+        // No later entry is applied meanwhile.
+        let hash = if to_hash <= MAX_REHASH { TreeHash::default() } else { TreeHash::unknown() };
+        Self { index, parts, added: 0, content: Content::default(), hash }
+    }
+
+    /// Does some of the work. Returns whether there is more.
+    pub(crate) fn step(&mut self, cache: &ChunkCache) -> bool {
+        let mut work = 0;
+        while work < HASH_STEP_BYTES
+            && let Some((part, fits)) = self.parts.front()
+        {
+            let Some(piece) = part.content.piece(self.added) else {
+                if *fits {
+                    self.hash.append(&part.content.hash_of_pieces());
+                }
+                self.parts.pop_front();
+                (self.added, work) = (0, work + PART_COST);
+                continue;
+            };
+            if !fits && self.hash.is_known() {
+                self.hash.update(&cache.bytes_to_hash(&piece));
+                work += piece.len();
+            }
+            self.content.share_piece(piece);
+            (self.added, work) = (self.added + 1, work + PIECE_COST);
+        }
+        !self.parts.is_empty()
+    }
+
+    pub(crate) fn finish(mut self, cache: &ChunkCache) -> Content {
+        while self.step(cache) {}
+        if self.content.size() > 0 {
+            self.content.set_hash_of_pieces(self.hash);
+        }
+        self.content
+    }
+}

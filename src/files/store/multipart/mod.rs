@@ -1,0 +1,204 @@
+//! Executes the commands of uploads in parts. Such an upload belongs to no session: its parts may
+//! come through any server, in any order, repeatedly, and over days. Completing it joins the pieces
+//! of its parts, and moves no bytes.
+//!
+//! The hash of the file is joined, too. A part is hashed as it arrives, for the offset at which its
+//! client expects it. Parts that end up elsewhere are hashed again, if they have no more than
+//! [`MAX_REHASH`](crate::MAX_REHASH) bytes; otherwise the hash of the file is
+//! [unknown](crate::ContentHash::UNKNOWN).
+
+pub(super) mod joining;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use jangada_museum::{Bug, is_on};
+use uuid::Uuid;
+
+use self::joining::Joining;
+use super::execute::{Entry, Files, extended_name};
+use super::put::written;
+use crate::content::Content;
+use crate::protocol::attributes::{Attributes, check_text};
+use crate::protocol::command::Command;
+use crate::protocol::limits::{ByteSize, MAX_PARTS, check_count};
+use crate::protocol::multipart::{Completion, JoinedPart, Multipart, PartInfo, PartLabel};
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::tables::attributes::PackedAttributes;
+use crate::tables::file::File;
+use crate::tables::multiparts::{OpenMultipart, Part};
+
+/// The most uploads that are open, and the most parts that they have together.
+const MAX_MULTIPARTS: usize = 10_000;
+const MAX_OPEN_PARTS: usize = 250_000;
+const MAX_ETAG: usize = 128;
+/// The checksums of all parts of a file fit into one block of a snapshot.
+const MAX_CHECKSUM: usize = 80;
+/// The most bytes that one command copies into a part.
+const MAX_COPIED: u64 = 5 << 30;
+
+impl Files {
+    pub(crate) fn begin_multipart(
+        &mut self,
+        entry: Entry<'_>,
+        upload: Multipart,
+        attributes: Attributes,
+    ) -> Reply {
+        let (name, uuid) = (extended_name(&upload.name)?, upload.id);
+        attributes.check()?;
+        let file = self.catalogue.get(uuid).map(|file| &file.name);
+        if let Some(name) = file.or(self.multiparts.name_of(uuid)) {
+            return Err(Refusal::UuidExists { uuid, name: name.clone() });
+        }
+        check_count("open uploads in parts", self.multiparts.counts().0 + 1, MAX_MULTIPARTS)?;
+        self.multiparts.insert(uuid, OpenMultipart::new(name, attributes, entry.time));
+        Ok(Answer::Begun(upload))
+    }
+
+    pub(crate) fn put_part(
+        &mut self,
+        entry: Entry<'_>,
+        (upload, label): (&Multipart, PartLabel),
+        at: u64,
+        size: u64,
+        staged: Option<Uuid>,
+    ) -> Reply {
+        let freed = self.check_part(upload, &label, size)?;
+        let content = self.take_content(entry, Content::at(at), size, staged, freed)?;
+        if self.uploads.is_dry_run {
+            return Ok(Answer::Done);
+        }
+        Ok(self.add_part(entry, upload.id, label, content))
+    }
+
+    pub(crate) fn copy_part(
+        &mut self,
+        entry: Entry<'_>,
+        (upload, label): (&Multipart, PartLabel),
+        file: &str,
+        range: Option<Range<u64>>,
+    ) -> Reply {
+        let (_, file) = self.catalogue.resolve(file)?;
+        let range = range.unwrap_or(0..file.size());
+        let size = range.end.checked_sub(range.start).filter(|_| range.end <= file.size());
+        let size = size.ok_or(Refusal::BadRange { size: file.size() })?;
+        let freed = self.check_part(upload, &label, size)?;
+        if size > MAX_COPIED {
+            let reason = format!("at most {} can be copied into a part", ByteSize(MAX_COPIED));
+            return Err(Refusal::BadValue { reason });
+        }
+        self.check_free_bytes(size.saturating_sub(freed))?;
+        // The limit of the store counts bytes, and memory is taken by pieces.
+        let most = 64 + (size >> 12) as usize;
+        check_count("pieces of so small a copy", file.content().count_pieces(&range), most)?;
+        let content = file.content().slice(range, &self.cache)?;
+        Ok(self.add_part(entry, upload.id, label, content))
+    }
+
+    /// Checks that an upload can take a part. Returns the size of the one that it replaces.
+    fn check_part(&self, upload: &Multipart, label: &PartLabel, size: u64) -> Result<u64, Refusal> {
+        let (open, number) = (self.multiparts.get(upload)?, label.number);
+        if !(1..=MAX_PARTS).contains(&(number as usize)) {
+            let reason = format!("parts have numbers from 1 to {MAX_PARTS}, not {number}");
+            return Err(Refusal::BadValue { reason });
+        }
+        check_text("the ETag", &label.etag, MAX_ETAG)?;
+        check_text("the checksum", label.checksum.as_deref().unwrap_or_default(), MAX_CHECKSUM)?;
+        let freed = open.parts.get(&number).map(|part| part.info.size);
+        let parts = self.multiparts.counts().1 + usize::from(freed.is_none());
+        check_count("parts of all open uploads", parts, MAX_OPEN_PARTS)?;
+        let freed = freed.unwrap_or(0);
+        self.check_file_size(&open.name, (open.bytes() - freed).saturating_add(size))?;
+        Ok(freed)
+    }
+
+    fn add_part(
+        &mut self,
+        entry: Entry<'_>,
+        id: Uuid,
+        label: PartLabel,
+        mut content: Content,
+    ) -> Answer {
+        content.freeze();
+        let info = PartInfo { label, size: content.size(), modified: entry.time };
+        let before = self.multiparts.bytes();
+        self.multiparts.change(id, |upload| {
+            upload.touched = entry.time;
+            if is_on(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
+                return;
+            }
+            upload.put(Part { info: info.clone(), content });
+        });
+        self.multiparts.add_freed(before + info.size - self.multiparts.bytes());
+        Answer::Part(info)
+    }
+
+    /// Returns the answer to a command that completes an upload, if it has done that before.
+    pub(crate) fn earlier_completion(&self, command: &Command) -> Option<Answer> {
+        let Command::CompleteMultipart { upload, completion } = command else { return None };
+        let file = self.catalogue.get(upload.id)?;
+        let is_same = file.name.as_str() == upload.name
+            && file.attributes.parts() as usize == completion.parts.len().max(1)
+            && completion.etag.as_ref().is_none_or(|etag| *etag == file.etag(upload.id));
+        is_same.then(|| written(upload.id, file))
+    }
+
+    pub(crate) fn complete_multipart(
+        &mut self,
+        entry: Entry<'_>,
+        upload: &Multipart,
+        completion: Completion,
+    ) -> Reply {
+        let prepared = self.joining.take().filter(|joining| joining.index == entry.index);
+        let open = self.multiparts.get(upload)?;
+        let parts = chosen_parts(open, &completion)?;
+        let (name, size) = (open.name.clone(), parts.iter().map(|part| part.info.size).sum());
+        let mut attributes = Attributes::clone(&open.attributes);
+        attributes.etag = completion.etag.or(attributes.etag);
+        attributes.checksum = completion.checksum.or(attributes.checksum);
+        attributes.check()?;
+        self.check_new_file(upload.id, &name, size, completion.replace)?;
+        if self.uploads.is_dry_run {
+            self.joining = Some(Joining::new(entry.index, parts));
+            return Ok(Answer::Done);
+        }
+        let joined = |PartInfo { label, size, .. }: &PartInfo| JoinedPart {
+            size: *size,
+            checksum: label.checksum.clone(),
+        };
+        let layout: Vec<_> = parts.iter().map(|part| joined(&part.info)).collect();
+        let attributes = PackedAttributes::joined(attributes, entry.time, &layout);
+        let joining = prepared.unwrap_or_else(|| Joining::new(entry.index, parts));
+        let content = joining.finish(&self.cache);
+        let unused = self.multiparts.remove(upload.id).map_or(0, |open| open.bytes() - size);
+        self.multiparts.add_freed(unused);
+        Ok(self.write(upload.id, File::new(name, content, entry.index).with(attributes)))
+    }
+
+    pub(crate) fn abort_multipart(&mut self, upload: &Multipart) -> Reply {
+        self.multiparts.get(upload)?;
+        self.multiparts.discard(upload.id);
+        Ok(Answer::Done)
+    }
+}
+
+/// Returns the parts that are to be joined.
+fn chosen_parts(upload: &OpenMultipart, completion: &Completion) -> Result<Vec<Rc<Part>>, Refusal> {
+    let Completion { parts, min_part_bytes: least, .. } = completion;
+    if parts.is_empty() || !parts.is_sorted_by(|one, next| one.0 < next.0) {
+        return Err(Refusal::PartsOutOfOrder);
+    }
+    let find = |(number, etag): &(u32, String)| {
+        let part = upload.parts.get(number).filter(|part| part.info.label.etag == *etag);
+        part.cloned().ok_or(Refusal::NoSuchPart { number: *number })
+    };
+    let parts: Vec<_> = parts.iter().map(find).collect::<Result<_, _>>()?;
+    let mut but_last = parts[..parts.len() - 1].iter().map(|part| &part.info);
+    if let Some(PartInfo { label, size, .. }) = but_last.find(|part| part.size < *least) {
+        return Err(Refusal::PartTooSmall { number: label.number, size: *size, least: *least });
+    }
+    Ok(parts)
+}

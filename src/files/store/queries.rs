@@ -1,0 +1,190 @@
+//! Answers queries from this server's copy of the store. Whether that copy is recent enough for the
+//! consistency that a client wants is decided by the caller.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::FileStore;
+use super::execute::file_name;
+use crate::content::Content;
+use crate::content::chunk_cache::LostChunk;
+use crate::protocol::limits::{MAX_PAGE, MAX_READ, bounded};
+use crate::protocol::listing::{Excerpt, Span};
+use crate::protocol::query::Query;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, PendingUploads, Reply, encode};
+use crate::tables::file::File;
+use crate::tables::session::Session;
+use crate::tables::versions::{Version, Versions};
+
+impl FileStore {
+    /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
+    /// in common: this one only records [which files are being read](Self::chunks_in_use).
+    pub fn query(&self, query: &Bytes) -> Bytes {
+        encode(&Query::decode(query).and_then(|query| self.answer(query)))
+    }
+
+    fn answer(&self, query: Query) -> Reply {
+        let catalogue = &self.files.catalogue;
+        match query {
+            Query::Stat { file } => {
+                let (uuid, file) = catalogue.resolve(&file)?;
+                Ok(Answer::Stat(file.info(uuid)))
+            }
+            Query::List { after, limit } => {
+                let limit = bounded(limit, MAX_PAGE);
+                let mut following = catalogue.after(after.as_deref());
+                let page = following.by_ref().take(limit);
+                let files = page.map(|(uuid, file)| file.info(uuid)).collect();
+                Ok(Answer::List { files, more: following.next().is_some() })
+            }
+            Query::Read { uuid, offset, limit } => {
+                let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
+                let bytes = self.read(file.content(), offset, limit)?;
+                let size = file.size();
+                if !bytes.is_empty() && offset + (bytes.len() as u64) < size {
+                    let gone = catalogue.get(uuid).is_none().then_some(file);
+                    self.active_reads.borrow_mut().touch(uuid, gone);
+                }
+                Ok(Answer::Content { offset, size, bytes })
+            }
+            Query::Checksum => Ok(Answer::Checksum {
+                checksum: catalogue.checksum(),
+                files: catalogue.len() as u64,
+                bytes: catalogue.bytes(),
+            }),
+            Query::Changes { after, limit } => {
+                let limit = bounded(limit, MAX_PAGE);
+                let (changes, next) = self.history.changes(after, limit, self.applied)?;
+                Ok(Answer::Changes { changes, next })
+            }
+            Query::StatAt { file, index } => {
+                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
+                Ok(Answer::Version(version.info(uuid)))
+            }
+            Query::ReadAt { file, index, offset, limit } => {
+                let (_, version) = self.versions().at(&file, index, self.applied)?;
+                self.page(&version, offset, limit)
+            }
+            Query::ReadRevision { uuid, revision, offset, limit } => {
+                let version = self.versions().at_revision(uuid, revision)?;
+                self.page(&version, offset, limit)
+            }
+            Query::Fetch { file, offset, limit } => {
+                let (uuid, file) = catalogue.resolve(&file)?;
+                let bytes = self.read(file.content(), offset, limit)?;
+                Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
+            }
+            Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
+            Query::Level => Ok(Answer::Level(self.level)),
+            Query::WithLocks { query } => Ok(self.with_locks(self.answer(*query)?)),
+            Query::Turn { name, place, .. } => {
+                let free = self.is_free(file_name(&name)?.as_str());
+                Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
+            }
+            Query::Get { file, span, limit } => self.get(&file, span, limit),
+            Query::AttributesAt { file, index } => {
+                let (uuid, version) = self.versions().at(&file, index, self.applied)?;
+                let attributes = Box::new(version.attributes.unpack());
+                Ok(Answer::VersionAttributes { version: version.info(uuid), attributes })
+            }
+            Query::Browse(selection) => Ok(Answer::Listing(self.files.browse(&selection))),
+            Query::InBucket { bucket, query } => {
+                self.files.check_bucket(&bucket)?;
+                self.answer(*query)
+            }
+            Query::Multiparts { selection, after_id } => {
+                Ok(Answer::Multiparts(self.files.multiparts.list(&selection, after_id)))
+            }
+            Query::Parts { upload, after, limit } => Ok(Answer::Parts(Box::new(
+                self.files.multiparts.list_parts(&upload, after, limit)?,
+            ))),
+            Query::Layout { uuid } => {
+                let file = catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
+                Ok(Answer::Layout(file.attributes.layout()))
+            }
+            Query::LayoutAt { file, index } => {
+                let (_, version) = self.versions().at(&file, index, self.applied)?;
+                Ok(Answer::Layout(version.attributes.layout()))
+            }
+            Query::Granted { key, bucket, access, query } => {
+                self.files.access_keys.check(&key, &bucket, access)?;
+                self.answer(*query)
+            }
+            Query::Usage => Ok(Answer::Usage(self.usage())),
+            Query::AccessKeys { id } => {
+                Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
+            }
+            Query::RecallKey(key) => {
+                self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
+            }
+            Query::RecallSerial { session, serial } => {
+                let mut kept = self.sessions.get(session).into_iter().flat_map(Session::replies);
+                let kept = kept.find(|it| it.serial == serial);
+                kept.map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it.reply))
+            }
+        }
+    }
+
+    fn get(&self, file: &str, span: Span, limit: u64) -> Reply {
+        let (uuid, file) = self.files.catalogue.resolve(file)?;
+        let span = span.of(file)?;
+        let length = span.end - span.start;
+        let bytes = self.read(file.content(), span.start, limit.min(length))?;
+        if (1..length).contains(&(bytes.len() as u64)) {
+            self.active_reads.borrow_mut().touch(uuid, None);
+        }
+        Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
+    }
+
+    fn pending_uploads(&self) -> Vec<PendingUploads> {
+        let mut all: Vec<PendingUploads> = Vec::new();
+        for (session, bytes) in self.files.uploads.owners() {
+            if let Some(last) = all.last_mut().filter(|last| last.session == session) {
+                last.uploads += 1;
+                last.bytes += bytes;
+                continue;
+            }
+            let last_used = self.sessions.last_used(session);
+            all.push(PendingUploads { session, last_used, uploads: 1, bytes });
+        }
+        all
+    }
+
+    /// Returns the file, if there is one, or a removed one if this part of it is still stored.
+    fn readable(&self, uuid: Uuid, offset: u64, limit: u64) -> Option<Rc<File>> {
+        if let Some(file) = self.files.catalogue.files().get(uuid) {
+            return Some(Rc::clone(file));
+        }
+        let limit = bounded(limit, MAX_READ);
+        let read = self.active_reads.borrow().get(uuid).cloned();
+        let gone = read.or_else(|| self.history.last_removed(uuid).cloned());
+        gone.filter(|file| file.content().is_available(offset, limit, &self.files.cache))
+    }
+
+    fn read(&self, content: &Content, offset: u64, limit: u64) -> Result<Bytes, Refusal> {
+        Ok(content.read(offset, bounded(limit, MAX_READ), &self.files.cache)?)
+    }
+
+    /// Reads part of a version. If its file was removed, the content may no longer be stored.
+    fn page(&self, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
+        let Version { content, size, .. } = *version;
+        let (start, limit) = (offset.min(size), limit.min(size.saturating_sub(offset)));
+        if !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache) {
+            return Err(Refusal::HistoryGone { first: self.applied });
+        }
+        Ok(Answer::Content { offset, size, bytes: self.read(content, start, limit)? })
+    }
+
+    fn versions(&self) -> Versions<'_> {
+        Versions { catalogue: &self.files.catalogue, history: &self.history }
+    }
+}
+
+impl From<LostChunk> for Refusal {
+    fn from(LostChunk(chunk): LostChunk) -> Self {
+        Self::ContentLost { chunk }
+    }
+}

@@ -1,0 +1,88 @@
+//! The table of S3 access keys. It is replicated, so a key that is revoked through one server stops
+//! working at all of them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::attributes::encode;
+use crate::content::checksum;
+use crate::protocol::access_keys::{Access, AccessKey};
+use crate::protocol::limits::{MAX_ACCESS_KEYS, check_count};
+use crate::protocol::name::truncated_name;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::timestamp::Timestamp;
+
+/// All access keys, by ID.
+#[derive(Debug, Default)]
+pub(crate) struct AccessKeys {
+    keys: BTreeMap<String, Rc<AccessKey>>,
+    /// The sum of their checksums.
+    checksum: u64,
+}
+
+impl AccessKeys {
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rc<AccessKey>> {
+        self.keys.values()
+    }
+
+    /// Returns the key with this ID, or else all.
+    pub(crate) fn select(&self, id: Option<&str>) -> Vec<AccessKey> {
+        match id {
+            Some(id) => Vec::from_iter(self.keys.get(id).map(|key| AccessKey::clone(key))),
+            None => self.iter().map(|key| AccessKey::clone(key)).collect(),
+        }
+    }
+
+    /// Checks that a key exists, and may do this in a bucket.
+    pub(crate) fn check(&self, id: &str, bucket: &str, access: Access) -> Result<(), Refusal> {
+        let key = self.keys.get(id).ok_or_else(|| no_such_key(id))?;
+        if key.access(bucket) < Some(access) {
+            return Err(Refusal::NotGranted { bucket: truncated_name(bucket) });
+        }
+        Ok(())
+    }
+
+    /// Adds a key or, with `replace`, changes one. A change never brings back a revoked key.
+    pub(crate) fn put(
+        &mut self,
+        mut key: AccessKey,
+        replace: bool,
+        now: Option<Timestamp>,
+    ) -> Result<(), Refusal> {
+        key.check_fields()?;
+        key.created = if replace {
+            self.revoke(&key.id)?.created
+        } else if self.keys.contains_key(&key.id) {
+            return Err(Refusal::AccessKeyExists { id: key.id });
+        } else {
+            check_count("access keys", self.len() + 1, MAX_ACCESS_KEYS)?;
+            now
+        };
+        self.insert(key);
+        Ok(())
+    }
+
+    /// Adds a key. Returns whether its ID is new.
+    pub(crate) fn insert(&mut self, key: AccessKey) -> bool {
+        self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&key)));
+        self.keys.insert(key.id.clone(), Rc::new(key)).is_none()
+    }
+
+    pub(crate) fn revoke(&mut self, id: &str) -> Result<Rc<AccessKey>, Refusal> {
+        let key = self.keys.remove(id).ok_or_else(|| no_such_key(id))?;
+        self.checksum = self.checksum.wrapping_sub(checksum::of(&encode(&*key)));
+        Ok(key)
+    }
+}
+
+fn no_such_key(id: &str) -> Refusal {
+    Refusal::NoSuchAccessKey { id: truncated_name(id) }
+}

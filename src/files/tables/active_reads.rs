@@ -1,0 +1,210 @@
+//! Files that are being read: a client that has begun to read one can finish, even if it is deleted
+//! or replaced.
+//!
+//! Content is requested page by page, and no request says that it is the last one. So a file of
+//! which some was read, but not the end, is kept until it has not been read for a while. Each
+//! server does this on its own: applying entries does not depend on it.
+//!
+//! The storage keeps the chunks of such a file, though no snapshot refers to them. A full disk
+//! keeps none, because deletions are to free space there.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use super::file::File;
+use crate::protocol::metadata::ContentHash;
+
+/// How long a reader may be idle. The slowest client that the HTTP server waits for takes 40 s for
+/// a page.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of files; the least recently read are dropped first.
+const MAX_FILES: usize = 1024;
+/// The maximum size of the removed ones: on the disk, and in memory, where the content is that no
+/// snapshot has ever contained.
+const MAX_BYTES: u64 = 4 << 30;
+const MAX_MEMORY: u64 = 256 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct ActiveReads {
+    /// The most recently read file comes first.
+    files: VecDeque<ActiveRead>,
+}
+
+#[derive(Debug)]
+struct ActiveRead {
+    uuid: Uuid,
+    /// The file in its last state, once it is removed. Until then, only the catalogue has it: a
+    /// shared file is copied when it is written to.
+    removed: Option<Rc<File>>,
+    /// When it was first looked at after its last read. Reads themselves do not know the time.
+    idle_since: Option<Duration>,
+}
+
+impl ActiveReads {
+    /// Records that some of this file was read, and that there is more. It may have been removed
+    /// already.
+    pub(crate) fn touch(&mut self, uuid: Uuid, removed: Option<Rc<File>>) {
+        if let Some(known) = self.files.iter().position(|it| it.uuid == uuid) {
+            self.files.remove(known);
+        }
+        self.files.push_front(ActiveRead { uuid, removed, idle_since: None });
+        self.files.truncate(MAX_FILES);
+    }
+
+    /// Keeps a file that was removed, if it is being read.
+    pub(crate) fn keep_removed(&mut self, uuid: Uuid, file: &Rc<File>) {
+        if let Some(reading) = self.files.iter_mut().find(|it| it.uuid == uuid) {
+            reading.removed = Some(Rc::clone(file));
+        }
+    }
+
+    /// Returns a removed file that is still being read.
+    pub(crate) fn get(&self, uuid: Uuid) -> Option<&Rc<File>> {
+        self.files.iter().find(|it| it.uuid == uuid)?.removed.as_ref()
+    }
+
+    /// Drops files that are no longer read, and returns the chunks of the removed ones that remain.
+    pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
+        let (mut chunks, mut disk, mut memory) = (BTreeSet::new(), MAX_BYTES, MAX_MEMORY);
+        self.files.retain_mut(|ActiveRead { removed, idle_since, .. }| {
+            if now.saturating_sub(*idle_since.get_or_insert(now)) >= IDLE_TIMEOUT {
+                return false;
+            }
+            let Some(file) = removed else { return true };
+            let content = file.content();
+            if content.size() > disk + memory {
+                return false;
+            }
+            let pieces = content.pieces_from(0);
+            let on_disk: Vec<_> = pieces.filter(|piece| piece.bytes().is_none()).collect();
+            let of_pieces: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();
+            let in_memory = content.frozen().1 - of_pieces + content.tail_in_memory();
+            let bytes = content.size() - in_memory;
+            if bytes > disk || in_memory > memory {
+                return false;
+            }
+            (disk, memory) = (disk - bytes, memory - in_memory);
+            chunks.extend(on_disk.iter().map(|piece| piece.hash()));
+            chunks.extend(content.block().map(|block| block.id));
+            true
+        });
+        chunks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::content::{Content, Piece};
+    use crate::testing::{self, Harness, MemoryChunkStore, pattern, uuid};
+    use crate::{FileName, Query, Refusal};
+
+    fn plain() -> Vec<u8> {
+        pattern(100_000, 0)
+    }
+
+    fn read(harness: &Harness, offset: usize) -> Result<Bytes, Refusal> {
+        let query = Query::Read { uuid: uuid(1), offset: offset as u64, limit: 10 };
+        testing::content(harness.query(&query))
+    }
+
+    /// Returns a store with a file that is in a snapshot.
+    fn harness() -> (Harness, MemoryChunkStore) {
+        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        harness.store.set_chunk_store(Box::new(chunk_store.clone()));
+        harness.create(1, "a", &plain()).unwrap();
+        chunk_store.take_snapshot(&mut harness.store);
+        (harness, chunk_store)
+    }
+
+    /// Takes a snapshot, keeps the chunks that are in use beside it, and forgets removed files.
+    fn snapshot(harness: &mut Harness, chunk_store: &MemoryChunkStore, seconds: u64) {
+        let in_use = harness.store.chunks_in_use(Duration::from_secs(seconds));
+        let mut before = chunk_store.chunks.borrow().clone();
+        chunk_store.take_snapshot(&mut harness.store);
+        before.retain(|id, _| in_use.contains(id));
+        chunk_store.chunks.borrow_mut().append(&mut before);
+        harness.store.prune_removed(harness.log.len() as u64);
+    }
+
+    #[test]
+    fn deleted_file_stays_readable_for_active_readers() {
+        for begins in [true, false] {
+            let (mut harness, chunk_store) = harness();
+            if begins {
+                assert_eq!(read(&harness, 0).unwrap(), &plain()[..10]);
+            }
+            harness.delete("a").unwrap();
+            snapshot(&mut harness, &chunk_store, 0);
+            snapshot(&mut harness, &chunk_store, 1);
+            let rest = read(&harness, 90_000);
+            match begins {
+                true => assert_eq!(rest.unwrap(), &plain()[90_000..90_010]),
+                false => assert_eq!(rest, Err(Refusal::Gone { uuid: uuid(1) })),
+            }
+        }
+    }
+
+    /// Otherwise, a client that expects the file in its last state would take it for damaged.
+    #[test]
+    fn deleted_file_includes_appends_after_a_read() {
+        let (mut harness, _) = harness();
+        read(&harness, 0).unwrap();
+        harness.append("a", b"more").unwrap();
+        harness.delete("a").unwrap();
+        assert_eq!(read(&harness, 100_000).unwrap(), "more");
+    }
+
+    /// Its pieces may be stored for longer than the block that describes it, which is not needed.
+    #[test]
+    fn deleted_file_is_readable_from_pieces_alone() {
+        let (mut harness, chunk_store) = harness();
+        harness.delete("a").unwrap();
+        chunk_store.chunks.borrow_mut().retain(|_, bytes| *bytes == plain());
+        assert_eq!(read(&harness, 99_995).unwrap(), &plain()[99_995..]);
+    }
+
+    #[test]
+    fn idle_readers_time_out() {
+        let (mut harness, chunk_store) = harness();
+        read(&harness, 0).unwrap();
+        harness.delete("a").unwrap();
+        for seconds in [100, 159, 160, 219] {
+            snapshot(&mut harness, &chunk_store, seconds);
+            assert!(read(&harness, 50_000).is_ok(), "{seconds}");
+        }
+        for seconds in [220, 279, 280] {
+            snapshot(&mut harness, &chunk_store, seconds);
+        }
+        assert_eq!(read(&harness, 50_000), Err(Refusal::Gone { uuid: uuid(1) }));
+    }
+
+    #[test]
+    fn deleted_files_are_kept_within_limits() {
+        let file = |piece: &Rc<Piece>, mebibytes: u64| {
+            let mut content = Content::default();
+            (0..mebibytes).for_each(|_| content.append_piece(Rc::clone(piece)));
+            Some(Rc::new(File::new(FileName::new("f").unwrap(), content, 1)))
+        };
+        let piece = || Rc::new(Piece::new(vec![7; 1 << 20].into()));
+        let (memory, disk) = (piece(), piece());
+        let mut active_reads = ActiveReads::default();
+        for number in 0..=MAX_FILES as u128 {
+            active_reads.touch(uuid(number), file(&memory, 0));
+        }
+        assert!(active_reads.get(uuid(0)).is_none() && active_reads.get(uuid(1)).is_some());
+        let read = [(&disk, 1000), (&memory, 100), (&disk, 2000), (&memory, 200), (&disk, 3000)];
+        for (number, (piece, mebibytes)) in (1..).zip(read) {
+            active_reads.touch(uuid(number), file(piece, mebibytes));
+        }
+        disk.evict();
+        active_reads.removed_chunks(Duration::ZERO);
+        let stay = [1, 2, 3, 4, 5].map(|number| active_reads.get(uuid(number)).is_some());
+        assert_eq!(stay, [true, false, false, true, true]);
+    }
+}

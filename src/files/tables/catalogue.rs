@@ -1,0 +1,375 @@
+//! The catalogue is the table of all files, indexed by uuid and by name. It also resolves the
+//! references by which clients name a file: a name, a uuid, or the first digits of a uuid.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::ops::Bound;
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use super::file::File;
+use super::layout::Layout;
+use super::shards::Shards;
+use super::undo_log::UndoLog;
+use crate::content::chunk_cache::DurableBlock;
+use crate::protocol::name::{FileName, truncated_name};
+use crate::protocol::refusal::Refusal;
+
+/// How many digits of a uuid are enough, if no other uuid begins with them.
+const MIN_PREFIX: usize = 4;
+const UUID_DIGITS: usize = 32;
+
+/// How many files are freed in one step, and the most whose names are packed in one.
+const DISMANTLED_FILES: usize = 8192;
+const PACKED_FILES: usize = 1 << 18;
+
+/// How many files are listed for an ambiguous reference.
+pub(crate) const MAX_CANDIDATES: usize = 5;
+
+/// The files by uuid and by name; every file is in both maps.
+#[derive(Debug, Default)]
+pub(crate) struct Catalogue {
+    files: Shards,
+    names: BTreeMap<FileName, Uuid>,
+    bytes: u64,
+    /// The sum of the checksums of all files.
+    checksum: u64,
+    pub(crate) undo_log: UndoLog<Uuid, Rc<File>>,
+    pub(crate) layout: Layout,
+}
+
+impl Catalogue {
+    pub(crate) fn len(&self) -> usize {
+        self.files.len()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn files(&self) -> &Shards {
+        &self.files
+    }
+
+    pub(crate) fn get(&self, uuid: Uuid) -> Option<&File> {
+        self.files.get(uuid).map(|file| &**file)
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<(Uuid, &File)> {
+        let &uuid = self.names.get(name)?;
+        Some((uuid, self.get(uuid)?))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Uuid, &File)> {
+        self.files.range(Uuid::nil(), Uuid::max()).map(|(uuid, file)| (uuid, &**file))
+    }
+
+    /// Returns the files whose names follow `after`, by name.
+    pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (Uuid, &File)> {
+        self.from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// Returns whether any name begins with this.
+    pub(crate) fn has_prefix(&self, prefix: &str) -> bool {
+        let mut names = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        names.next().is_some_and(|(name, _)| name.as_str().starts_with(prefix))
+    }
+
+    /// Returns the files from `start` on, by name.
+    pub(crate) fn from<'a>(
+        &'a self,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (Uuid, &'a File)> + use<'a> {
+        let names = self.names.range::<str, _>((start, Bound::Unbounded));
+        names.filter_map(|(_, &uuid)| Some((uuid, self.get(uuid)?)))
+    }
+
+    /// Returns the file that `reference` means, as [`resolve`] does.
+    ///
+    /// # Errors
+    /// If there is no such file, or several.
+    pub(crate) fn resolve(&self, reference: &str) -> Result<(Uuid, &File), Refusal> {
+        let range =
+            |lowest, highest| self.files.range(lowest, highest).map(|(uuid, file)| (uuid, &**file));
+        let listed = |(uuid, file): (Uuid, &File)| Some((uuid, file.name.clone()));
+        resolve(reference, |name| self.named(name), range, listed)
+    }
+
+    /// Adds a file whose uuid is not in use. Returns the one that had its name, which it replaces.
+    pub(crate) fn insert(&mut self, uuid: Uuid, mut file: File) -> Option<(Uuid, Rc<File>)> {
+        file.update_identity(uuid);
+        let replaced = self.names.insert(file.name.clone(), uuid);
+        self.put(uuid, Rc::new(file));
+        replaced.and_then(|old| Some((old, self.take(old)?)))
+    }
+
+    pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
+        let file = self.take(uuid)?;
+        self.names.remove(&file.name);
+        Some(file)
+    }
+
+    /// Changes a file, but not its name.
+    pub(crate) fn change(
+        &mut self,
+        uuid: Uuid,
+        change: impl FnOnce(&mut File),
+    ) -> Result<&File, Refusal> {
+        self.record(uuid);
+        let file = self.files.get_mut(uuid).ok_or(Refusal::Gone { uuid })?;
+        let (bytes, checksum) = (file.size(), file.checksum());
+        change(file);
+        // It is shorter if its tail was lost.
+        self.bytes = self.bytes - bytes + file.size();
+        self.checksum = self.checksum.wrapping_sub(checksum).wrapping_add(file.checksum());
+        Ok(file)
+    }
+
+    /// Renames a file. The name must not be in use.
+    pub(crate) fn rename(
+        &mut self,
+        uuid: Uuid,
+        name: FileName,
+        index: u64,
+    ) -> Result<&File, Refusal> {
+        let mut file = self.remove(uuid).map(Rc::unwrap_or_clone).ok_or(Refusal::Gone { uuid })?;
+        file.rename(name, index);
+        self.insert(uuid, file);
+        self.get(uuid).ok_or(Refusal::Gone { uuid })
+    }
+
+    /// Evicts the tail of a file from memory, unless the file has changed since; a block contains
+    /// it from `start` on.
+    pub(crate) fn evict_tail(
+        &mut self,
+        uuid: Uuid,
+        tail: &[u8],
+        block: &Rc<DurableBlock>,
+        start: usize,
+    ) {
+        if let Some(file) = self.files.get_mut(uuid).filter(|it| it.content().ends_with(tail)) {
+            file.content_mut().evict_tail(block, start);
+        }
+    }
+
+    /// Fills the nodes of the map of names, which are half empty after files were added in order,
+    /// unless that would take long.
+    pub(crate) fn pack(&mut self) {
+        if self.len() <= PACKED_FILES {
+            self.names = mem::take(&mut self.names).into_iter().collect();
+        }
+    }
+
+    /// Frees some of the files, which leaves the rest unusable. Returns whether there are more.
+    pub(crate) fn dismantle(&mut self) -> bool {
+        let mut work = 0;
+        while work < DISMANTLED_FILES
+            && let Some((_, uuid)) = self.names.pop_first()
+        {
+            let pieces = self.files.remove(uuid).map_or(0, |file| file.content().frozen().0);
+            work += 1 + pieces as usize / 16;
+        }
+        !self.names.is_empty()
+    }
+
+    pub(crate) fn rollback(&mut self) {
+        let changed = self.undo_log.end();
+        for &uuid in changed.keys() {
+            self.remove(uuid);
+        }
+        for (uuid, file) in changed {
+            if let Some(file) = file {
+                self.names.insert(file.name.clone(), uuid);
+                self.put(uuid, file);
+            }
+        }
+    }
+
+    /// Records the state of a file that is about to change.
+    fn record(&mut self, uuid: Uuid) {
+        self.layout.record(uuid, || self.get(uuid).map(File::index));
+        self.undo_log.record(uuid, || self.files.get(uuid).cloned());
+    }
+
+    /// Adds a file, but not its name.
+    fn put(&mut self, uuid: Uuid, file: Rc<File>) {
+        self.record(uuid);
+        self.bytes += file.size();
+        self.checksum = self.checksum.wrapping_add(file.checksum());
+        self.files.insert(uuid, file);
+    }
+
+    /// Removes a file, but not its name.
+    fn take(&mut self, uuid: Uuid) -> Option<Rc<File>> {
+        self.record(uuid);
+        let file = self.files.remove(uuid)?;
+        self.bytes -= file.size();
+        self.checksum = self.checksum.wrapping_sub(file.checksum());
+        Some(file)
+    }
+}
+
+/// Resolves `reference`: an exact name, else a uuid, else a prefix of exactly one uuid (at least 4
+/// hexadecimal digits, dashes optional). After a `/`, with which no name begins, only an exact
+/// name. `range` returns everything from one uuid to another, and `listed` how to list it if
+/// several match.
+///
+/// # Errors
+/// If there is no such file, or several.
+pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
+    reference: &str,
+    named: impl FnOnce(&str) -> Option<T>,
+    range: impl FnOnce(Uuid, Uuid) -> Files,
+    listed: impl Fn(T) -> Option<(Uuid, FileName)>,
+) -> Result<T, Refusal> {
+    let exact = reference.strip_prefix('/');
+    let name = exact.unwrap_or(reference);
+    let none = || Refusal::NoSuchFile { file: truncated_name(name) };
+    if let Some(found) = named(name) {
+        return Ok(found);
+    }
+    if exact.is_some() {
+        return Err(none());
+    }
+    let (lowest, highest) = uuids_beginning_with(reference).ok_or_else(none)?;
+    let mut matching = range(lowest, highest);
+    let first = matching.next().ok_or_else(none)?;
+    let others: Vec<_> = matching.by_ref().take(MAX_CANDIDATES - 1).collect();
+    if others.is_empty() {
+        return Ok(first);
+    }
+    let candidates = [first].into_iter().chain(others).filter_map(listed).collect();
+    let more = matching.next().is_some();
+    Err(Refusal::Ambiguous { prefix: truncated_name(reference), candidates, more })
+}
+
+/// Returns the first and the last uuid that begin with these digits; `None` if the text is not a
+/// prefix.
+fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
+    let (mut value, mut digits) = (0_u128, 0);
+    for character in text.chars().filter(|&character| character != '-') {
+        value = value << 4 | u128::from(character.to_digit(16)?);
+        digits += 1;
+    }
+    if !(MIN_PREFIX..=UUID_DIGITS).contains(&digits) {
+        return None;
+    }
+    let open_bits = 4 * (UUID_DIGITS - digits);
+    let lowest = value << open_bits;
+    Some((Uuid::from_u128(lowest), Uuid::from_u128(lowest | ((1 << open_bits) - 1))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::content::Content;
+    use crate::content::chunk_cache::ChunkCache;
+
+    fn catalogue(files: &[(u128, &str)]) -> Catalogue {
+        let mut catalogue = Catalogue::default();
+        for &(uuid, name) in files {
+            let name = FileName::new(name).unwrap();
+            catalogue.insert(Uuid::from_u128(uuid), File::new(name, Content::default(), 1));
+        }
+        catalogue
+    }
+
+    fn resolved(catalogue: &Catalogue, reference: &str) -> Result<u128, Refusal> {
+        catalogue.resolve(reference).map(|(uuid, _)| uuid.as_u128())
+    }
+
+    const A: u128 = 0x0f3a_0000_0000_0000_0000_0000_0000_0001;
+    const B: u128 = 0x0f3a_0000_0000_0000_0000_0000_0000_0002;
+    const C: u128 = 0x0f3b_ffff_ffff_ffff_ffff_ffff_ffff_ffff;
+
+    #[test]
+    fn resolves_name_uuid_or_uuid_prefix() {
+        let files = catalogue(&[(A, "a"), (B, "b"), (C, "c")]);
+        assert_eq!(resolved(&files, "b"), Ok(B));
+        assert_eq!(resolved(&files, "0f3b"), Ok(C));
+        assert_eq!(resolved(&files, "0F3B-ff"), Ok(C));
+        assert_eq!(resolved(&files, "0f3a00000000-0000-0000-000000000002"), Ok(B));
+        assert_eq!(resolved(&files, &Uuid::from_u128(A).to_string()), Ok(A));
+        assert_eq!(resolved(&files, &Uuid::from_u128(C).to_string()), Ok(C));
+    }
+
+    #[test]
+    fn an_exact_name_wins_over_a_uuid() {
+        let named_like_a = Uuid::from_u128(A).to_string();
+        let files = catalogue(&[(A, "a"), (B, named_like_a.as_str()), (C, "0f3a")]);
+        assert_eq!(resolved(&files, &named_like_a), Ok(B));
+        assert_eq!(resolved(&files, "0f3a"), Ok(C));
+    }
+
+    #[test]
+    fn leading_slash_matches_exact_names_only() {
+        let files = catalogue(&[(A, "a"), (C, "d/e")]);
+        assert_eq!((resolved(&files, "/a"), resolved(&files, "/d/e")), (Ok(A), Ok(C)));
+        let uuid = Uuid::from_u128(A).to_string();
+        for name in ["0f3b", uuid.as_str(), "", "/a"] {
+            let refusal = Refusal::NoSuchFile { file: name.into() };
+            assert_eq!(resolved(&files, &format!("/{name}")), Err(refusal));
+        }
+    }
+
+    #[test]
+    fn unknown_reference_is_refused() {
+        let files = catalogue(&[(A, "a")]);
+        let too_long = format!("{A:032x}0");
+        for reference in ["", "b", "0f3", "0f3b", "-", "0f3ag", "été", too_long.as_str()] {
+            let refusal = Refusal::NoSuchFile { file: reference.into() };
+            assert_eq!(resolved(&files, reference), Err(refusal));
+        }
+    }
+
+    #[test]
+    fn ambiguous_prefix_lists_up_to_five_files() {
+        let names = ["a", "b", "c", "d", "e", "f"];
+        let numbered: Vec<_> = names.iter().zip(A..).map(|(&name, uuid)| (uuid, name)).collect();
+        for (count, listed, more_than_listed) in [(2, 2, false), (5, 5, false), (6, 5, true)] {
+            match resolved(&catalogue(&numbered[..count]), "0f3a") {
+                Err(Refusal::Ambiguous { prefix, candidates, more }) => {
+                    assert_eq!((prefix.as_str(), more), ("0f3a", more_than_listed));
+                    let found: Vec<_> = candidates
+                        .iter()
+                        .map(|(uuid, name)| (uuid.as_u128(), name.as_str()))
+                        .collect();
+                    assert_eq!(found, numbered[..listed]);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn removal_and_renaming_free_the_name() {
+        let mut files = catalogue(&[(A, "a"), (B, "b")]);
+        files.rename(Uuid::from_u128(A), FileName::new("c").unwrap(), 2).unwrap();
+        files.remove(Uuid::from_u128(B));
+        assert!(files.named("a").is_none() && files.named("b").is_none());
+        assert_eq!(resolved(&files, "c"), Ok(A));
+        assert_eq!((files.len(), files.names.len()), (1, 1));
+    }
+
+    #[test]
+    fn rollback_restores_the_previous_state() {
+        let mut files = catalogue(&[(A, "a"), (B, "b")]);
+        let before = (files.checksum(), files.bytes(), files.len(), files.names.clone());
+        let name = |text| FileName::new(text).unwrap();
+        files.undo_log.begin();
+        files.remove(Uuid::from_u128(A));
+        files.rename(Uuid::from_u128(B), name("a"), 2).unwrap();
+        files.insert(Uuid::from_u128(A), File::new(name("b"), Content::default(), 2));
+        let (b, cache) = (Uuid::from_u128(B), ChunkCache::default());
+        files.change(b, |file| file.grow(2, None, &cache, |it| it.append(&"x".into()))).unwrap();
+        files.insert(Uuid::from_u128(C), File::new(name("c"), Content::default(), 2));
+        files.rollback();
+        assert_eq!((files.checksum(), files.bytes(), files.len(), files.names.clone()), before);
+        assert_eq!((resolved(&files, "a"), resolved(&files, "b")), (Ok(A), Ok(B)));
+    }
+}

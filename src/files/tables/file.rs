@@ -1,0 +1,117 @@
+//! One file as the catalogue holds it: its name, content, attributes and revision.
+
+use uuid::Uuid;
+
+use super::attributes::PackedAttributes;
+use crate::content::chunk_cache::ChunkCache;
+use crate::content::{Content, checksum};
+use crate::protocol::attributes::etag;
+use crate::protocol::metadata::FileInfo;
+use crate::protocol::name::FileName;
+use crate::protocol::timestamp::Timestamp;
+
+/// A file in the catalogue. It is shared with snapshots and the history, and copied when written
+/// to.
+#[derive(Clone, Debug)]
+pub(crate) struct File {
+    pub(crate) name: FileName,
+    /// The checksum of its uuid and its name.
+    identity_checksum: u64,
+    content: Content,
+    pub(crate) attributes: PackedAttributes,
+    revision: u64,
+    index: u64,
+}
+
+impl File {
+    pub(crate) fn new(name: FileName, content: Content, index: u64) -> Self {
+        Self::restored(name, content, 1, index)
+    }
+
+    pub(crate) fn restored(name: FileName, content: Content, revision: u64, index: u64) -> Self {
+        let attributes = PackedAttributes::default();
+        Self { name, identity_checksum: 0, content, attributes, revision, index }
+    }
+
+    pub(crate) fn with(self, attributes: PackedAttributes) -> Self {
+        Self { attributes, ..self }
+    }
+
+    pub(crate) fn etag(&self, uuid: Uuid) -> String {
+        etag(self.attributes.unpack().etag, uuid, self.revision)
+    }
+
+    pub(crate) fn content(&self) -> &Content {
+        &self.content
+    }
+
+    /// Returns the content, to restore or to evict it. To change it, use [`grow`](Self::grow).
+    pub(crate) fn content_mut(&mut self) -> &mut Content {
+        &mut self.content
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.content.size()
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns the log index of its last change.
+    pub(crate) fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// Updates the part of the [checksum](Self::checksum) that depends on the uuid and the name.
+    pub(crate) fn update_identity(&mut self, uuid: Uuid) {
+        let (high, low) = uuid.as_u64_pair();
+        let name = checksum::of(self.name.as_str().as_bytes());
+        self.identity_checksum = checksum::of_words(&[high, low, name]);
+    }
+
+    /// Returns what the file adds to the checksum of the state.
+    pub(crate) fn checksum(&self) -> u64 {
+        let words = [self.revision, self.index, self.content.checksum()];
+        self.attributes.add_to(checksum::with_words(self.identity_checksum, &words))
+    }
+
+    pub(crate) fn info(&self, uuid: Uuid) -> FileInfo {
+        FileInfo {
+            uuid,
+            name: self.name.clone(),
+            size: self.size(),
+            hash: self.content.hash(),
+            revision: self.revision,
+            index: self.index,
+        }
+    }
+
+    /// Lets `grow` append to the content, as one change at log index `index`.
+    pub(crate) fn grow(
+        &mut self,
+        index: u64,
+        time: Option<Timestamp>,
+        cache: &ChunkCache,
+        grow: impl FnOnce(&mut Content),
+    ) {
+        self.content.load_tail(cache);
+        grow(&mut self.content);
+        self.set_attributes(self.attributes.appended(time), index);
+    }
+
+    pub(crate) fn set_attributes(&mut self, attributes: PackedAttributes, index: u64) {
+        self.attributes = attributes;
+        self.record_change(index);
+    }
+
+    pub(crate) fn rename(&mut self, name: FileName, index: u64) {
+        self.name = name;
+        self.record_change(index);
+    }
+
+    fn record_change(&mut self, index: u64) {
+        self.revision += 1;
+        self.index = index;
+    }
+}

@@ -1,0 +1,427 @@
+//! The history is a bounded queue of the latest changes to files. Clients that watch the store read
+//! it, and `versions.rs` rebuilds earlier versions of files from it.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use jangada_museum::{Bug, is_on};
+use uuid::Uuid;
+
+use super::attributes::PackedAttributes;
+use super::file::File;
+use super::layout::stored_bytes;
+use crate::protocol::change::{Change, ChangeKind};
+use crate::protocol::limits::HistoryLimits;
+use crate::protocol::locks::LockInfo;
+use crate::protocol::refusal::Refusal;
+
+/// A change, and what is needed to undo it.
+#[derive(Debug)]
+pub(crate) struct ChangeRecord {
+    pub(crate) change: Change,
+    pub(crate) before: Before,
+    /// The lock that the deleted or replaced file was.
+    pub(crate) ended_lock: Option<Box<LockInfo>>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Before {
+    /// Nothing, or a file or attributes that have been forgotten.
+    Nothing,
+    /// The same file, last changed at this index, and the attributes that it had.
+    Changed(u64, PackedAttributes),
+    /// The file that was deleted or replaced.
+    Removed(Rc<File>),
+}
+
+/// The changes since an index, bounded by [`HistoryLimits`]. Older ones are forgotten; applying
+/// entries does not depend on them.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    limits: HistoryLimits,
+    /// All changes after this index are here.
+    since: u64,
+    records: VecDeque<ChangeRecord>,
+    /// How many records were forgotten, which is the number of the first one here.
+    forgotten: u64,
+    /// The numbers of the records that contain a removed file or replaced attributes, so that a
+    /// search for one skips all others.
+    removals: VecDeque<u64>,
+    removed: RetainedBytes,
+    /// How much all the files took in a snapshot that were ever removed, forgotten ones included.
+    freed: u64,
+}
+
+/// The size of files, and of those of their tails that are in memory.
+#[derive(Clone, Copy, Debug, Default)]
+struct RetainedBytes {
+    bytes: u64,
+    tails: u64,
+}
+
+impl Before {
+    /// Returns what to keep of a file that is about to change.
+    pub(crate) fn changed(file: &File) -> Self {
+        Self::Changed(file.index(), file.attributes.clone())
+    }
+}
+
+impl ChangeRecord {
+    /// Records a change of this file, which is in its new state or, if it was deleted, in its last
+    /// one.
+    pub(crate) fn new(
+        index: u64,
+        uuid: Uuid,
+        file: &File,
+        kind: ChangeKind,
+        before: Before,
+    ) -> Self {
+        let (name, revision) = (file.name.clone(), file.revision());
+        Self { change: Change { index, uuid, name, revision, kind }, before, ended_lock: None }
+    }
+
+    /// Returns the file that was deleted or replaced, if it is still stored, and its uuid.
+    pub(crate) fn removed(&self) -> Option<(Uuid, &Rc<File>)> {
+        let Before::Removed(file) = &self.before else { return None };
+        let uuid = match self.change.kind {
+            ChangeKind::Created { replaced, .. } => replaced?,
+            _ => self.change.uuid,
+        };
+        Some((uuid, file))
+    }
+
+    fn retained(&self) -> RetainedBytes {
+        match &self.before {
+            Before::Removed(file) => {
+                let tails = file.content().tail_in_memory() + file.attributes.bytes() as u64;
+                RetainedBytes { bytes: file.size(), tails }
+            }
+            Before::Changed(_, attributes) if self.is_removal() => {
+                RetainedBytes { bytes: 0, tails: attributes.bytes() as u64 }
+            }
+            _ => RetainedBytes::default(),
+        }
+    }
+
+    /// Returns whether it keeps something that the store no longer has.
+    fn is_removal(&self) -> bool {
+        matches!(self.before, Before::Removed(_)) || self.change.kind == ChangeKind::AttributesSet
+    }
+}
+
+impl RetainedBytes {
+    fn add(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.tails += other.tails;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.bytes -= other.bytes;
+        self.tails -= other.tails;
+    }
+}
+
+impl History {
+    pub(crate) fn since(index: u64, limits: HistoryLimits) -> Self {
+        Self { limits, since: index, ..Self::default() }
+    }
+
+    pub(crate) fn limits(&self) -> &HistoryLimits {
+        &self.limits
+    }
+
+    /// Returns the index after which all changes are known.
+    pub(crate) fn first(&self) -> u64 {
+        self.since
+    }
+
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed
+    }
+
+    /// Returns the changes, oldest first.
+    pub(crate) fn records(&self) -> &VecDeque<ChangeRecord> {
+        &self.records
+    }
+
+    /// Returns the last removed file with this uuid, if it is still stored.
+    pub(crate) fn last_removed(&self, uuid: Uuid) -> Option<&Rc<File>> {
+        let removals = self.removals.iter().rev();
+        let records =
+            removals.filter_map(|number| self.records.get((number - self.forgotten) as usize));
+        let mut removed = records.filter_map(ChangeRecord::removed);
+        removed.find_map(|(removed, file)| (removed == uuid).then_some(file))
+    }
+
+    /// Returns the lock that a removed file was, if it was one.
+    pub(crate) fn ended_lock(&self, uuid: Uuid) -> Option<LockInfo> {
+        let mut locks = self.records.iter().rev().filter_map(|it| it.ended_lock.as_deref());
+        locks.find(|lock| lock.uuid == uuid).copied()
+    }
+
+    /// Adds the changes of an entry, and forgets what exceeds the limits.
+    pub(crate) fn extend(&mut self, records: impl Iterator<Item = ChangeRecord>) {
+        for record in records {
+            // Beforehand, because a full queue would double its allocation for one more.
+            let oldest = self.records.front().map(|oldest| oldest.change.index);
+            if self.records.len() >= self.limits.changes && oldest < Some(record.change.index) {
+                self.forget_entry();
+            }
+            if record.is_removal() {
+                self.removals.push_back(self.forgotten + self.records.len() as u64);
+                self.removed.add(record.retained());
+                let freed = record.removed().map_or(0, |(_, file)| stored_bytes(file));
+                self.freed = self.freed.wrapping_add(freed);
+            }
+            self.records.push_back(record);
+        }
+        while self.records.len() > self.limits.changes {
+            self.forget_entry();
+        }
+        let HistoryLimits { bytes, tail_bytes, .. } = self.limits;
+        while self.removed.bytes > bytes || self.removed.tails > tail_bytes {
+            self.forget_content();
+        }
+    }
+
+    /// Forgets the files that were removed up to and including `index`, but not the changes.
+    pub(crate) fn prune_removed(&mut self, index: u64) {
+        while let Some(number) = self.removals.front()
+            && let Some(record) = self.records.get((number - self.forgotten) as usize)
+            && record.change.index <= index
+        {
+            self.forget_content();
+        }
+    }
+
+    /// Returns changes after `after`, and the index after which to continue. Stops at `limit`
+    /// changes, but never splits those of an entry. `applied` is the last index that was applied.
+    pub(crate) fn changes(
+        &self,
+        after: u64,
+        limit: usize,
+        applied: u64,
+    ) -> Result<(Vec<Change>, u64), Refusal> {
+        if after < self.since {
+            return Err(Refusal::HistoryGone { first: self.since });
+        }
+        let first = self.records.partition_point(|record| record.change.index <= after);
+        let mut changes: Vec<Change> = Vec::new();
+        let mut next = after;
+        for ChangeRecord { change, .. } in self.records.range(first..) {
+            if is_on(Bug::WatchSplitsEntry) && changes.len() >= limit {
+                return Ok((changes, next));
+            }
+            if changes.len() >= limit && change.index != next {
+                return Ok((changes, next));
+            }
+            next = change.index;
+            changes.push(change.clone());
+        }
+        Ok((changes, next.max(applied)))
+    }
+
+    /// Forgets the changes of the oldest entry.
+    fn forget_entry(&mut self) {
+        let Some(first) = self.records.front() else { return };
+        self.since = first.change.index;
+        while let Some(record) = self.records.front()
+            && record.change.index == self.since
+        {
+            self.removed.subtract(record.retained());
+            if self.removals.front() == Some(&self.forgotten) {
+                self.removals.pop_front();
+            }
+            self.records.pop_front();
+            self.forgotten += 1;
+        }
+    }
+
+    /// Forgets the file that was removed first, but not the change.
+    fn forget_content(&mut self) {
+        let Some(number) = self.removals.pop_front() else { return };
+        if let Some(record) = self.records.get_mut((number - self.forgotten) as usize) {
+            self.removed.subtract(record.retained());
+            record.before = Before::Nothing;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Harness, append, replace, uuid};
+    use crate::{Answer, Command, FileName, FileStore, Limits, Query};
+
+    fn harness(changes: usize, bytes: u64) -> Harness {
+        let mut harness = Harness::new();
+        harness.store = harness.store.with_history(HistoryLimits {
+            changes,
+            bytes,
+            ..HistoryLimits::default()
+        });
+        harness
+    }
+
+    fn changes(harness: &Harness, after: u64, limit: u64) -> Result<(Vec<Change>, u64), Refusal> {
+        match harness.query(&Query::Changes { after, limit })? {
+            Answer::Changes { changes, next } => Ok((changes, next)),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn indexes(harness: &Harness, after: u64, limit: u64) -> Result<(Vec<u64>, u64), Refusal> {
+        let (changes, next) = changes(harness, after, limit)?;
+        Ok((changes.iter().map(|change| change.index).collect(), next))
+    }
+
+    #[test]
+    fn changes_describe_every_command() {
+        let mut harness = Harness::new();
+        harness.create(1, "a", b"12").unwrap();
+        harness.append("a", b"345").unwrap();
+        harness.append("b", b"refused").unwrap_err();
+        harness.rename("a", "b").unwrap();
+        harness.run(replace(2, "b", 1), b"x").unwrap();
+        harness.stage(9, 0, b"ab").unwrap();
+        let staged = Command::AppendStaged { file: "b".into(), upload: uuid(9), size: 2 };
+        harness.run(staged, b"").unwrap();
+        harness.delete("b").unwrap();
+        let name = |text| FileName::new(text).unwrap();
+        let change = |index, number, name, revision, kind| {
+            let uuid = uuid(number);
+            Change { index, uuid, name, revision, kind }
+        };
+        let created = |size, replaced| ChangeKind::Created { size, replaced };
+        let all = vec![
+            change(2, 1, name("a"), 1, created(2, None)),
+            change(3, 1, name("a"), 2, ChangeKind::Appended { added: 3, size: 5 }),
+            change(5, 1, name("b"), 3, ChangeKind::Renamed { from: name("a") }),
+            change(6, 2, name("b"), 1, created(1, Some(uuid(1)))),
+            change(8, 2, name("b"), 2, ChangeKind::Appended { added: 2, size: 3 }),
+            change(9, 2, name("b"), 2, ChangeKind::Deleted { size: 3 }),
+        ];
+        assert_eq!(changes(&harness, 0, 100), Ok((all, 9)));
+    }
+
+    #[test]
+    fn pages_have_no_gaps_and_keep_batches_whole() {
+        let mut harness = Harness::new();
+        harness.create(1, "a", b"").unwrap();
+        let (batch, data) = Command::batch(vec![(append("a"), &b"x"[..]); 3]);
+        harness.run(batch, &data).unwrap();
+        harness.append("a", b"y").unwrap();
+        harness.append("none", b"").unwrap_err();
+        assert_eq!(indexes(&harness, 0, 1), Ok((vec![2], 2)));
+        assert_eq!(indexes(&harness, 0, 2), Ok((vec![2, 3, 3, 3], 3)));
+        assert_eq!(indexes(&harness, 2, 1), Ok((vec![3, 3, 3], 3)));
+        assert_eq!(indexes(&harness, 3, 1), Ok((vec![4], 5)));
+        assert_eq!(indexes(&harness, 0, 0), Ok((vec![], 0)));
+        // Nothing new, and a server that lags behind the one that was asked before.
+        assert_eq!(indexes(&harness, 5, 1), Ok((vec![], 5)));
+        assert_eq!(indexes(&harness, 70, 1), Ok((vec![], 70)));
+        harness.store.advance_applied(80);
+        assert_eq!(indexes(&harness, 70, 1), Ok((vec![], 80)));
+    }
+
+    #[test]
+    fn the_oldest_changes_are_forgotten_first() {
+        let mut harness = harness(3, 1000);
+        harness.create(1, "a", b"").unwrap();
+        for _ in 0..3 {
+            harness.append("a", b"x").unwrap();
+        }
+        assert_eq!(indexes(&harness, 1, 9), Err(Refusal::HistoryGone { first: 2 }));
+        assert_eq!(indexes(&harness, 2, 9), Ok((vec![3, 4, 5], 5)));
+        // A batch is forgotten as a whole.
+        let (batch, data) = Command::batch(vec![(append("a"), &b"x"[..]); 2]);
+        harness.run(batch.clone(), &data).unwrap();
+        harness.run(batch, &data).unwrap();
+        assert_eq!(indexes(&harness, 5, 9), Err(Refusal::HistoryGone { first: 6 }));
+        assert_eq!(indexes(&harness, 6, 9), Ok((vec![7, 7], 7)));
+    }
+
+    #[test]
+    fn full_history_does_not_reallocate() {
+        let mut harness = harness(4, 1000);
+        harness.create(1, "a", b"").unwrap();
+        for _ in 0..9 {
+            harness.append("a", b"x").unwrap();
+        }
+        assert_eq!(harness.store.history.records.capacity(), 4);
+    }
+
+    #[test]
+    fn removed_content_is_forgotten_before_its_change() {
+        let mut harness = harness(100, 5);
+        for (number, name) in [(1, "a"), (2, "b"), (3, "c")] {
+            harness.create(number, name, b"123").unwrap();
+            harness.delete(name).unwrap();
+        }
+        let (all, _) = indexes(&harness, 1, 100).unwrap();
+        assert_eq!(all.len(), 6);
+        assert_eq!(harness.store.history.removed.bytes, 3);
+        let read = |file: &str, index| {
+            let file = file.to_owned();
+            harness.query(&Query::ReadAt { file, index, offset: 0, limit: 9 })
+        };
+        assert_eq!(read("b", 4), Err(Refusal::HistoryGone { first: 5 }));
+        assert!(read("c", 6).is_ok());
+        // Before it was created, nothing is missing.
+        assert_eq!(read("b", 3), Err(Refusal::NoSuchFile { file: "b".into() }));
+    }
+
+    /// Content on the disk does not count: large files are kept where many small ones are not.
+    #[test]
+    fn only_tails_count_as_memory() {
+        let limits = HistoryLimits { tail_bytes: 5, ..HistoryLimits::default() };
+        let mut harness = Harness::new();
+        harness.store = harness.store.with_history(limits);
+        harness.create(1, "large", &vec![0; 100_000]).unwrap();
+        harness.create(2, "small", b"1234").unwrap();
+        harness.create(3, "other", b"12").unwrap();
+        let mut read_deleted = |file: &str| {
+            harness.delete(file).unwrap();
+            ["large", "small", "other"].map(|file| {
+                let query = Query::ReadAt { file: file.into(), index: 4, offset: 0, limit: 9 };
+                harness.query(&query).is_ok()
+            })
+        };
+        assert_eq!(read_deleted("large"), [true, true, true]);
+        assert_eq!(read_deleted("small"), [true, true, true]);
+        // The oldest are forgotten first, even if they are large.
+        assert_eq!(read_deleted("other"), [false, false, true]);
+    }
+
+    /// Clients that follow the changes do not notice when snapshots are taken.
+    #[test]
+    fn pruning_removed_files_keeps_their_changes() {
+        let mut harness = Harness::new();
+        for (number, name, data) in [(1, "a", "1"), (2, "b", "23")] {
+            harness.create(number, name, data.as_bytes()).unwrap();
+            harness.delete(name).unwrap();
+        }
+        for (index, bytes) in [(2, 3), (4, 2), (9, 0)] {
+            harness.store.prune_removed(index);
+            assert_eq!(harness.store.history.removed.bytes, bytes, "{index}");
+            assert_eq!(indexes(&harness, 0, 9), Ok((vec![2, 3, 4, 5], 5)));
+        }
+    }
+
+    /// Each server may have limits of its own: answers and state are the same.
+    #[test]
+    fn history_limits_do_not_affect_applied_state() {
+        let mut log = Harness::new();
+        log.create(1, "a", b"1").unwrap();
+        log.append("a", b"2").unwrap();
+        log.delete("a").unwrap();
+        log.create(1, "a", b"1").unwrap();
+        let none = HistoryLimits { changes: 0, bytes: 0, tail_bytes: 0 };
+        let mut other = FileStore::new(Limits::default()).with_history(none);
+        let mut one = FileStore::new(Limits::default());
+        for (index, payload) in (1..).zip(&log.log) {
+            assert_eq!(one.apply(index, payload), other.apply(index, payload));
+        }
+        assert_eq!(one.state_hash(), other.state_hash());
+    }
+}

@@ -1,0 +1,129 @@
+//! The table of locks. It is apart from the catalogue, so that a renewal neither copies a file nor
+//! changes a block of files in the next snapshot.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::undo_log::UndoLog;
+use crate::content::checksum;
+use crate::protocol::locks::LockInfo;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Lock {
+    pub(crate) info: LockInfo,
+    /// Whether its file was renamed. Another may hold the old name by now, so the token is of no
+    /// use any more, and the file only waits to expire.
+    pub(crate) is_revoked: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Locks {
+    /// The locks by the indexes of their tokens.
+    locks: BTreeMap<u64, Lock>,
+    /// These indexes by the uuids of the files.
+    files: BTreeMap<Uuid, u64>,
+    /// The sum of the checksums of all locks.
+    checksum: u64,
+    /// The leader's last [report](crate::report_ages), and its checksum.
+    ages: (Vec<(u64, u64)>, u64),
+    /// The indexes of the locks that the current entry has changed, or was about to.
+    touched: Vec<u64>,
+    pub(crate) undo_log: UndoLog<u64, Lock>,
+}
+
+impl Lock {
+    fn checksum(&self) -> u64 {
+        let LockInfo { uuid, token, ttl, renewed } = self.info;
+        let ((a, b), (c, d)) = (uuid.as_u64_pair(), token.cluster().as_u64_pair());
+        let (ttl, is_revoked) = (ttl.as_nanos() as u64, u64::from(self.is_revoked));
+        checksum::of_words(&[a, b, c, d, token.index(), ttl, renewed, is_revoked])
+    }
+}
+
+impl Locks {
+    pub(crate) fn len(&self) -> usize {
+        self.locks.len()
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum.wrapping_add(self.ages.1)
+    }
+
+    /// Returns all locks, in the order in which they were acquired.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Lock> {
+        self.locks.values()
+    }
+
+    /// Returns the lock that was acquired at this log index.
+    pub(crate) fn get(&self, index: u64) -> Option<&Lock> {
+        self.locks.get(&index)
+    }
+
+    pub(crate) fn of_file(&self, uuid: Uuid) -> Option<&Lock> {
+        self.get(*self.files.get(&uuid)?)
+    }
+
+    pub(crate) fn ages(&self) -> &[(u64, u64)] {
+        &self.ages.0
+    }
+
+    pub(crate) fn set_ages(&mut self, ages: Vec<(u64, u64)>) {
+        let sum = ages.iter().fold(0, |sum, &(at, age)| checksum::with_words(sum, &[at, age]));
+        self.ages = (ages, sum);
+    }
+
+    pub(crate) fn touched(&self) -> &[u64] {
+        &self.touched
+    }
+
+    /// Forgets which locks were touched, before the next entry.
+    pub(crate) fn clear_touched(&mut self) {
+        self.touched.clear();
+    }
+
+    /// Adds a lock, or replaces the one with the same token and file.
+    pub(crate) fn put(&mut self, lock: Lock) {
+        let index = lock.info.token.index();
+        let before = self.locks.insert(index, lock);
+        if before.is_none() {
+            self.files.insert(lock.info.uuid, index);
+        }
+        self.checksum = self.checksum.wrapping_add(lock.checksum());
+        self.record(index, before);
+    }
+
+    /// Removes the lock of a file, if it has one, and returns it.
+    pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<LockInfo> {
+        let index = self.files.remove(&uuid)?;
+        let before = self.locks.remove(&index);
+        self.record(index, before);
+        before.map(|lock| lock.info)
+    }
+
+    /// Makes the token of a file useless, if it has one.
+    pub(crate) fn revoke(&mut self, uuid: Uuid) {
+        if let Some(&lock) = self.of_file(uuid) {
+            self.put(Lock { is_revoked: true, ..lock });
+        }
+    }
+
+    pub(crate) fn rollback(&mut self) {
+        let changed = self.undo_log.end();
+        for &index in changed.keys() {
+            if let Some(lock) = self.get(index) {
+                self.remove(lock.info.uuid);
+            }
+        }
+        changed.into_values().flatten().for_each(|lock| self.put(lock));
+        self.clear_touched();
+    }
+
+    /// Accounts for what was at this index before a change.
+    fn record(&mut self, index: u64, before: Option<Lock>) {
+        self.checksum = self.checksum.wrapping_sub(before.as_ref().map_or(0, Lock::checksum));
+        self.undo_log.record(index, || before);
+        self.touched.push(index);
+    }
+}

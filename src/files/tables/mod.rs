@@ -1,0 +1,24 @@
+//! The data structures that hold the state of the store.
+//!
+//! The replicated tables are the [`catalogue`] of files, staged [`upload`]s, [`multiparts`],
+//! [`locks`], [`access_keys`], and the stored answers in [`session`] and [`idempotency`]. Each
+//! keeps its own checksum up to date. The [`history`], [`active_reads`] and [`layout`] may differ
+//! between servers, so no command depends on them. What a command does to the tables is decided in
+//! `store/`.
+
+pub(crate) mod access_keys;
+pub(crate) mod active_reads;
+pub(crate) mod attributes;
+pub(crate) mod catalogue;
+pub(crate) mod file;
+pub(crate) mod history;
+pub(crate) mod idempotency;
+pub(crate) mod layout;
+pub(crate) mod locks;
+pub(crate) mod multiparts;
+#[doc(hidden)]
+pub mod session;
+pub(crate) mod shards;
+pub(crate) mod undo_log;
+pub(crate) mod upload;
+pub(crate) mod versions;

@@ -1,0 +1,255 @@
+//! The table of uploads in parts that have begun, and are neither completed nor aborted. It holds
+//! their parts, lists them, and expires the uploads that were abandoned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use super::attributes::encode;
+use crate::content::{Content, checksum};
+use crate::protocol::attributes::Attributes;
+use crate::protocol::limits::{MAX_LISTING, MAX_PARTS, MULTIPART_LIFETIME, bounded};
+use crate::protocol::listing::{PAGE_BYTES, Selection};
+use crate::protocol::multipart::{
+    Multipart, MultipartInfo, MultipartListing, PartInfo, PartListing,
+};
+use crate::protocol::name::FileName;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::timestamp::Timestamp;
+
+/// The most uploads that one entry expires.
+const MAX_EXPIRED: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub(crate) info: PartInfo,
+    /// It has no tail, so all of it can be evicted from memory.
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct OpenMultipart {
+    pub(crate) name: FileName,
+    pub(crate) attributes: Rc<Attributes>,
+    pub(crate) began: Option<Timestamp>,
+    /// When its last part arrived, or else when it began.
+    pub(crate) touched: Option<Timestamp>,
+    pub(crate) parts: BTreeMap<u32, Rc<Part>>,
+    bytes: u64,
+    /// The sum of the checksums of its parts, and that of what never changes.
+    checksum: u64,
+}
+
+/// All uploads in parts. Snapshots share each of them until it is written to.
+#[derive(Debug, Default)]
+pub(crate) struct Multiparts {
+    uploads: BTreeMap<Uuid, Rc<OpenMultipart>>,
+    names: BTreeMap<FileName, BTreeSet<Uuid>>,
+    parts: usize,
+    bytes: u64,
+    /// The size of all parts that were ever dropped or replaced.
+    freed: u64,
+    checksum: u64,
+}
+
+impl Part {
+    fn checksum(&self) -> u64 {
+        let hash = self.content.hash_of_pieces();
+        let described = encode(&(&self.info, hash.offset(), hash.to_bytes()));
+        checksum::mix(checksum::of(&described), self.content.checksum())
+    }
+}
+
+impl OpenMultipart {
+    pub(crate) fn new(name: FileName, attributes: Attributes, began: Option<Timestamp>) -> Self {
+        let checksum = checksum::of(&encode(&(&name, &attributes, began)));
+        let (attributes, parts) = (Rc::new(attributes), BTreeMap::new());
+        Self { name, attributes, began, touched: began, parts, bytes: 0, checksum }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Adds a part, in place of the one with its number.
+    pub(crate) fn put(&mut self, part: Part) {
+        self.bytes += part.info.size;
+        self.checksum = self.checksum.wrapping_add(part.checksum());
+        if let Some(old) = self.parts.insert(part.info.label.number, Rc::new(part)) {
+            self.bytes -= old.info.size;
+            self.checksum = self.checksum.wrapping_sub(old.checksum());
+        }
+    }
+
+    /// Returns whether it has expired, or has no time from which to count.
+    fn is_due(&self, now: Timestamp) -> bool {
+        let lifetime = MULTIPART_LIFETIME.as_secs().cast_signed();
+        self.touched.is_none_or(|touched| now.seconds() - touched.seconds() >= lifetime)
+    }
+
+    fn checksum(&self, id: Uuid) -> u64 {
+        let (high, low) = id.as_u64_pair();
+        let touched = self.touched.map_or(0, |time| time.nanos().cast_unsigned());
+        checksum::of_words(&[high, low, touched, self.checksum])
+    }
+
+    fn info(&self, id: Uuid) -> MultipartInfo {
+        MultipartInfo {
+            upload: Multipart::new(self.name.as_str(), id),
+            attributes: Attributes::clone(&self.attributes),
+            began: self.began,
+            parts: self.parts.len() as u32,
+            bytes: self.bytes,
+        }
+    }
+}
+
+impl Multiparts {
+    /// Returns the number of uploads, and that of their parts.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.uploads.len(), self.parts)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed
+    }
+
+    /// Records that parts with this many bytes are gone, and have not become a file.
+    pub(crate) fn add_freed(&mut self, bytes: u64) {
+        self.freed = self.freed.wrapping_add(bytes);
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Uuid, &Rc<OpenMultipart>)> {
+        self.uploads.iter().map(|(&id, upload)| (id, upload))
+    }
+
+    pub(crate) fn name_of(&self, id: Uuid) -> Option<&FileName> {
+        self.uploads.get(&id).map(|upload| &upload.name)
+    }
+
+    pub(crate) fn get(&self, upload: &Multipart) -> Result<&OpenMultipart, Refusal> {
+        let found = self.uploads.get(&upload.id).filter(|it| it.name.as_str() == upload.name);
+        Ok(found.ok_or(Refusal::NoSuchMultipart { id: upload.id })?)
+    }
+
+    /// Adds an upload that does not exist.
+    pub(crate) fn insert(&mut self, id: Uuid, upload: OpenMultipart) {
+        self.parts += upload.parts.len();
+        self.bytes += upload.bytes;
+        self.checksum = self.checksum.wrapping_add(upload.checksum(id));
+        self.names.entry(upload.name.clone()).or_default().insert(id);
+        self.uploads.insert(id, Rc::new(upload));
+    }
+
+    pub(crate) fn remove(&mut self, id: Uuid) -> Option<Rc<OpenMultipart>> {
+        let upload = self.uploads.remove(&id)?;
+        self.parts -= upload.parts.len();
+        self.bytes -= upload.bytes;
+        self.checksum = self.checksum.wrapping_sub(upload.checksum(id));
+        let ids = self.names.get_mut(&upload.name)?;
+        ids.remove(&id);
+        if ids.is_empty() {
+            self.names.remove(&upload.name);
+        }
+        Some(upload)
+    }
+
+    /// Drops an upload with its parts. Returns whether it existed.
+    pub(crate) fn discard(&mut self, id: Uuid) -> bool {
+        self.remove(id).inspect(|upload| self.add_freed(upload.bytes)).is_some()
+    }
+
+    /// Changes an upload, if it exists.
+    pub(crate) fn change(&mut self, id: Uuid, change: impl FnOnce(&mut OpenMultipart)) {
+        if let Some(mut upload) = self.remove(id).map(Rc::unwrap_or_clone) {
+            change(&mut upload);
+            self.insert(id, upload);
+        }
+    }
+
+    /// Drops the uploads whose names have this prefix.
+    pub(crate) fn remove_below(&mut self, prefix: &str) {
+        let ids: Vec<_> = self.below(prefix, prefix).map(|(_, id)| id).collect();
+        for id in ids {
+            self.discard(id);
+        }
+    }
+
+    /// Returns whether [`expire`](Self::expire) would do something.
+    pub(crate) fn has_due(&self, now: Timestamp) -> bool {
+        self.uploads.values().any(|upload| upload.is_due(now))
+    }
+
+    /// Drops some of the uploads that were abandoned. Returns how many.
+    pub(crate) fn expire(&mut self, now: Timestamp) -> u64 {
+        let due = self.iter().filter(|(_, upload)| upload.is_due(now)).take(MAX_EXPIRED);
+        let due: Vec<_> = due.map(|(id, upload)| (id, upload.touched)).collect();
+        let mut expired = 0;
+        for (id, touched) in due {
+            match touched {
+                Some(_) => expired += u64::from(self.discard(id)),
+                None => self.change(id, |upload| upload.touched = Some(now)),
+            }
+        }
+        expired
+    }
+
+    /// Returns the names with a prefix from `start` on, each with the ID of an upload.
+    fn below<'a>(&'a self, prefix: &'a str, start: &str) -> impl Iterator<Item = (&'a str, Uuid)> {
+        let names = self.names.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+        let names = names.take_while(move |(name, _)| name.as_str().starts_with(prefix));
+        names.flat_map(|(name, ids)| ids.iter().map(|&id| (name.as_str(), id)))
+    }
+
+    pub(crate) fn list(&self, selection: &Selection, after_id: Option<Uuid>) -> MultipartListing {
+        let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
+        let (limit, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
+        let mut listing = MultipartListing::default();
+        for (name, id) in self.below(prefix, after.map_or(prefix, |after| after.max(prefix))) {
+            let folder = selection.folder_of(name);
+            let is_new = match folder {
+                Some(_) => folder > after && folder != listing.folders.last().map(String::as_str),
+                None => Some(name) > after || after_id.is_some_and(|after| id > after),
+            };
+            if !is_new {
+                continue;
+            }
+            if listing.uploads.len() + listing.folders.len() == limit || bytes >= PAGE_BYTES {
+                listing.more = limit > 0;
+                break;
+            }
+            match folder {
+                Some(folder) => listing.folders.push(folder.to_owned()),
+                None => {
+                    let info = self.uploads[&id].info(id);
+                    bytes += encode(&info).len();
+                    listing.uploads.push(info);
+                }
+            }
+        }
+        listing
+    }
+
+    pub(crate) fn list_parts(
+        &self,
+        upload: &Multipart,
+        after: u32,
+        limit: u64,
+    ) -> Result<PartListing, Refusal> {
+        let open = self.get(upload)?;
+        let mut following = open.parts.range((Bound::Excluded(after), Bound::Unbounded));
+        let page = following.by_ref().take(bounded(limit, MAX_PARTS));
+        let parts = page.map(|(_, part)| part.info.clone()).collect();
+        Ok(PartListing { upload: open.info(upload.id), parts, more: following.next().is_some() })
+    }
+}

@@ -1,0 +1,439 @@
+//! The session table makes requests exactly-once (Raft thesis, section 6.3). A client numbers its
+//! requests, and the table keeps each answer until the client acknowledges it, so that a retry is
+//! answered without being executed again. Typed state machines use this table, too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::rc::Rc;
+
+use jangada_museum::{Bug, is_on};
+
+use crate::content::checksum;
+use crate::protocol::command::Request;
+use crate::protocol::limits::Limits;
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{EncodedReply, memory_cost};
+
+/// Identifies a request by its session and its serial number, whatever its command is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestId {
+    /// The ID of the client's session.
+    pub session: u64,
+    /// The client's number for the request.
+    pub serial: u64,
+    /// The client has received the answers to all requests below this serial number.
+    pub acknowledged: u64,
+}
+
+impl From<&Request> for RequestId {
+    fn from(&Request { session, serial, acknowledged, .. }: &Request) -> Self {
+        Self { session, serial, acknowledged }
+    }
+}
+
+/// One client's session, with the answers that the client has not acknowledged.
+#[derive(Clone, Debug)]
+pub struct Session {
+    /// The log index of the last request that named it.
+    pub last_used: u64,
+    /// The client has received the answers to all requests below this serial number.
+    pub acknowledged: u64,
+    /// The answers to the others, ascending by serial number. Most sessions have one at a time, and
+    /// a queue keeps a small allocation.
+    replies: VecDeque<StoredReply>,
+    kept: Total,
+    /// What the session adds to the total of the table.
+    total: Total,
+}
+
+/// A total of answers or of sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Total {
+    /// The sum of their checksums.
+    checksum: u64,
+    /// The [memory cost](memory_cost) of their answers.
+    bytes: u64,
+}
+
+/// An answer that is kept in case its request is sent again.
+#[derive(Clone, Debug)]
+pub struct StoredReply {
+    /// The serial number of the request.
+    pub serial: u64,
+    /// The encoded answer.
+    pub reply: EncodedReply,
+    /// What it adds to the checksum of the session.
+    checksum: u64,
+}
+
+/// All sessions, by ID. The table depends on the log alone, so it is the same on all servers.
+/// Copies share all sessions until they are written to.
+#[derive(Clone, Debug, Default)]
+pub struct Sessions {
+    sessions: BTreeMap<u64, Rc<Session>>,
+    total: Total,
+}
+
+/// The number of answers for which a session may keep memory that it does not need.
+const SPARE_REPLIES: usize = 32;
+
+impl Total {
+    fn add(&mut self, other: Self) {
+        self.checksum = self.checksum.wrapping_add(other.checksum);
+        self.bytes += other.bytes;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.checksum = self.checksum.wrapping_sub(other.checksum);
+        self.bytes -= other.bytes;
+    }
+}
+
+impl StoredReply {
+    fn total(&self) -> Total {
+        Total { checksum: self.checksum, bytes: memory_cost(&self.reply) }
+    }
+}
+
+impl Session {
+    /// Creates a session without stored answers.
+    pub fn new(last_used: u64, acknowledged: u64) -> Self {
+        let (kept, total) = (Total::default(), Total::default());
+        Self { last_used, acknowledged, replies: VecDeque::new(), kept, total }
+    }
+
+    fn record(&mut self, serial: u64, reply: EncodedReply, checksum: u64) {
+        let checksum = checksum::mix(serial, checksum);
+        let kept = StoredReply { serial, reply, checksum };
+        self.kept.add(kept.total());
+        match self.place_of(serial) {
+            Ok(place) => {
+                let before = mem::replace(&mut self.replies[place], kept);
+                self.kept.subtract(before.total());
+            }
+            Err(last) if last == self.replies.len() => self.replies.push_back(kept),
+            Err(place) => self.replies.insert(place, kept),
+        }
+    }
+
+    fn place_of(&self, serial: u64) -> Result<usize, usize> {
+        self.replies.binary_search_by_key(&serial, |kept| kept.serial)
+    }
+
+    /// Returns the position of the answer to a request that was applied before.
+    fn known(&self, serial: u64) -> Option<usize> {
+        if is_on(Bug::AppliesRetries) {
+            return None;
+        }
+        self.place_of(serial).ok()
+    }
+
+    /// Returns the position of the answer to a request that was applied before; `None` if it is
+    /// new. The answers that the request acknowledges may have been dropped already.
+    ///
+    /// # Errors
+    /// If the session is full, or the request itself was acknowledged.
+    fn look_up(&self, request: RequestId, limits: &Limits) -> Result<Option<usize>, Refusal> {
+        let serial = request.serial;
+        let acknowledged = self.acknowledged.max(request.acknowledged);
+        if serial < acknowledged {
+            return Err(Refusal::AlreadyAcknowledged { serial, acknowledged });
+        }
+        let known = self.known(serial);
+        let (Ok(dropped) | Err(dropped)) = self.place_of(acknowledged);
+        if known.is_none() && self.replies.len() - dropped >= limits.unacknowledged {
+            return Err(Refusal::TooManyUnacknowledged { limit: limits.unacknowledged as u64 });
+        }
+        Ok(known)
+    }
+
+    /// Returns the stored answers, by serial number.
+    pub fn replies(&self) -> &VecDeque<StoredReply> {
+        &self.replies
+    }
+
+    fn acknowledge(&mut self, below: u64) {
+        self.acknowledged = self.acknowledged.max(below);
+        while let Some(first) = self.replies.front()
+            && first.serial < self.acknowledged
+        {
+            self.kept.subtract(first.total());
+            self.replies.pop_front();
+        }
+        // Thousands of sessions may each have had a burst of requests. A queue that is still a
+        // quarter full is left alone, because it would soon grow again.
+        let needed = self.replies.len();
+        if self.replies.capacity() > SPARE_REPLIES.max(4 * needed) {
+            self.replies.shrink_to(2 * needed);
+        }
+    }
+
+    /// Updates the total of the session, as part of `total`.
+    fn update_checksum(&mut self, id: u64, total: &mut Total) {
+        total.subtract(self.total);
+        let checksum =
+            checksum::of_words(&[id, self.last_used, self.acknowledged, self.kept.checksum]);
+        self.total = Total { checksum, ..self.kept };
+        total.add(self.total);
+    }
+}
+
+impl Sessions {
+    pub(crate) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Returns what the table adds to the checksum of the state.
+    pub fn checksum(&self) -> u64 {
+        self.total.checksum
+    }
+
+    /// Returns whether the session with this ID is open.
+    pub fn has(&self, session: u64) -> bool {
+        self.sessions.contains_key(&session)
+    }
+
+    /// Returns the log index of the last request that named a session; 0 if it does not exist.
+    pub fn last_used(&self, session: u64) -> u64 {
+        self.sessions.get(&session).map_or(0, |session| session.last_used)
+    }
+
+    /// Returns the session with this ID, if it is open.
+    pub fn get(&self, session: u64) -> Option<&Session> {
+        self.sessions.get(&session).map(|session| &**session)
+    }
+
+    /// Returns the IDs of all open sessions, in ascending order.
+    pub fn ids(&self) -> impl Iterator<Item = u64> {
+        self.sessions.keys().copied()
+    }
+
+    /// Returns the session with the lowest ID, and that ID.
+    pub fn first(&self) -> Option<(u64, &Session)> {
+        self.sessions.first_key_value().map(|(&id, session)| (id, &**session))
+    }
+
+    /// Removes the session with the lowest ID.
+    pub fn pop_first(&mut self) {
+        if let Some((&id, _)) = self.sessions.first_key_value() {
+            self.remove(id);
+        }
+    }
+
+    /// Adds a session that does not exist.
+    pub fn insert(&mut self, id: u64, mut session: Session) {
+        session.update_checksum(id, &mut self.total);
+        self.sessions.insert(id, Rc::new(session));
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Rc<Session>> {
+        let session = self.sessions.remove(&id)?;
+        self.total.subtract(session.total);
+        Some(session)
+    }
+
+    /// Opens the session `index`. Returns the session that expired to make space for it: the least
+    /// recently used.
+    pub fn open(&mut self, index: u64, limits: &Limits) -> Option<u64> {
+        let mut expired = None;
+        if self.sessions.len() >= limits.sessions {
+            let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
+            expired = oldest.map(|(&id, _)| id);
+        }
+        if let Some(id) = expired {
+            self.remove(id);
+        }
+        self.insert(index, Session::new(index, 0));
+        expired
+    }
+
+    /// Expires the sessions with the largest answers while those of all sessions take too many
+    /// bytes; but never the one that is `used`. Sessions with small answers are therefore safe,
+    /// whatever others do. Returns the sessions that expired.
+    pub fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
+        let mut expired = Vec::new();
+        while self.total.bytes > limits.answer_bytes {
+            let others = self.sessions.iter().filter(|&(&id, _)| id != used);
+            let largest = others.max_by_key(|(_, session)| session.total.bytes);
+            let Some((&id, _)) = largest else { break };
+            self.remove(id);
+            expired.push(id);
+        }
+        expired
+    }
+
+    /// Closes a session.
+    ///
+    /// # Errors
+    /// If there is none with this ID.
+    pub fn close(&mut self, session: u64) -> Result<(), Refusal> {
+        match self.remove(session) {
+            Some(_) => Ok(()),
+            None => Err(Refusal::SessionExpired { session }),
+        }
+    }
+
+    /// Returns whether the request was applied before, and would only be answered again.
+    pub fn is_duplicate(&self, request: &Request) -> bool {
+        let session = self.sessions.get(&request.session);
+        session.is_some_and(|session| session.known(request.serial).is_some())
+    }
+
+    /// Returns whether the request would be [admitted](Self::admit) as a new one.
+    pub fn is_new(&self, request: &Request, limits: &Limits) -> bool {
+        let session = self.sessions.get(&request.session);
+        session.is_some_and(|session| matches!(session.look_up(request.into(), limits), Ok(None)))
+    }
+
+    /// Looks the request up, after dropping the answers it acknowledges. If there is no answer, it
+    /// is to be executed, and its answer to be [recorded](Self::record).
+    ///
+    /// # Errors
+    /// If the session is unknown or full, or the request itself was acknowledged.
+    pub fn admit(
+        &mut self,
+        index: u64,
+        request: impl Into<RequestId>,
+        limits: &Limits,
+    ) -> Result<Option<EncodedReply>, Refusal> {
+        let request = request.into();
+        let id = request.session;
+        let session = self.sessions.get_mut(&id).ok_or(Refusal::SessionExpired { session: id })?;
+        let session = Rc::make_mut(session);
+        session.last_used = index;
+        session.acknowledge(request.acknowledged);
+        session.update_checksum(id, &mut self.total);
+        let known = session.look_up(request, limits)?;
+        Ok(known.map(|place| session.replies[place].reply.clone()))
+    }
+
+    pub(crate) fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
+        let checksum = checksum::of(&reply);
+        self.record_with(id, serial, reply, checksum);
+    }
+
+    /// Keeps an answer, which has this checksum.
+    pub fn record_with(&mut self, id: u64, serial: u64, reply: EncodedReply, checksum: u64) {
+        if let Some(session) = self.sessions.get_mut(&id).map(Rc::make_mut) {
+            session.record(serial, reply, checksum);
+            session.update_checksum(id, &mut self.total);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smallvec::smallvec;
+
+    use super::*;
+    use crate::testing::append;
+
+    const SMALL: fn() -> Limits = || Limits { sessions: 2, unacknowledged: 2, ..Limits::default() };
+
+    fn request(session: u64, serial: u64, acknowledged: u64) -> Request {
+        Request { session, serial, acknowledged, command: append("a") }
+    }
+
+    /// Admits a request and records an answer if it is new.
+    fn apply(
+        sessions: &mut Sessions,
+        index: u64,
+        request: &Request,
+    ) -> Result<Option<EncodedReply>, Refusal> {
+        let is_new = sessions.is_new(request, &SMALL());
+        let known = sessions.admit(index, request, &SMALL());
+        assert_eq!(is_new, known == Ok(None));
+        if is_new {
+            let reply = EncodedReply::from_slice(&[request.serial as u8]);
+            sessions.record(request.session, request.serial, reply);
+        }
+        known
+    }
+
+    fn table() -> Sessions {
+        let mut sessions = Sessions::default();
+        sessions.open(1, &SMALL());
+        sessions
+    }
+
+    #[test]
+    fn duplicate_serial_returns_the_stored_answer() {
+        let mut sessions = table();
+        assert_eq!(apply(&mut sessions, 2, &request(1, 8, 0)), Ok(None));
+        // A lower one that arrives later is new: requests may overtake each other.
+        assert_eq!(apply(&mut sessions, 3, &request(1, 5, 0)), Ok(None));
+        assert_eq!(apply(&mut sessions, 4, &request(1, 8, 0)), Ok(Some(smallvec![8])));
+        assert_eq!(apply(&mut sessions, 5, &request(1, 5, 0)), Ok(Some(smallvec![5])));
+    }
+
+    #[test]
+    fn acknowledged_answers_are_dropped_and_their_serials_refused() {
+        let mut sessions = table();
+        apply(&mut sessions, 2, &request(1, 1, 0)).unwrap();
+        apply(&mut sessions, 3, &request(1, 2, 2)).unwrap();
+        assert_eq!(sessions.sessions[&1].replies.len(), 1);
+        let refused = Err(Refusal::AlreadyAcknowledged { serial: 1, acknowledged: 2 });
+        // An older request repeats an older acknowledgement, which takes nothing back.
+        assert_eq!(apply(&mut sessions, 4, &request(1, 1, 0)), refused);
+        assert_eq!(apply(&mut sessions, 5, &request(1, 2, 0)), Ok(Some(smallvec![2])));
+    }
+
+    #[test]
+    fn acknowledged_answers_free_their_memory() {
+        let mut session = Session::new(1, 0);
+        for serial in 1..=256 {
+            session.record(serial, EncodedReply::new(), 0);
+        }
+        session.acknowledge(256);
+        assert_eq!(session.replies.len(), 1);
+        assert!(session.replies.capacity() <= SPARE_REPLIES);
+    }
+
+    #[test]
+    fn a_full_session_refuses_until_answers_are_acknowledged() {
+        let mut sessions = table();
+        apply(&mut sessions, 2, &request(1, 1, 0)).unwrap();
+        apply(&mut sessions, 3, &request(1, 2, 0)).unwrap();
+        let full = Err(Refusal::TooManyUnacknowledged { limit: 2 });
+        assert_eq!(apply(&mut sessions, 4, &request(1, 3, 0)), full);
+        assert_eq!(apply(&mut sessions, 5, &request(1, 1, 0)), Ok(Some(smallvec![1])));
+        assert_eq!(apply(&mut sessions, 6, &request(1, 3, 2)), Ok(None));
+    }
+
+    #[test]
+    fn the_least_recently_used_session_expires() {
+        let mut sessions = table();
+        assert_eq!(sessions.open(2, &SMALL()), None);
+        apply(&mut sessions, 3, &request(1, 1, 0)).unwrap();
+        assert_eq!(sessions.open(4, &SMALL()), Some(2));
+        let expired = Err(Refusal::SessionExpired { session: 2 });
+        assert_eq!(apply(&mut sessions, 5, &request(2, 1, 0)), expired);
+        // A retry counts as use.
+        apply(&mut sessions, 6, &request(1, 1, 0)).unwrap();
+        assert_eq!(sessions.open(7, &SMALL()), Some(4));
+        assert_eq!(sessions.len(), 2);
+    }
+
+    #[test]
+    fn largest_session_expires_unless_in_use() {
+        let limits = Limits { answer_bytes: 10_000, ..Limits::default() };
+        let mut sessions = Sessions::default();
+        for index in 1..=4 {
+            sessions.open(index, &limits);
+        }
+        let steps: [(u64, u64, &[u64]); 6] =
+            [(1, 1, &[]), (2, 1, &[]), (2, 2, &[]), (3, 1, &[2]), (3, 2, &[]), (3, 3, &[1])];
+        for (index, (session, serial, expired)) in (5..).zip(steps) {
+            assert_eq!(sessions.admit(index, &request(session, serial, 0), &limits), Ok(None));
+            sessions.record(session, serial, EncodedReply::from_slice(&[0; 3000]));
+            assert_eq!(sessions.expire_largest(session, &limits), expired);
+        }
+        // Answers that were acknowledged no longer count.
+        apply(&mut sessions, 11, &request(3, 4, 4)).unwrap();
+        assert_eq!(sessions.total.bytes, memory_cost(&[4]));
+        for session in [3, 4] {
+            sessions.close(session).unwrap();
+        }
+        assert_eq!(sessions.total, Total::default());
+    }
+}

@@ -1,0 +1,221 @@
+//! A copy-on-write map from uuids to files. A snapshot copies the whole map at almost no cost, and
+//! a later write copies only the part that it changes.
+
+use std::iter::successors;
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use super::file::File;
+
+/// The most files in a shard. A larger one is split by the next hexadecimal digit of their uuids.
+const SHARD_FILES: usize = 128;
+
+type Entry = (Uuid, Rc<File>);
+
+/// Files by uuid, in a trie whose leaves are sorted shards. Copies share all of it. Each of them
+/// copies a shard, the few nodes above it, and a file when it first writes to them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Shards {
+    root: Option<Rc<Node>>,
+    len: usize,
+}
+
+/// Never empty, once a change is complete.
+#[derive(Clone, Debug)]
+enum Node {
+    Shard(Vec<Entry>),
+    Branch([Option<Rc<Node>>; 16]),
+}
+
+/// Returns the digit of a uuid that chooses the child of a branch at this depth.
+fn digit(uuid: Uuid, depth: u32) -> usize {
+    (uuid.as_u128() << (4 * depth) >> (u128::BITS - 4)) as usize
+}
+
+fn search(shard: &[Entry], uuid: Uuid) -> Result<usize, usize> {
+    shard.binary_search_by_key(&uuid.as_u128(), |(uuid, _)| uuid.as_u128())
+}
+
+impl Shards {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn get(&self, uuid: Uuid) -> Option<&Rc<File>> {
+        let (mut node, mut depth) = (self.root.as_deref()?, 0);
+        loop {
+            match node {
+                Node::Shard(shard) => return Some(&shard[search(shard, uuid).ok()?].1),
+                Node::Branch(children) => node = children[digit(uuid, depth)].as_deref()?,
+            }
+            depth += 1;
+        }
+    }
+
+    pub(crate) fn get_mut(&mut self, uuid: Uuid) -> Option<&mut File> {
+        let (mut node, mut depth) = (self.root.as_mut()?, 0);
+        loop {
+            match Rc::make_mut(node) {
+                Node::Shard(shard) => {
+                    let place = search(shard, uuid).ok()?;
+                    return Some(Rc::make_mut(&mut shard[place].1));
+                }
+                Node::Branch(children) => node = children[digit(uuid, depth)].as_mut()?,
+            }
+            depth += 1;
+        }
+    }
+
+    pub(crate) fn range(
+        &self,
+        lowest: Uuid,
+        highest: Uuid,
+    ) -> impl Iterator<Item = (Uuid, &Rc<File>)> {
+        let from = |uuid| self.root.as_ref()?.shard_from(uuid, 0);
+        let shards = successors(from(lowest), move |shard| {
+            from(Uuid::from_u128(shard.last()?.0.as_u128().checked_add(1)?))
+        });
+        let files = shards.flatten().map(|(uuid, file)| (*uuid, file));
+        files.take_while(move |(uuid, _)| *uuid <= highest)
+    }
+
+    pub(crate) fn insert(&mut self, uuid: Uuid, file: Rc<File>) {
+        self.len += usize::from(insert(&mut self.root, (uuid, file), 0));
+    }
+
+    pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
+        let file = remove(&mut self.root, uuid, 0)?;
+        self.len -= 1;
+        Some(file)
+    }
+}
+
+impl Node {
+    /// Returns the first file from `uuid` on, and the rest of its shard.
+    fn shard_from(&self, uuid: Uuid, depth: u32) -> Option<&[Entry]> {
+        match self {
+            Self::Shard(shard) => {
+                let (Ok(place) | Err(place)) = search(shard, uuid);
+                Some(&shard[place..]).filter(|rest| !rest.is_empty())
+            }
+            Self::Branch(children) => {
+                let (own, later) = children[digit(uuid, depth)..].split_first()?;
+                let found = own.as_ref().and_then(|child| child.shard_from(uuid, depth + 1));
+                found.or_else(|| later.iter().flatten().next()?.shard_from(Uuid::nil(), depth + 1))
+            }
+        }
+    }
+}
+
+/// Returns whether the uuid is new.
+fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
+    let node = Rc::make_mut(node.get_or_insert_with(|| Rc::new(Node::Shard(Vec::new()))));
+    let shard = match node {
+        Node::Branch(children) => {
+            return insert(&mut children[digit(entry.0, depth)], entry, depth + 1);
+        }
+        Node::Shard(shard) => shard,
+    };
+    let place = match search(shard, entry.0) {
+        Ok(place) => {
+            shard[place] = entry;
+            return false;
+        }
+        Err(place) => place,
+    };
+    if shard.len() == shard.capacity() {
+        // Doubling would leave a quarter of all this memory unused.
+        shard.reserve_exact(4 + shard.len() / 8);
+    }
+    shard.insert(place, entry);
+    if shard.len() > SHARD_FILES {
+        let mut children = [const { None }; 16];
+        for entry in shard.drain(..) {
+            insert(&mut children[digit(entry.0, depth)], entry, depth + 1);
+        }
+        *node = Node::Branch(children);
+    }
+    true
+}
+
+fn remove(node: &mut Option<Rc<Node>>, uuid: Uuid, depth: u32) -> Option<Rc<File>> {
+    let (file, is_empty) = match Rc::make_mut(node.as_mut()?) {
+        Node::Shard(shard) => (shard.remove(search(shard, uuid).ok()?).1, shard.is_empty()),
+        Node::Branch(children) => {
+            let file = remove(&mut children[digit(uuid, depth)], uuid, depth + 1)?;
+            (file, children.iter().all(Option::is_none))
+        }
+    };
+    node.take_if(|_| is_empty);
+    Some(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::content::Content;
+    use crate::protocol::name::FileName;
+    use crate::testing::cases;
+
+    fn file(name: &str) -> Rc<File> {
+        Rc::new(File::new(FileName::new(name).unwrap(), Content::default(), 1))
+    }
+
+    fn uuid(number: u128) -> Uuid {
+        Uuid::from_u128(number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+    }
+
+    #[test]
+    fn clones_do_not_see_later_writes_and_share_the_rest() {
+        let mut files = Shards::default();
+        (0..20_000).for_each(|number| files.insert(uuid(number), file("a")));
+        let copy = files.clone();
+        files.get_mut(uuid(0)).unwrap().rename(FileName::new("b").unwrap(), 2);
+        files.remove(uuid(1));
+        files.insert(uuid(20_000), file("c"));
+        assert_eq!((copy.len(), files.len()), (20_000, 20_000));
+        let all = || copy.range(Uuid::nil(), Uuid::max()).map(|(_, file)| file);
+        assert_eq!(all().filter(|file| file.name.as_str() == "a").count(), 20_000);
+        let in_copied_shards = all().filter(|file| Rc::strong_count(file) > 1).count();
+        assert!(in_copied_shards <= 3 * SHARD_FILES, "{in_copied_shards}");
+    }
+
+    proptest! {
+        #![proptest_config(cases(32))]
+
+        /// The uuids differ in their first digits, in their last ones, or in both.
+        #[test]
+        fn behaves_like_an_ordered_map(
+            changes in prop::collection::vec((0..600_u128, 0..3_usize, 0..4), 0..2000),
+            bounds in (0..600_u128, 0..600_u128, 0..3_usize),
+        ) {
+            let uuid = |number: u128, kind: usize| {
+                [uuid(number), Uuid::from_u128(number), Uuid::from_u128(!number)][kind]
+            };
+            let (mut files, mut model) = (Shards::default(), BTreeSet::new());
+            for (number, kind, action) in changes {
+                let uuid = uuid(number, kind);
+                prop_assert_eq!(files.get(uuid).is_some(), model.contains(&uuid));
+                if action == 0 {
+                    prop_assert_eq!(files.remove(uuid).is_some(), model.remove(&uuid));
+                } else {
+                    files.insert(uuid, file("a"));
+                    model.insert(uuid);
+                }
+            }
+            prop_assert_eq!(files.len(), model.len());
+            let (one, other) = (uuid(bounds.0, bounds.2), uuid(bounds.1, bounds.2));
+            for (from, to) in [(one.min(other), one.max(other)), (Uuid::nil(), Uuid::max())] {
+                let found = files.range(from, to).map(|(uuid, _)| uuid);
+                prop_assert!(found.eq(model.range(from..=to).copied()));
+            }
+            model.into_iter().for_each(|uuid| drop(files.remove(uuid)));
+            prop_assert!(files.root.is_none());
+        }
+    }
+}

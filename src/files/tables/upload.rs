@@ -1,0 +1,576 @@
+//! The table of staged uploads. A content that is too large for one log entry arrives in chunks,
+//! which are collected here until a command makes them a file, or part of one.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::undo_log::UndoLog;
+use crate::content::chunk_cache::ChunkCache;
+use crate::content::{Content, Piece, checksum};
+use crate::protocol::limits::Limits;
+use crate::protocol::metadata::ContentHash;
+use crate::protocol::refusal::Refusal;
+
+/// A staged upload. Chunks are hashed as the gapless beginning grows, so that using the upload
+/// costs the same whatever its size, unless what it follows has changed. Those that waited for an
+/// earlier one may have 256 MiB, and are hashed in steps, with the chunks that come next.
+#[derive(Clone, Debug)]
+pub(crate) struct Upload {
+    /// What it follows, as of when it began.
+    pub(crate) base: Base,
+    /// The hash of the content that its own hash continues: that of the base, unless this has
+    /// changed.
+    pub(crate) hashed_after: ContentHash,
+    /// The gapless beginning.
+    pub(crate) content: Content,
+    /// Chunks after a gap, by offset. They do not overlap, and are never evicted, because they are
+    /// hashed soon, when the gap closes.
+    pub(crate) ahead: BTreeMap<u64, Rc<Piece>>,
+    ahead_bytes: u64,
+    ahead_checksum: u64,
+}
+
+/// What an upload is to follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Base {
+    /// The file; `None` for a new one, and the nil uuid for the offset of a part.
+    pub(crate) file: Option<Uuid>,
+    /// The hash of its content when the upload began, which shows whether it has changed.
+    pub(crate) hash: ContentHash,
+}
+
+/// The session that an upload belongs to, and its uuid.
+pub(crate) type UploadKey = (u64, Uuid);
+
+/// All uploads of all sessions. An upload belongs to the session that staged it. Copies share all
+/// uploads until they are written to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Uploads {
+    uploads: BTreeMap<UploadKey, Rc<Upload>>,
+    bytes: u64,
+    /// How many of these bytes are after gaps.
+    ahead: u64,
+    /// How many bytes were ever discarded.
+    freed: u64,
+    checksum: u64,
+    pub(crate) undo_log: UndoLog<UploadKey, Rc<Upload>>,
+    /// Whether everything that is done now will be rolled back. What was staged before is not
+    /// hashed for it, so hashes that depend on that are wrong.
+    pub(crate) is_dry_run: bool,
+    /// The first upload that the dry run has used up although its hash is incomplete, or does not
+    /// continue that of the content it was appended to; and that content.
+    pub(crate) unhashed: Option<(UploadKey, Content)>,
+}
+
+impl Upload {
+    /// Creates an upload for the file with this uuid, with content that
+    /// [continues](Content::based_on) it.
+    fn new(file: Option<(Uuid, Content)>) -> Self {
+        let (file, content) = file.unzip();
+        let content = content.unwrap_or_default();
+        // Without anything after the base, the hash is that of the base.
+        let base = Base { file, hash: content.hash() };
+        Self::resume(base, content)
+    }
+
+    /// Continues an upload from a snapshot; `content` follows what its base is now.
+    pub(crate) fn resume(base: Base, content: Content) -> Self {
+        Self {
+            base,
+            hashed_after: content.hash(),
+            content,
+            ahead: BTreeMap::new(),
+            ahead_bytes: 0,
+            ahead_checksum: 0,
+        }
+    }
+
+    fn size(&self) -> u64 {
+        self.content.size() + self.ahead_bytes
+    }
+
+    fn checksum(&self, (session, upload): UploadKey) -> u64 {
+        let (high, low) = upload.as_u64_pair();
+        let (base_high, base_low) = self.base.file.unwrap_or_default().as_u64_pair();
+        let base = checksum::of(&self.base.hash.0);
+        let content = self.content.checksum();
+        checksum::of_words(&[
+            session,
+            high,
+            low,
+            base_high,
+            base_low,
+            base,
+            content,
+            self.ahead_checksum,
+        ])
+    }
+
+    /// Returns whether to add the chunk, which is not needed if it is already here.
+    fn admits(
+        &self,
+        upload: Uuid,
+        offset: u64,
+        data: &Bytes,
+        limits: &Limits,
+    ) -> Result<bool, Refusal> {
+        let received = self.content.size();
+        let end = offset + data.len() as u64;
+        if end <= received || data.is_empty() {
+            return Ok(false);
+        }
+        if let Some((&start, chunk)) = self.ahead.range(..end).next_back() {
+            if start == offset && chunk.len() == data.len() {
+                return Ok(false);
+            }
+            if start + chunk.len() as u64 > offset {
+                return Err(Refusal::Overlap { upload, offset });
+            }
+        }
+        if offset < received {
+            return Err(Refusal::Overlap { upload, offset });
+        }
+        if offset > received && self.ahead.len() >= limits.chunks_ahead {
+            return Err(Refusal::TooFarAhead { upload, received });
+        }
+        Ok(true)
+    }
+
+    /// Adds a chunk. If it closes a gap, the chunks after that are not hashed yet.
+    fn insert(&mut self, offset: u64, data: &Bytes) {
+        if data.is_empty() {
+            // Snapshots have no empty chunks, so it could not be restored if it were after a gap.
+            return;
+        }
+        if offset > self.content.size() {
+            return self.insert_ahead(offset, data);
+        }
+        self.content.append(data);
+        while let Some(next) = self.ahead.first_entry()
+            && *next.key() == self.content.size()
+        {
+            let (offset, chunk) = next.remove_entry();
+            self.ahead_bytes -= chunk.len() as u64;
+            self.ahead_checksum =
+                self.ahead_checksum.wrapping_sub(checksum::mix(offset, chunk.checksum()));
+            self.content.append_piece(chunk);
+        }
+    }
+
+    /// Returns whether it has to be hashed before it is appended to `base`. Without pieces, there
+    /// is nothing to hash.
+    fn is_unhashed(&self, base: &Content) -> bool {
+        self.content.has_pieces() && (self.hashed_after != base.hash() || !self.content.is_hashed())
+    }
+
+    /// Adds a copy of a chunk after a gap. It may stay in memory for long, and a slice would keep
+    /// the whole log entry there, or all that was received or read from the disk with it.
+    pub(crate) fn insert_ahead(&mut self, offset: u64, data: &Bytes) {
+        let chunk = Piece::new(Bytes::copy_from_slice(data));
+        self.ahead_bytes += chunk.len() as u64;
+        self.ahead_checksum =
+            self.ahead_checksum.wrapping_add(checksum::mix(offset, chunk.checksum()));
+        self.ahead.insert(offset, Rc::new(chunk));
+    }
+}
+
+/// Returns the keys that the uploads of a session can have.
+fn keys_of(session: u64) -> RangeInclusive<UploadKey> {
+    (session, Uuid::nil())..=(session, Uuid::max())
+}
+
+impl Uploads {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed
+    }
+
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.uploads.len()
+    }
+
+    pub(crate) fn has(&self, key: UploadKey) -> bool {
+        self.uploads.contains_key(&key)
+    }
+
+    /// Returns the session and the size of every upload, by session.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.uploads.iter().map(|((session, _), upload)| (*session, upload.size()))
+    }
+
+    /// Returns the session and the gapless beginning of every upload.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = (u64, &Content)> {
+        self.uploads.iter().map(|((session, _), upload)| (*session, &upload.content))
+    }
+
+    pub(crate) fn first(&self) -> Option<(UploadKey, &Rc<Upload>)> {
+        self.uploads.first_key_value().map(|(&key, upload)| (key, upload))
+    }
+
+    pub(crate) fn pop_first(&mut self) {
+        if let Some((key, _)) = self.first() {
+            self.remove(key);
+        }
+    }
+
+    /// Stages a chunk. For the first one, `base` is called, which returns a file and content that
+    /// follows it. A chunk that is already there changes nothing. `free_bytes` is how many more
+    /// bytes the store accepts. Returns the size of the gapless beginning.
+    pub(crate) fn stage(
+        &mut self,
+        key: UploadKey,
+        (offset, data): (u64, &Bytes),
+        base: impl FnOnce() -> Option<(Uuid, Content)>,
+        free_bytes: u64,
+        limits: &Limits,
+    ) -> Result<u64, Refusal> {
+        let ((session, upload), bytes) = (key, data.len() as u64);
+        if offset.checked_add(bytes).is_none_or(|size| size > limits.file_bytes) {
+            let (file, size) = (format!("upload {upload}"), offset.saturating_add(bytes));
+            return Err(Refusal::FileTooLarge { file, size, limit: limits.file_bytes });
+        }
+        let staged = self.uploads.get(&key);
+        let received = staged.map_or(0, |staged| staged.content.size());
+        match staged {
+            Some(staged) if !staged.admits(upload, offset, data, limits)? => return Ok(received),
+            None if self.uploads.len() >= limits.uploads => {
+                return Err(Refusal::TooManyUploads { limit: limits.uploads as u64 });
+            }
+            _ => {}
+        }
+        if bytes > free_bytes {
+            return Err(Refusal::StoreFull { bytes, limit: limits.store_bytes });
+        }
+        if offset > received
+            && (self.ahead + bytes > limits.ahead_bytes
+                || self.ahead_of(session) + bytes > limits.session_ahead_bytes)
+        {
+            return Err(Refusal::TooFarAhead { upload, received });
+        }
+        let mut staged = self.remove(key).unwrap_or_else(|| Rc::new(Upload::new(base())));
+        Rc::make_mut(&mut staged).insert(offset, data);
+        let received = staged.content.size();
+        self.insert(key, staged);
+        Ok(received)
+    }
+
+    /// Returns how many bytes of a session are after gaps.
+    fn ahead_of(&self, session: u64) -> u64 {
+        self.uploads.range(keys_of(session)).map(|(_, upload)| upload.ahead_bytes).sum()
+    }
+
+    /// Changes what an upload will follow to `base`. If its hash continues something else, it has
+    /// to be [hashed](Self::hash_some) again.
+    pub(crate) fn rebase(&mut self, key: UploadKey, base: &Content, cache: &ChunkCache) {
+        let hash = base.hash();
+        if let Some(staged) =
+            self.uploads.get_mut(&key).filter(|staged| staged.hashed_after != hash)
+        {
+            let staged = Rc::make_mut(staged);
+            staged.hashed_after = hash;
+            staged.content.rebase(base, cache);
+        }
+    }
+
+    /// Hashes some of an upload, if not all of it is hashed. Returns whether there is more.
+    pub(crate) fn hash_some(&mut self, key: UploadKey, cache: &ChunkCache) -> bool {
+        let staged = self.uploads.get_mut(&key).map(Rc::make_mut);
+        staged.is_some_and(|staged| staged.content.hash_some(cache))
+    }
+
+    /// Removes a complete upload of `size` bytes, which is to be appended to `base`.
+    ///
+    /// # Errors
+    /// If there is none, or if it has gaps or another size; it is kept then.
+    pub(crate) fn take(
+        &mut self,
+        key: UploadKey,
+        size: u64,
+        base: &Content,
+        cache: &ChunkCache,
+    ) -> Result<Content, Refusal> {
+        let (_, upload) = key;
+        let staged = self.uploads.get(&key).ok_or(Refusal::NoSuchUpload { upload })?;
+        let received = staged.content.size();
+        if received < size || !staged.ahead.is_empty() {
+            return Err(Refusal::UploadIncomplete { upload, received, size });
+        }
+        if received > size {
+            return Err(Refusal::SizeMismatch { size, received });
+        }
+        if !self.is_dry_run {
+            self.rebase(key, base, cache);
+            while self.hash_some(key, cache) {}
+        } else if self.unhashed.is_none() && staged.is_unhashed(base) {
+            self.unhashed = Some((key, base.clone()));
+        }
+        let staged = self.remove(key).ok_or(Refusal::NoSuchUpload { upload })?;
+        Ok(Rc::unwrap_or_clone(staged).content)
+    }
+
+    /// Drops an upload. Returns how many bytes that freed.
+    pub(crate) fn discard(&mut self, session: u64, upload: Uuid) -> Result<u64, Refusal> {
+        let staged = self.remove((session, upload)).ok_or(Refusal::NoSuchUpload { upload })?;
+        self.freed = self.freed.wrapping_add(staged.size());
+        Ok(staged.size())
+    }
+
+    /// Drops all uploads of a session that has ended.
+    pub(crate) fn discard_all(&mut self, session: u64) {
+        while let Some((&key, staged)) = self.uploads.range(keys_of(session)).next() {
+            self.freed = self.freed.wrapping_add(staged.size());
+            self.remove(key);
+        }
+    }
+
+    /// Undoes the changes that the undo log has, and ends the dry run if it was one.
+    pub(crate) fn rollback(&mut self) {
+        (self.is_dry_run, self.unhashed) = (false, None);
+        for (key, before) in self.undo_log.end() {
+            self.remove(key);
+            if let Some(upload) = before {
+                self.insert(key, upload);
+            }
+        }
+    }
+
+    /// Adds an upload that does not exist.
+    pub(crate) fn insert(&mut self, key: UploadKey, upload: Rc<Upload>) {
+        self.undo_log.record(key, || None);
+        self.bytes += upload.size();
+        self.ahead += upload.ahead_bytes;
+        self.checksum = self.checksum.wrapping_add(upload.checksum(key));
+        self.uploads.insert(key, upload);
+    }
+
+    fn remove(&mut self, key: UploadKey) -> Option<Rc<Upload>> {
+        let upload = self.uploads.remove(&key)?;
+        self.undo_log.record(key, || Some(Rc::clone(&upload)));
+        self.bytes -= upload.size();
+        self.ahead -= upload.ahead_bytes;
+        self.checksum = self.checksum.wrapping_sub(upload.checksum(key));
+        Some(upload)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Harness, create_from};
+
+    const KEY: (u64, Uuid) = (1, Uuid::from_u128(7));
+    const UPLOAD: Uuid = KEY.1;
+
+    fn limits() -> Limits {
+        Limits { file_bytes: 100, uploads: 2, chunks_ahead: 2, ..Limits::default() }
+    }
+
+    fn stage(uploads: &mut Uploads, offset: u64, data: &'static str) -> Result<u64, Refusal> {
+        uploads.stage(KEY, (offset, &Bytes::from(data)), || None, 1000, &limits())
+    }
+
+    fn taken(uploads: &mut Uploads, size: u64) -> Result<Bytes, Refusal> {
+        let content = uploads.take(KEY, size, &Content::default(), &ChunkCache::default())?;
+        Ok(content.read(0, 1000, &ChunkCache::default()).unwrap())
+    }
+
+    #[test]
+    fn accepts_reordered_and_duplicate_chunks() {
+        let mut uploads = Uploads::default();
+        for (offset, data, received) in
+            [(6, "678", 0), (3, "345", 0), (6, "678", 0), (0, "012", 9), (3, "345", 9), (9, "", 9)]
+        {
+            assert_eq!(stage(&mut uploads, offset, data), Ok(received));
+        }
+        assert_eq!(uploads.bytes(), 9);
+        assert_eq!(taken(&mut uploads, 9).unwrap(), "012345678");
+        assert_eq!((uploads.checksum(), uploads.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn restores_upload_started_by_an_empty_chunk() {
+        let mut harness = Harness::new();
+        harness.stage(9, 5, b"").unwrap();
+        harness.restart_from_snapshot();
+        harness.stage(9, 5, b"world").unwrap();
+        harness.restart_from_snapshot();
+        harness.stage(9, 0, b"hello").unwrap();
+        harness.run(create_from(1, "a", 10, 9), b"").unwrap();
+        assert_eq!(harness.cat("a").unwrap(), b"helloworld");
+    }
+
+    #[test]
+    fn overlapping_chunks_are_refused() {
+        let mut uploads = Uploads::default();
+        stage(&mut uploads, 0, "0123").unwrap();
+        stage(&mut uploads, 8, "89").unwrap();
+        for (offset, data) in [(3, "34"), (7, "789"), (7, "78"), (8, "8"), (9, "9a"), (8, "89a")] {
+            let refused = Err(Refusal::Overlap { upload: UPLOAD, offset });
+            assert_eq!(stage(&mut uploads, offset, data), refused);
+        }
+        assert_eq!(uploads.bytes(), 6);
+    }
+
+    #[test]
+    fn takes_only_complete_uploads_of_announced_size() {
+        let mut uploads = Uploads::default();
+        assert_eq!(taken(&mut uploads, 0), Err(Refusal::NoSuchUpload { upload: UPLOAD }));
+        stage(&mut uploads, 0, "01").unwrap();
+        stage(&mut uploads, 4, "45").unwrap();
+        let incomplete = Refusal::UploadIncomplete { upload: UPLOAD, received: 2, size: 6 };
+        assert_eq!(taken(&mut uploads, 6), Err(incomplete));
+        stage(&mut uploads, 2, "23").unwrap();
+        assert_eq!(taken(&mut uploads, 5), Err(Refusal::SizeMismatch { size: 5, received: 6 }));
+        assert_eq!(taken(&mut uploads, 6).unwrap(), "012345");
+    }
+
+    #[test]
+    fn limits_are_inclusive() {
+        let mut uploads = Uploads::default();
+        let file = format!("upload {UPLOAD}");
+        let too_large = Refusal::FileTooLarge { file, size: 101, limit: 100 };
+        assert_eq!(stage(&mut uploads, 98, "abc"), Err(too_large));
+        assert_eq!(stage(&mut uploads, 98, "ab"), Ok(0));
+        assert_eq!(stage(&mut uploads, 10, "a"), Ok(0));
+        let too_far = Refusal::TooFarAhead { upload: UPLOAD, received: 0 };
+        assert_eq!(stage(&mut uploads, 20, "a"), Err(too_far));
+        assert_eq!(stage(&mut uploads, 0, "a"), Ok(1), "the chunk that is waited for");
+        let data = Bytes::from_static(b"abc");
+        let limit = limits().store_bytes;
+        let mut other = |number, free_bytes| {
+            let key = (1, Uuid::from_u128(number));
+            uploads.stage(key, (0, &data), || None, free_bytes, &limits())
+        };
+        assert_eq!(other(8, 2), Err(Refusal::StoreFull { bytes: 3, limit }));
+        assert_eq!(other(8, 3), Ok(3));
+        assert_eq!(other(9, 3), Err(Refusal::TooManyUploads { limit: 2 }));
+    }
+
+    /// Every server has these bytes in memory, even after a restart.
+    #[test]
+    fn out_of_order_bytes_are_limited_across_uploads() {
+        let mut uploads = Uploads::default();
+        let limits = Limits { ahead_bytes: 5, ..limits() };
+        let stage = |uploads: &mut Uploads, session, offset, data: &'static str| {
+            let data = Bytes::from(data);
+            uploads.stage((session, UPLOAD), (offset, &data), || None, 1000, &limits)
+        };
+        let refused = Err(Refusal::TooFarAhead { upload: UPLOAD, received: 0 });
+        assert_eq!(stage(&mut uploads, 1, 3, "345"), Ok(0));
+        assert_eq!(stage(&mut uploads, 2, 3, "345"), refused);
+        assert_eq!(stage(&mut uploads, 2, 3, "34"), Ok(0));
+        assert_eq!(stage(&mut uploads, 1, 0, "012"), Ok(6), "the chunk that is waited for");
+        uploads.discard(2, UPLOAD).unwrap();
+        assert_eq!(stage(&mut uploads, 2, 5, "56789"), Ok(0));
+        assert_eq!(
+            stage(&mut uploads, 1, 7, "7"),
+            Err(Refusal::TooFarAhead { upload: UPLOAD, received: 6 })
+        );
+    }
+
+    /// The limits count only the bytes of the chunk.
+    #[test]
+    fn out_of_order_chunk_does_not_keep_its_log_entry() {
+        let (mut uploads, data) = (Uploads::default(), Bytes::from(vec![7; 20_000]));
+        uploads.stage(KEY, (1, &data), || None, 20_000, &Limits::default()).unwrap();
+        assert!(data.is_unique());
+    }
+
+    /// Otherwise, a client whose uploads are stuck would stop those of all others.
+    #[test]
+    fn one_session_cannot_use_all_out_of_order_bytes() {
+        let mut uploads = Uploads::default();
+        let limits = Limits { session_ahead_bytes: 3, uploads: 3, ..limits() };
+        let mut stage = |session, upload, data: &'static str| {
+            let key = (session, Uuid::from_u128(upload));
+            uploads.stage(key, (3, &Bytes::from(data)), || None, 1000, &limits)
+        };
+        assert_eq!(stage(1, 7, "34"), Ok(0));
+        let refused = Refusal::TooFarAhead { upload: Uuid::from_u128(8), received: 0 };
+        assert_eq!(stage(1, 8, "34"), Err(refused));
+        assert_eq!(stage(1, 8, "3"), Ok(0));
+        assert_eq!(stage(2, 7, "345"), Ok(0));
+    }
+
+    #[test]
+    fn discard_all_spares_other_sessions() {
+        let mut uploads = Uploads::default();
+        let data = Bytes::from_static(b"abc");
+        for session in [1, 2, 3] {
+            for upload in [Uuid::nil(), UPLOAD] {
+                let limits = Limits::default();
+                uploads.stage((session, upload), (0, &data), || None, 9, &limits).unwrap();
+            }
+        }
+        uploads.discard_all(2);
+        assert_eq!(uploads.bytes(), 12);
+        assert_eq!(uploads.discard(2, UPLOAD), Err(Refusal::NoSuchUpload { upload: UPLOAD }));
+        assert_eq!(uploads.discard(3, UPLOAD), Ok(3));
+    }
+
+    #[test]
+    fn upload_hash_is_correct_after_rebase() {
+        let content = |text: &'static str| {
+            let mut content = Content::default();
+            content.append(&Bytes::from_static(text.as_bytes()));
+            content
+        };
+        let (limits, cache) = (Limits::default(), ChunkCache::default());
+        let (chunk, before) = (Bytes::from(vec![7; 20_000]), content("abc"));
+        // A file that was deleted may be created again with its uuid, and other content of the same
+        // size.
+        for now in ["abc", "abcd", "abd", ""] {
+            let (mut uploads, mut file) = (Uploads::default(), content(now));
+            let following = Content::based_on(&before, &cache);
+            let began = || Some((Uuid::from_u128(1), following));
+            uploads.stage(KEY, (0, &chunk), began, 20_000, &limits).unwrap();
+            file.append_content(uploads.take(KEY, 20_000, &file, &cache).unwrap());
+            let plain = [now.as_bytes(), &chunk[..]].concat();
+            assert_eq!(file.hash(), blake3::hash(&plain).into(), "{now}");
+        }
+    }
+
+    #[test]
+    fn rollback_restores_the_previous_state() {
+        let totals = |uploads: &Uploads| (uploads.checksum(), uploads.bytes(), uploads.ahead);
+        let mut uploads = Uploads::default();
+        stage(&mut uploads, 0, "01").unwrap();
+        let before = totals(&uploads);
+        uploads.undo_log.begin();
+        stage(&mut uploads, 2, "2").unwrap();
+        stage(&mut uploads, 9, "9").unwrap();
+        let other = (KEY.0, Uuid::nil());
+        uploads.stage(other, (3, &"x".into()), || None, 9, &limits()).unwrap();
+        uploads.discard(KEY.0, UPLOAD).unwrap();
+        uploads.rollback();
+        assert_eq!(totals(&uploads), before);
+        assert_eq!(taken(&mut uploads, 2).unwrap(), "01");
+        assert_eq!(totals(&uploads), (0, 0, 0));
+    }
+
+    #[test]
+    fn checksum_covers_out_of_order_chunks() {
+        let checksum = |chunks: &[(u64, &'static str)]| {
+            let mut uploads = Uploads::default();
+            for &(offset, data) in chunks {
+                stage(&mut uploads, offset, data).unwrap();
+            }
+            uploads.checksum()
+        };
+        assert_eq!(checksum(&[(2, "b"), (4, "d")]), checksum(&[(4, "d"), (2, "b")]));
+        assert_eq!(checksum(&[(1, "b"), (0, "a")]), checksum(&[(0, "a"), (1, "b")]));
+        assert_ne!(checksum(&[(2, "b")]), checksum(&[(3, "b")]));
+        assert_ne!(checksum(&[(2, "b")]), checksum(&[(2, "c")]));
+    }
+}
