@@ -1,4 +1,5 @@
-//! The checksums that clients send with a body, and that are stored with an object.
+//! Computes and verifies the checksums that S3 clients send with a body, and that are stored with
+//! an object. It also joins the checksums of parts to that of a whole object.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -19,10 +20,10 @@ pub(crate) enum Algorithm {
     Sha256,
 }
 
-/// What the checksum of an object from several parts is of.
+/// What the checksum of an object that was uploaded in parts is computed from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Its bytes.
+    /// The bytes of the whole object.
     FullObject,
     /// The checksums of its parts.
     Composite,
@@ -31,7 +32,7 @@ pub(crate) enum Kind {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Checksum {
     pub(crate) algorithm: Algorithm,
-    /// In base64. A composite one ends in `-` and the number of parts.
+    /// The checksum in base64. A composite checksum ends in `-` and the number of parts.
     pub(crate) value: String,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct Digests {
 impl Algorithm {
     const ALL: [Self; 5] = [Self::Crc32, Self::Crc32c, Self::Crc64Nvme, Self::Sha1, Self::Sha256];
 
-    /// Its header, and its element in XML.
+    /// Returns the names of the algorithm's header and of its XML element.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Crc32 => ("x-amz-checksum-crc32", "ChecksumCRC32"),
@@ -82,7 +83,7 @@ impl Algorithm {
         Self::ALL.into_iter().find(|it| it.names().1.as_bytes() == element)
     }
 
-    /// The one that a request asks for by name.
+    /// Returns the algorithm that a request asks for by name, if any.
     pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
         let name = head.header("x-amz-checksum-algorithm");
         let name = name.or_else(|| head.header("x-amz-sdk-checksum-algorithm"));
@@ -101,7 +102,8 @@ impl Algorithm {
         }
     }
 
-    /// The kind of checksum that it gives an object from parts, if this one was asked for.
+    /// Returns the kind of checksum that this algorithm gives an object from parts, taking the
+    /// `requested` kind into account.
     pub(crate) fn kind(self, requested: Option<Kind>) -> S3Result<Kind> {
         match (self, requested) {
             (Self::Sha1 | Self::Sha256, Some(kind @ Kind::FullObject))
@@ -124,7 +126,7 @@ impl Algorithm {
             return Some(Checksum { algorithm: self, value });
         }
         let (crc, length) = self.crc()?;
-        // The CRC of nothing is 0 for all three.
+        // The CRC of no bytes is 0 in all three algorithms.
         let mut whole = 0;
         for (part, size) in parts {
             let part = part.bytes()?.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
@@ -156,7 +158,7 @@ impl Kind {
 }
 
 impl Checksum {
-    /// The one in the headers of a request.
+    /// Returns the checksum in the headers of a request, if there is one.
     pub(crate) fn given(head: &Head) -> S3Result<Option<Self>> {
         let mut given = Algorithm::ALL.into_iter().filter_map(|algorithm| {
             Some(Self { algorithm, value: head.header(algorithm.header())?.to_owned() })
@@ -167,7 +169,8 @@ impl Checksum {
         }
     }
 
-    /// As the store keeps it. This is a format, and must not change.
+    /// Returns the text under which the store keeps the checksum. This stored format must not
+    /// change.
     pub(crate) fn to_stored(&self) -> String {
         [self.algorithm.name(), ":", &self.value].concat()
     }
@@ -189,7 +192,8 @@ impl Checksum {
         BASE64.decode(&self.value).ok()
     }
 
-    /// Checks that it is what the client has given. Some leave out the number of parts.
+    /// Checks that this checksum is the one that the client has given. Some clients leave out the
+    /// number of parts.
     pub(crate) fn verify(&self, given: &str) -> S3Result {
         if self.value == given || self.value.split_once('-').is_some_and(|(sum, _)| sum == given) {
             return Ok(());
@@ -242,7 +246,7 @@ impl Hasher {
 }
 
 impl Digests {
-    /// `None` unless it was asked for.
+    /// Returns the checksum by this algorithm; `None` if the hasher was not asked to compute it.
     pub(crate) fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
         let value = match algorithm {
             Algorithm::Crc32 => &self.others.checksum_crc32,

@@ -1,4 +1,5 @@
-//! The errors of the cluster, as S3 names them.
+//! Translates the refusals of the file store and the errors of its client into S3 error codes. The
+//! code matters, because SDKs decide by it whether to retry.
 
 use http::StatusCode;
 use jangada_actors::{ClientError, NotDone};
@@ -15,13 +16,14 @@ impl<T> OrS3<T> for Result<T, ClientError> {
     fn or_s3(self) -> S3Result<T> {
         self.map_err(|error| match error {
             ClientError::Refused(refusal) => of_refusal(&refusal),
-            // That of the payload.
+            // The request's body has failed, and the I/O error wraps the S3 error that says why.
             ClientError::Source(error) => error.downcast().unwrap_or_else(|error| failed(&error)),
             ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. }) => full(&error),
             ClientError::NotDone(NotDone::Refused { refusal: TooLarge, .. }) => {
                 s3_error!(MaxMessageLengthExceeded, "{error}")
             }
-            // Never 409 or 412: a client would conclude that somebody else has won.
+            // The status must not be 409 or 412, from which a client would conclude that another
+            // writer has won.
             ClientError::NotDone(_) | ClientError::Unknown => {
                 s3_error!(ServiceUnavailable, "{error}")
             }

@@ -1,4 +1,5 @@
-//! What the service needs from the server that hosts it, and what it gives back.
+//! The interface between the S3 service and the server that runs it. The [`Host`] provides clients
+//! of the cluster, memory and the time, and gets an [`Answer`] to send for each request.
 
 use std::any::Any;
 use std::io;
@@ -20,12 +21,12 @@ pub type RequestBody = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
 /// Memory for a body, which is free again when this is dropped.
 pub type Reservation = Box<dyn Any>;
 
-/// Which body memory is for.
+/// Whether memory is reserved for the body of a request or of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
-    /// The one that is received.
+    /// The body that the server receives.
     Request,
-    /// The one that is sent.
+    /// The body that the server sends.
     Response,
 }
 
@@ -68,9 +69,10 @@ pub trait Host {
 pub struct Answer {
     /// One of [`OPERATIONS`](crate::OPERATIONS).
     pub operation: &'static str,
-    /// Without `Date` and `Content-Length`.
+    /// The response, to which the host adds `Date` and `Content-Length`.
     pub response: http::Response<Body>,
-    /// For the log, unless the request was carried out or the error is an ordinary answer.
+    /// What the host may log; `None` if the request was carried out, or its error is an ordinary
+    /// answer.
     pub refusal: Option<Refusal>,
 }
 
@@ -80,7 +82,7 @@ pub enum Body {
     None,
     /// The response to `HEAD`: only the length is sent.
     Omitted(u64),
-    /// All of it.
+    /// The whole body, in memory.
     Full(Bytes),
     /// Exactly so many bytes. After an error, the connection must be broken.
     Stream(u64, RequestBody),

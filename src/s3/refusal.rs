@@ -1,4 +1,4 @@
-//! What a log may say about a request that was not carried out.
+//! Describes a refused S3 request for the server's log, without its secrets and signatures.
 
 use http::StatusCode;
 use s3s::S3Error;
@@ -12,13 +12,14 @@ const MAX_TEXT: usize = 300;
 /// characters of the client's, which a logger must escape.
 #[derive(Debug)]
 pub struct Refusal {
-    /// As S3 names the error.
+    /// The S3 error code.
     pub code: String,
     /// What the client was told.
     pub reason: String,
     /// The method, the bucket and the key; empty if the request could not be read.
     pub request: String,
-    /// Only if its signature was valid: a client with swapped settings sends its secret instead.
+    /// The access key, but only if its signature was valid: a client with swapped settings sends
+    /// its secret in this place.
     pub access_key: Option<String>,
 }
 

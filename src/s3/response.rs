@@ -1,4 +1,5 @@
-//! Responses, and what all of them have.
+//! Builds S3 responses: XML documents, errors in Amazon's form, and the headers that all responses
+//! share.
 
 use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
@@ -52,7 +53,7 @@ fn of_xml(xml: Bytes) -> Response {
     Response::new(Body::Full(xml)).with(CONTENT_TYPE.as_str(), "application/xml")
 }
 
-/// `head` is that of the request, if it could be read.
+/// Returns the response for an error. `head` is the head of the request, if it could be read.
 pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<&str>) -> Response {
     let mut response = of_xml(Xml::error(|xml| {
         xml.text("Code", error.code().as_str());
@@ -68,7 +69,7 @@ pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<
 
 /// Writes what an error is about, in the elements that Amazon has for its code.
 fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
-    // What is missing there may be the source.
+    // In a copy or a rename, the missing bucket or key may be that of the source.
     let has_source = head.all_headers().any(|(name, _)| name.ends_with("-source"));
     match error.code() {
         S3ErrorCode::NoSuchKey | S3ErrorCode::NoSuchBucket if has_source => {}
@@ -97,7 +98,7 @@ pub fn slow_down(message: &str) -> http::Response<Body> {
 /// Keeps a stored page or SVG from acting in the server's name: a browser gives it an origin of its
 /// own, runs none of its scripts, and takes nothing else for a page. A sound or a video keeps the
 /// server's origin, without which the browser's player may not fetch it.
-pub(crate) fn confine(response: &mut Response) {
+pub(crate) fn restrict_browsers(response: &mut Response) {
     // A browser would replace the policy that it has stored with the content.
     if response.status() == StatusCode::NOT_MODIFIED {
         return;

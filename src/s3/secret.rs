@@ -1,4 +1,5 @@
-//! The secrets of access keys, which are derived and never stored.
+//! Derives the secret of each access key from one root key, which every server has. So no secret is
+//! stored in the log, in a snapshot or in a backup.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! The way of a request, from its head to its response.
+//! The entry point of the S3 API. [`Service`] takes a request through the gate, verifies its
+//! signature, runs its operation, and turns any error into a response.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -61,7 +62,7 @@ impl Service {
         if head.is_some_and(|head| !head.bucket.is_empty() && head.key.is_empty()) {
             response.set("x-amz-bucket-region", REGION);
         }
-        response::confine(&mut response);
+        response::restrict_browsers(&mut response);
         if is_head && let Body::Full(bytes) = response.body() {
             *response.body_mut() = Body::Omitted(bytes.len() as u64);
         }
@@ -109,7 +110,8 @@ impl Service {
 
     /// Finds out why a signature is wrong. Every id has a secret, so the signature cannot tell.
     async fn explain(&self, error: S3Error, access_key: &str) -> S3Error {
-        // Anybody can get here, and is not to keep the leader busy.
+        // A request without a valid signature gets here, so only this server is asked, and not the
+        // leader.
         match self.host.local().access_key(access_key).await {
             Ok(None) => unknown_key(),
             Ok(Some(key)) if key.check != self.root.check() => s3_error!(

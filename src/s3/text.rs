@@ -1,4 +1,5 @@
-//! How S3 writes numbers, times and names.
+//! Parses and formats the small values of the S3 protocol: numbers, dates in their several forms,
+//! and percent-encoded keys.
 
 use std::borrow::Cow;
 use std::str::FromStr;

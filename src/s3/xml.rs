@@ -1,4 +1,5 @@
-//! The XML of requests and responses.
+//! Writes the XML documents of responses, and parses those of requests. The parser is strict, so
+//! that no part of a request is silently ignored.
 
 use std::fmt::{self, Display, Write};
 
@@ -70,7 +71,7 @@ impl Write for Escaping<'_> {
                 b'>' => self.0.push_str("&gt;"),
                 b'&' => self.0.push_str("&amp;"),
                 space @ (b'\t' | b'\n' | b'\r') => write!(self.0, "&#{space};")?,
-                // XML has no way to write it. No key has one, but a request may.
+                // XML cannot express this character. No key contains one, but a request may.
                 _ => self.0.push(char::REPLACEMENT_CHARACTER),
             }
             text = &text[place + 1..];

@@ -1,4 +1,4 @@
-//! Which parameters and headers a request may have.
+//! Decides which parameters and headers each S3 operation accepts.
 //!
 //! A read may have any: at worst, a hint is not followed. A write is refused if it has one that
 //! would change its meaning and be ignored. An unknown one might, so it is refused as well.

@@ -1,4 +1,5 @@
-//! The framing of `aws-chunked` bodies.
+//! Decodes `aws-chunked` bodies, in which SDKs send a content as chunks with signatures, or with a
+//! checksum at the end.
 //!
 //! A chunk may be as large as the object, so its data is passed on piece by piece, before its
 //! signature is verified. Nothing is committed unless the body has ended without an error.

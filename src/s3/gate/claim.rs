@@ -1,4 +1,5 @@
-//! Who a request says that it is from, and whether its signature is recent and covers enough.
+//! Finds the signature in a request, and the access key that is claimed to have made it. It checks
+//! that the signature is recent and covers all that matters; `signature.rs` then verifies it.
 
 use http::header::AUTHORIZATION;
 use s3s::{S3Error, S3Result, s3_error};
@@ -41,7 +42,7 @@ pub(crate) enum Scheme<'a> {
 }
 
 pub(crate) struct V4<'a> {
-    /// As in `20060301T120000Z`, however the request writes it.
+    /// The time of signing in the form `20060301T120000Z`, however the request writes it.
     pub(crate) time: String,
     /// `DAY/REGION/s3/aws4_request`. The region may be any text.
     pub(crate) scope: &'a str,
@@ -187,7 +188,7 @@ fn check_coverage(head: &Head, signed: &str) -> S3Result {
     let must_be_signed = head.headers.keys().map(http::HeaderName::as_str).filter(|name| {
         name.starts_with("x-amz-")
             && !["x-amz-content-sha256", "x-amz-date"].contains(name)
-            && !head.is_hoisted(name)
+            && !head.came_as_parameter(name)
     });
     let mut names = must_be_signed.chain(["host"]);
     match names.find(|name| !signed.split(';').any(|listed| listed.eq_ignore_ascii_case(name))) {
@@ -199,7 +200,8 @@ fn check_coverage(head: &Head, signed: &str) -> S3Result {
     }
 }
 
-/// In Amazon's words, which programs look for before they ask for a new URL.
+/// Returns the error for an expired URL. It has Amazon's words, which programs look for before they
+/// ask for a new URL.
 fn expired() -> S3Error {
     s3_error!(AccessDenied, "Request has expired")
 }

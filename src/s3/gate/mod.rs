@@ -1,4 +1,6 @@
-//! The gate, which reads the head of a request and decides what the request is.
+//! The gate is the first stage of every S3 request. It parses the URL and the headers into a
+//! [`Head`], finds the bucket, the key, the operation and the signature, and refuses what is
+//! ambiguous or not supported.
 
 mod admission;
 mod chunks;
@@ -43,7 +45,7 @@ pub(crate) struct Head {
     pub(crate) has_bucket_in_host: bool,
     is_over_tls: bool,
     /// The headers that came as parameters.
-    hoisted: Vec<HeaderName>,
+    from_parameters: Vec<HeaderName>,
 }
 
 /// The domains below which a host names a bucket.
@@ -55,7 +57,7 @@ impl Head {
         if uri.path().len() + uri.query().map_or(0, str::len) > MAX_TARGET {
             return Err(s3_error!(InvalidURI, "the URL has more than {MAX_TARGET} bytes"));
         }
-        let headers = fold(headers)?;
+        let headers = join_repeated_headers(headers)?;
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let in_host = host.and_then(|host| domains.bucket(host)).map(str::to_ascii_lowercase);
         let (bucket, key) = parse_path(in_host.as_deref(), &url_decode(uri.path())?)?;
@@ -68,9 +70,9 @@ impl Head {
             key,
             has_bucket_in_host: in_host.is_some(),
             is_over_tls: extensions.get() == Some(&UriScheme::HTTPS),
-            hoisted: Vec::new(),
+            from_parameters: Vec::new(),
         };
-        head.hoist()?;
+        head.move_parameters_to_headers()?;
         Ok(head)
     }
 
@@ -97,7 +99,8 @@ impl Head {
         }
     }
 
-    /// A header that is not UTF-8 counts as missing. The gate admits only such as mean nothing.
+    /// Returns the value of a header. One that is not UTF-8 counts as missing; the gate lets such a
+    /// header pass only if S3 does not read it.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(text)
     }
@@ -107,8 +110,8 @@ impl Head {
     }
 
     /// Whether the header has come as a parameter of the URL.
-    pub(crate) fn is_hoisted(&self, name: &str) -> bool {
-        self.hoisted.iter().any(|hoisted| hoisted == name)
+    pub(crate) fn came_as_parameter(&self, name: &str) -> bool {
+        self.from_parameters.iter().any(|from_parameters| from_parameters == name)
     }
 
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
@@ -124,7 +127,7 @@ impl Head {
     }
 
     /// Turns parameters `x-amz-*` into headers: SDKs move headers there when they presign a URL.
-    fn hoist(&mut self) -> S3Result {
+    fn move_parameters_to_headers(&mut self) -> S3Result {
         let is_header = |name: &String, _: &mut String| {
             name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"))
                 && !claim::V4_PARAMETERS.contains(&name.as_str())
@@ -140,7 +143,7 @@ impl Head {
                     return Err(s3_error!(InvalidArgument, "`{header}` has two different values"));
                 }
             }
-            self.hoisted.push(header);
+            self.from_parameters.push(header);
         }
         Ok(())
     }
@@ -185,7 +188,7 @@ fn whole_number(name: &str, text: Option<&str>) -> S3Result<Option<u64>> {
 }
 
 /// Joins the values of each header, as a signer does. Those that S3 reads must be UTF-8.
-fn fold(headers: HeaderMap) -> S3Result<HeaderMap> {
+fn join_repeated_headers(headers: HeaderMap) -> S3Result<HeaderMap> {
     const READ: names::Names = "x-amz-* if-* content-* cache-control expires range host";
     let is_binary = |(name, value): &(&HeaderName, &HeaderValue)| {
         text(value).is_none() && names::contains(READ, name.as_str())

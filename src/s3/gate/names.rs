@@ -1,4 +1,4 @@
-//! Lists of the names of headers and parameters.
+//! A compact notation for the long lists of headers and parameters that the gate accepts.
 
 /// Names, separated by blanks. One that ends in `*` stands for all that begin so.
 pub(super) type Names = &'static str;

@@ -1,4 +1,5 @@
-//! The operations, and how a request names one.
+//! Finds out which S3 operation a request asks for. S3 has no path for each operation: the method,
+//! the bucket, the key, the parameters and some headers decide together.
 
 use super::{Head, Setting};
 

@@ -1,4 +1,6 @@
-//! The subresources of S3, and the settings among them that every bucket and object has alike.
+//! Lists the subresources of S3, such as `?acl` and `?tagging`. Most are settings of features that
+//! jangada does not have, and a table says how Amazon answers while such a setting is at its
+//! default.
 
 use super::names::{Names, contains};
 use crate::response::OWNER;
@@ -13,7 +15,7 @@ const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes
     versioning versions website \
     events lambdaArn replication-check replication-metrics";
 
-/// Those of them that an object has. To a read of an object, the others are hints.
+/// The subresources that an object has. A read of an object ignores the others.
 const OF_OBJECT_READS: Names = "acl annotation attributes lambdaArn legal-hold retention select tagging torrent uploadId uploads";
 
 /// A setting of a feature that is not supported, and which therefore keeps its default.

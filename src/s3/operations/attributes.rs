@@ -1,4 +1,4 @@
-//! The headers that are stored with an object.
+//! Converts between the headers of an S3 object and the attributes of the file that stores it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,7 +10,7 @@ use crate::error::OrS3;
 use crate::gate::Head;
 use crate::response::{Response, WithHeader};
 
-/// Besides the type and the user's metadata.
+/// The standard headers that are stored with an object, besides its type and the user's metadata.
 const STORED: [&str; 5] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 const METADATA: &str = "x-amz-meta-";
@@ -43,13 +43,14 @@ pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
     Ok(attributes)
 }
 
-/// `aws-chunked` is how the content was sent, not how it is.
+/// Removes `aws-chunked` from a list of encodings: it describes the transfer, not the content.
 fn without_framing(encodings: &str) -> String {
     let kept = encodings.split(',').filter(|it| !it.trim().eq_ignore_ascii_case("aws-chunked"));
     kept.collect::<Vec<_>>().join(",").trim().to_owned()
 }
 
-/// Sets the headers of an object. Of those that other APIs may have stored, only the same are sent.
+/// Sets the headers of an object. Other APIs can store any header, but only those that S3 would
+/// store are sent.
 pub(super) fn set_headers(response: &mut Response, attributes: &Attributes) {
     let content_type = attributes.content_type.as_deref();
     response.set("content-type", content_type.unwrap_or("binary/octet-stream"));
@@ -61,7 +62,8 @@ pub(super) fn set_headers(response: &mut Response, attributes: &Attributes) {
         if value.is_ascii() {
             response.set(&name, value);
         } else {
-            // As S3 does (RFC 2047): clients do not agree on what other bytes in a header mean.
+            // The value is encoded as Amazon does it (RFC 2047), because clients disagree on what
+            // bytes beyond ASCII mean in a header.
             response.set(&name, &format!("=?UTF-8?B?{}?=", BASE64.encode(value)));
         }
     }

@@ -1,4 +1,6 @@
-//! Buckets.
+//! The S3 operations that list, create and delete buckets. A bucket is a top folder of the store.
+//! An empty file with the folder's name, its *record*, keeps it in existence while it has no
+//! objects.
 
 use http::StatusCode;
 use jangada_files::Access;

@@ -1,4 +1,5 @@
-//! `If-Match` and its kin (RFC 9110, section 13).
+//! Evaluates conditional headers such as `If-Match` (RFC 9110, section 13). A read checks them
+//! here. For a write they become tests, which the store makes in the same step as the change.
 
 use jangada_actors::Client;
 use jangada_files::{Test, Timestamp};
@@ -19,9 +20,9 @@ pub(super) struct Conditions {
 /// What a client knows of an object.
 enum Version {
     Any,
-    /// Without quotes. A weak one begins with `W/`.
+    /// Entity tags without their quotes. A weak tag begins with `W/`.
     Etags(Vec<String>),
-    /// As it was at this second.
+    /// The object as it was at this second.
     At(u64),
 }
 
@@ -34,7 +35,7 @@ impl Conditions {
             }
             let name = [prefix, by_time].concat();
             match head.header(&name).map(parse_date) {
-                // HTTP says to ignore it, which is harmless only for a read.
+                // HTTP says to ignore an invalid date, which is harmless only for a read.
                 Some(None) if !head.method.is_safe() => {
                     Err(s3_error!(InvalidArgument, "`{name}` is no date"))
                 }
@@ -47,7 +48,7 @@ impl Conditions {
         })
     }
 
-    /// For a change: what the state machine is to test.
+    /// Returns the tests that the store must make before it carries out a change.
     pub(super) fn tests(self) -> impl Iterator<Item = Test> {
         let unchanged = self.unchanged.map(|version| match version {
             Version::Any => Test::Exists,
@@ -69,7 +70,7 @@ impl Conditions {
         self.tests().fold(client, |client, test| client.when(name, test))
     }
 
-    /// For a read: whether the client wants the object, or has it already.
+    /// Returns whether a reading client wants the object, rather than having this version already.
     pub(super) fn wants(&self, etag: &str, modified: u64) -> S3Result<bool> {
         let is = |version: &Version, compared: fn(&str) -> &str| match version {
             Version::Any => true,

@@ -1,4 +1,5 @@
-//! Copying and renaming, which move no bytes.
+//! The S3 operations that copy an object or a part, and rename an object. The store shares the
+//! content, so no bytes go through the log.
 
 use std::ops::Range;
 
@@ -128,7 +129,8 @@ impl Call<'_> {
         let range = range.unwrap_or(0..file.info.size);
         if range.end > file.info.size {
             let mut error = unsatisfiable(file.info.size);
-            // 416 is about the object of the request.
+            // The status 416 would refer to the target of the request, but this range is one of the
+            // source.
             error.set_status_code(StatusCode::BAD_REQUEST);
             return Err(error);
         }
@@ -192,7 +194,7 @@ impl Call<'_> {
     }
 
     async fn details_of(&self, original: &Original) -> S3Result<FileDetails> {
-        let reader = self.confined(&self.host.reader(), &original.bucket, Access::Read);
+        let reader = self.requiring_access(&self.host.reader(), &original.bucket, Access::Read);
         reader.details(&original.name).await.or_s3()
     }
 

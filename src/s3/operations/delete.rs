@@ -1,5 +1,6 @@
-//! Deleting objects. One that is missing counts as deleted, unless `If-Match` demands it: of those
-//! who race to delete a version, only one must be told that it did.
+//! The S3 operations that delete one object or many. A missing object counts as deleted, unless
+//! `If-Match` demands that it exists: if clients race to delete a version, only one may be told
+//! that it has.
 
 use http::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
@@ -14,7 +15,7 @@ use crate::text::{number, parse_date};
 use crate::xml;
 
 /// An `Object` of a `Delete` document.
-pub(super) struct Doomed {
+pub(super) struct ObjectToDelete {
     key: String,
     version: Option<String>,
     tests: Vec<Test>,
@@ -23,7 +24,7 @@ pub(super) struct Doomed {
 impl Call<'_> {
     pub(super) async fn delete_object(&self) -> S3Result<Response> {
         let head = self.head;
-        let mut deletion = Deletion::new(self.sought_name()?);
+        let mut deletion = Deletion::new(self.lookup_name()?);
         deletion.tests.extend(Conditions::of(head, "")?.tests());
         deletion.tests.extend(head.number_header("x-amz-if-match-size")?.map(Test::Size));
         if let Some(time) = head.header("x-amz-if-match-last-modified-time") {
@@ -67,7 +68,7 @@ impl Call<'_> {
     }
 }
 
-impl Doomed {
+impl ObjectToDelete {
     fn parse(parser: &mut Deserializer<'_>) -> DeResult<Self> {
         let (mut key, mut version, mut etag, mut size, mut time) = (None, None, None, None, None);
         parser.for_each_element(|parser, name| match name {
@@ -89,18 +90,18 @@ impl Doomed {
         if !matches!(self.version.as_deref(), None | Some("" | "null")) {
             return Err(s3_error!(NoSuchVersion, "every object has only one version, `null`"));
         }
-        let mut deletion = Deletion::new(sought_name(bucket, &self.key)?);
+        let mut deletion = Deletion::new(lookup_name(bucket, &self.key)?);
         deletion.tests.clone_from(&self.tests);
         Ok(deletion)
     }
 }
 
 /// Returns the objects of a `Delete` document, and whether only errors are to be reported.
-pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<Doomed>, bool)> {
+pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
     let (mut objects, mut is_quiet) = (Vec::new(), None);
     let parsed = xml::parse(body, "Delete", |parser, name| match name {
         b"Object" if objects.len() <= MAX_DELETIONS => {
-            Doomed::parse(parser).map(|object| objects.push(object))
+            ObjectToDelete::parse(parser).map(|object| objects.push(object))
         }
         b"Quiet" => xml::field(parser, &mut is_quiet, |it| match it.trim() {
             "0" => Some(false),

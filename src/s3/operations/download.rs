@@ -1,4 +1,5 @@
-//! Response bodies that are too large to go without reserved memory.
+//! Streams large response bodies. Each reserves its memory from the host first, so that many slow
+//! clients cannot exhaust the server.
 
 use std::future::poll_fn;
 use std::io;
@@ -36,7 +37,7 @@ pub(super) struct Download {
 #[derive(Clone)]
 struct Pages {
     local: Client,
-    /// For what this server lacks, because it may be behind.
+    /// The client for pages that this server lacks because it is behind.
     cluster: Client,
     uuid: Uuid,
 }
@@ -124,7 +125,7 @@ impl Stream for Held {
     type Item = io::Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // In pieces, because the host copies what it is given.
+        // The body is handed over in pieces, because the host copies what it is given.
         let length = self.rest.len().min(SMALL_BODY);
         Poll::Ready((length > 0).then(|| Ok(self.rest.split_to(length))))
     }

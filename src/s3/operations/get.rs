@@ -1,4 +1,4 @@
-//! Reading an object, and what is known about it.
+//! The S3 operations that read an object, a range or a part of it, or only its metadata.
 
 use std::ops::Range;
 
@@ -87,7 +87,7 @@ impl Call<'_> {
         };
         let most = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
         let limit = length.map_or(most, |length| length.min(most));
-        match self.reader(Access::Read).get(&self.sought_name()?, span, limit).await.or_s3() {
+        match self.reader(Access::Read).get(&self.lookup_name()?, span, limit).await.or_s3() {
             Err(error)
                 if matches!(wanted, Wanted::Part(_))
                     && *error.code() == S3ErrorCode::InvalidPart =>
@@ -148,7 +148,7 @@ impl Call<'_> {
         let after = head.number_header("x-amz-part-number-marker")?.unwrap_or(0);
         let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
         let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
-        let file = self.reader(Access::Read).details(&self.sought_name()?).await.or_s3()?;
+        let file = self.reader(Access::Read).details(&self.lookup_name()?).await.or_s3()?;
         let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
             return Ok(not_modified(head, &file));
@@ -190,7 +190,7 @@ pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
     Checksum::from_stored(file.attributes.checksum.as_deref())
 }
 
-/// Has the headers with which a cache renews its copy, as a whole answer would have them.
+/// Returns a 304 response, with the headers by which a cache renews its copy.
 fn not_modified(head: &Head, file: &FileDetails) -> Response {
     let mut response = empty(StatusCode::NOT_MODIFIED)
         .with("etag", &quoted(&file.etag()))

@@ -1,4 +1,5 @@
-//! The listings of a bucket.
+//! The S3 operations that list the contents of a bucket page by page. They share the handling of
+//! prefixes, delimiters and the encoding of keys.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! The operations, as commands and queries of the file store.
+//! Carries out an S3 request whose signature is valid. [`Call`] passes it to the module of its
+//! operation, which turns it into commands and queries of the file store.
 
 mod attributes;
 mod bucket;
@@ -37,7 +38,7 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     pub(crate) async fn run(&self, operation: Operation, wire: Wire) -> S3Result<Response> {
         let payload = || Payload::new(self.head, operation, wire);
-        // The futures of the frequent operations are not to be as large as those of the rare ones.
+        // Rare operations are boxed, so that they do not enlarge the future of the frequent ones.
         let response = match operation {
             Operation::GetObject | Operation::HeadObject => return self.get_object().await,
             Operation::PutObject => return self.put_object(payload()?).await,
@@ -74,7 +75,7 @@ impl Call<'_> {
     /// Carries out a change whose body is XML, or empty.
     async fn command(&self, operation: Operation, mut payload: Payload) -> S3Result<Response> {
         let length = payload.length().map_or(MAX_XML, |it| it.min(MAX_XML as u64) as usize);
-        // The text, and what is parsed from it.
+        // Memory is reserved for the XML text, and for what is parsed from it.
         let _memory = self.reserve(Direction::Request, payload.memory().max(2 * length)).await?;
         let body = payload.collect(MAX_XML).await?;
         match operation {
@@ -103,13 +104,13 @@ impl Call<'_> {
 
     /// A client whose queries demand that the bucket exists, and that the key has this access.
     fn reader(&self, access: Access) -> Client {
-        self.confined(&self.host.reader(), &self.head.bucket, access)
+        self.requiring_access(&self.host.reader(), &self.head.bucket, access)
     }
 
     /// A client whose changes demand that the bucket exists, and that the key may write to it.
     fn writer(&self) -> S3Result<Client> {
         let writer = self.host.writer().ok_or_else(overloaded)?;
-        Ok(self.confined(&writer, &self.head.bucket, Access::Write))
+        Ok(self.requiring_access(&writer, &self.head.bucket, Access::Write))
     }
 
     /// A client whose changes demand that the key may create and delete the bucket.
@@ -118,7 +119,7 @@ impl Call<'_> {
         Ok(writer.granted(self.access_key, &self.head.bucket, Access::Admin))
     }
 
-    fn confined(&self, client: &Client, bucket: &str, access: Access) -> Client {
+    fn requiring_access(&self, client: &Client, bucket: &str, access: Access) -> Client {
         client.granted(self.access_key, bucket, access).in_bucket(bucket)
     }
 
@@ -127,8 +128,8 @@ impl Call<'_> {
         file_name(&self.head.bucket, &self.head.key)
     }
 
-    fn sought_name(&self) -> S3Result<String> {
-        sought_name(&self.head.bucket, &self.head.key)
+    fn lookup_name(&self) -> S3Result<String> {
+        lookup_name(&self.head.bucket, &self.head.key)
     }
 
     async fn reserve(&self, direction: Direction, bytes: usize) -> S3Result<Option<Reservation>> {
@@ -140,17 +141,18 @@ impl Call<'_> {
     }
 }
 
-/// Has each parser of documents look at one.
+/// Runs every XML parser on the same body, for fuzzing.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn parse_documents(body: &[u8]) {
     drop((delete::parse(body), multipart::parse_completion(body)));
 }
 
-/// The name of the file that is an object. A key that can be none is refused, never rewritten.
+/// Returns the name of the file that stores an object. A key that makes no valid name is refused,
+/// never rewritten.
 fn file_name(bucket: &str, key: &str) -> S3Result<String> {
     let name = [bucket, "/", key].concat();
     match FileName::extended(&name) {
-        // That is the record of the bucket.
+        // The empty key would name the record of the bucket.
         _ if key.is_empty() => Err(s3_error!(InvalidArgument, "the key is empty")),
         Ok(_) => Ok(name),
         Err(NameError::TooLong { .. }) => {
@@ -166,7 +168,7 @@ fn file_name(bucket: &str, key: &str) -> S3Result<String> {
 
 /// The name under which an object is read or deleted. No file has the name of a key such as `a//b`,
 /// so that object is missing. Clients ask for such keys to find out whether they are folders.
-fn sought_name(bucket: &str, key: &str) -> S3Result<String> {
+fn lookup_name(bucket: &str, key: &str) -> S3Result<String> {
     match file_name(bucket, key) {
         Err(error) if !key.is_empty() && *error.code() != S3ErrorCode::KeyTooLongError => {
             Ok([bucket, "/", key].concat())

@@ -1,4 +1,5 @@
-//! Uploads in parts.
+//! The S3 operations of a multipart upload: create it, upload and list its parts, and complete or
+//! abort it. The store keeps the parts; this module adds S3's rules for ETags, checksums and sizes.
 
 use http::StatusCode;
 use jangada_actors::Client;
@@ -70,7 +71,8 @@ impl Call<'_> {
         let info = self.upload_info().await;
         let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
         planned.inspect(|&algorithm| payload.also_compute(algorithm));
-        // Right for all parts but the last, if they are of one size.
+        // This guess of the part's offset is right for all parts but the last, if they have one
+        // size.
         let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
         let send = async |writer: &Client, payload: &mut Payload| {
             writer.upload_part(at, payload.length(), payload).await
@@ -199,7 +201,7 @@ impl Call<'_> {
 }
 
 impl Plan {
-    /// The upload keeps it where its object will have the checksum, with the kind as the value.
+    /// Encodes the plan for the upload's checksum attribute, with the kind in place of a value.
     fn to_stored(self) -> String {
         Checksum { algorithm: self.algorithm, value: self.kind.name().to_owned() }.to_stored()
     }

@@ -73,7 +73,7 @@ impl Call<'_> {
                 }
             },
             Err(failure) => loop {
-                let Some(done) = self.settle(key, &failure).await? else {
+                let Some(done) = self.standing_answer(key, &failure).await? else {
                     return Err(failure.error);
                 };
                 if !moves_on(&mut key, &done, None) {
@@ -156,20 +156,26 @@ impl Call<'_> {
             return Err(failure.error);
         }
         if let Some(key) = head_key {
-            let Some(first) = self.settle(key, &failure).await? else { return Err(failure.error) };
+            let Some(first) = self.standing_answer(key, &failure).await? else {
+                return Err(failure.error);
+            };
             admission(first)?;
         }
         let _memory = self.reserve(Direction::Request, payload.memory()).await?;
         while payload.next().await.map_err(ClientError::Source).or_s3()?.is_some() {}
         let first = match self.key(&content_of(payload, part)?) {
-            Some(key) => self.settle(key, &failure).await?,
+            Some(key) => self.standing_answer(key, &failure).await?,
             None => None,
         };
         Ok(Received::Answered(Box::new(answer(first.ok_or(failure.error)?)?)))
     }
 
     /// Returns the answer that stands for a key after a failure; `None` if it has none.
-    async fn settle(&self, key: IdempotencyKey, failure: &Failure) -> S3Result<Option<Outcome>> {
+    async fn standing_answer(
+        &self,
+        key: IdempotencyKey,
+        failure: &Failure,
+    ) -> S3Result<Option<Outcome>> {
         if !failure.may_contradict() {
             return Ok(None);
         }
@@ -222,13 +228,13 @@ impl Call<'_> {
 }
 
 impl Failure {
-    /// Whether a client would conclude from it that the write was not made.
+    /// Returns whether a client would conclude from this failure that the write was not made.
     fn may_contradict(&self) -> bool {
         self.refusal.is_some() || self.error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE)
     }
 }
 
-/// For what an operation has found out itself.
+/// Converts an error that an operation has found before it sent its command.
 impl From<S3Error> for Failure {
     fn from(error: S3Error) -> Self {
         let refusal = error.status_code().filter(StatusCode::is_client_error).map(|status| {
@@ -239,7 +245,8 @@ impl From<S3Error> for Failure {
     }
 }
 
-/// For an upload. If its body was at fault, the next attempt may bring a sound one.
+/// Converts the error of an upload. If its body was at fault, the next attempt may bring a sound
+/// one.
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let refusal = match &error {

@@ -1,4 +1,4 @@
-//! Writing an object, and appending to one.
+//! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
 
 use http::StatusCode;
 use jangada_actors::{Client, Staged};
@@ -73,9 +73,10 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// What is found here only chooses the command, which tests it again.
+    /// Decides whether the request creates, replaces or appends. What is read here only chooses the
+    /// command, which tests it again.
     async fn mode(&self, name: &str, attributes: &Attributes) -> S3Result<Mode> {
-        // Not the type, which many clients send without being asked.
+        // The content type does not count, because many clients send one without being asked.
         let describes = !attributes.metadata.is_empty() || !attributes.headers.is_empty();
         match self.head.number_header("x-amz-write-offset-bytes")? {
             None => Ok(Mode::Replace),

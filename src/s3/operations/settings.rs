@@ -1,4 +1,6 @@
-//! The settings of buckets and objects. They can be read, and be set to what they already are.
+//! The S3 operations on the settings of buckets and objects, such as ACLs, tags and versioning.
+//! jangada lacks these features, but tools ask for them, so a setting can be read, and be set to
+//! its default.
 
 use http::StatusCode;
 use jangada_files::Access;
@@ -31,7 +33,7 @@ impl Call<'_> {
         }
     }
 
-    /// Succeeds if the setting is to be what it is.
+    /// Accepts a request that sets a setting to its default, and refuses any other value.
     pub(super) async fn put_setting(&self, body: &[u8]) -> S3Result<Response> {
         let (head, setting) = (self.head, self.setting()?);
         let mut status = StatusCode::OK;
@@ -69,7 +71,7 @@ impl Call<'_> {
     /// The retention and the legal hold of an object, which only a bucket with object lock has.
     pub(super) async fn get_object_lock(&self) -> S3Result<Response> {
         self.check_subject(Access::Read).await?;
-        // In Amazon's words, which clients look for.
+        // The message has Amazon's words, because clients look for them.
         Err(s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration"))
     }
 
@@ -116,7 +118,7 @@ impl Call<'_> {
         if self.head.key.is_empty() {
             reader.bucket(&self.head.bucket).await.or_s3().map(drop)
         } else {
-            reader.details(&self.sought_name()?).await.or_s3().map(drop)
+            reader.details(&self.lookup_name()?).await.or_s3().map(drop)
         }
     }
 }

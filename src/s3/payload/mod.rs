@@ -1,4 +1,5 @@
-//! The content of a request, which ends without an error only if all that was said of it is true.
+//! Reads the content of a request, and verifies its length, hashes and checksums. The stream ends
+//! without an error only if all of them match, so a damaged content is never committed.
 
 mod wire;
 
@@ -25,15 +26,15 @@ const UPLOAD_MEMORY: u64 = 20 * CHUNK_BYTES as u64;
 
 pub(crate) struct Payload {
     wire: Wire,
-    /// As announced.
+    /// The length that the request announces, if any.
     length: Option<u64>,
     read: u64,
     md5: Option<[u8; 16]>,
-    /// Of the checksum that is sent or asked for.
+    /// The algorithm of the checksum that the client sends or asks for.
     algorithm: Option<Algorithm>,
     given: Given,
     hasher: Hasher,
-    /// Once it has ended well.
+    /// The hashes of the content, once all of it has been read and verified.
     digests: Option<Digests>,
 }
 
@@ -65,12 +66,14 @@ impl Payload {
             let md5 = BASE64.decode(md5).ok().and_then(|md5| md5.try_into().ok());
             md5.ok_or_else(|| s3_error!(InvalidDigest, "`Content-MD5` is not 16 bytes in base64"))
         });
-        // There, the header is about the object.
+        // In `CompleteMultipartUpload`, a checksum header describes the whole object, not the body
+        // of the request.
         let is_of_body = operation != Operation::CompleteMultipartUpload;
         // The SDK for JavaScript has no body when it presigns a URL, and puts the checksum of none
         // into it.
-        let is_placeholder =
-            |given: &Checksum| head.is_hoisted(given.algorithm.header()) && given.is_of_nothing();
+        let is_placeholder = |given: &Checksum| {
+            head.came_as_parameter(given.algorithm.header()) && given.is_of_nothing()
+        };
         let given = Checksum::given(head)?.filter(|given| is_of_body && !is_placeholder(given));
         let (algorithm, given) = match (given, trailer) {
             (None, None) => (Algorithm::requested(head)?, Given::Nowhere),

@@ -1,4 +1,5 @@
-//! A body as it arrives, and the content in it.
+//! Extracts the content from the body of a request, which is either plain or framed in chunks, as
+//! the header `x-amz-content-sha256` says.
 
 use std::future::poll_fn;
 use std::io;
@@ -14,7 +15,7 @@ use crate::text::unhex;
 /// How a body is protected and framed, as `x-amz-content-sha256` says.
 pub(super) enum Encoding {
     Unsigned,
-    /// With this SHA-256.
+    /// The body is plain, and must have this SHA-256.
     Hashed([u8; 32]),
     Chunked(Chunks),
 }
@@ -22,7 +23,7 @@ pub(super) enum Encoding {
 /// Yields the content of a body. Nothing is read before it is asked for.
 pub(crate) struct Wire {
     pub(super) encoding: Encoding,
-    /// `None` after its end.
+    /// The body; `None` once it has ended.
     body: Option<RequestBody>,
     /// Received, and not decoded yet.
     rest: Bytes,
@@ -56,7 +57,7 @@ impl Wire {
         }
     }
 
-    /// After the end: checks that no chunk is missing, and returns the `announced` trailer.
+    /// Checks, once the body has ended, that no chunk is missing. Returns the `announced` trailer.
     pub(super) fn trailer(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
         match &mut self.encoding {
             Encoding::Chunked(chunks) => chunks.finish(announced),

@@ -1,4 +1,4 @@
-//! Signatures, keys and rights.
+//! Tests that a request needs a valid signature, and an access key with the right for its bucket.
 
 use jangada_actors::{Order, Servers};
 

@@ -1,4 +1,5 @@
-//! Every kind of write, after every kind of change between its attempts.
+//! Tests that a retried write gets its first answer, for every kind of write and every kind of
+//! change between the attempts.
 
 use jangada_actors::{ClientError, Order, Servers};
 use jangada_files::{CHUNK_BYTES, Selection};

@@ -1,4 +1,4 @@
-//! Framing, checksums, and bodies that go wrong.
+//! Tests the framing and the checksums of request bodies, and what becomes of a damaged body.
 
 use std::io;
 

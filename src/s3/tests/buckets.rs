@@ -1,4 +1,4 @@
-//! Buckets, and their addresses.
+//! Tests how buckets are created, listed, deleted and addressed.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Conditions, retries and appends.
+//! Tests conditional requests, retries and appends.
 
 use super::multipart::{begin, completion};
 use super::*;

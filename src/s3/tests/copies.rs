@@ -1,4 +1,4 @@
-//! Copies and renames.
+//! Tests how objects are copied and renamed.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! What must not get through, or be ignored.
+//! Tests that the gate refuses requests that are malformed, or whose meaning would partly be
+//! ignored.
 
 use proptest::prelude::*;
 use proptest::sample::select;

@@ -1,4 +1,4 @@
-//! Listings of objects.
+//! Tests the listings of objects, with prefixes, delimiters and pages.
 
 use std::collections::BTreeSet;
 

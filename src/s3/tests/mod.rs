@@ -1,4 +1,5 @@
-//! Tests against a sandbox cluster in virtual time.
+//! The harness of the S3 tests, which sends signed requests to a service over a sandbox cluster in
+//! virtual time.
 
 mod access;
 mod answers;

@@ -1,4 +1,4 @@
-//! Uploads in parts.
+//! Tests multipart uploads, from their creation to their completion.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,4 +1,4 @@
-//! Writing, reading and deleting single objects.
+//! Tests how single objects are written, read and deleted.
 
 use super::*;
 use crate::text::parse_date;

@@ -1,4 +1,5 @@
-//! Racing clients, through a service each, while the seed decides what fails.
+//! Tests clients that race for the same objects, each through its own service, while a seed decides
+//! what fails.
 
 use std::cell::RefCell;
 

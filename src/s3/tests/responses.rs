@@ -1,4 +1,4 @@
-//! The form of answers, and what is said about them to the log.
+//! Tests the form of responses, and what the log is told about refused requests.
 
 use super::multipart::{begin, completion};
 use super::*;

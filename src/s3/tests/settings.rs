@@ -1,4 +1,4 @@
-//! The settings of buckets and objects.
+//! Tests that the settings of buckets and objects can be read, and be set only to their defaults.
 
 use super::*;
 

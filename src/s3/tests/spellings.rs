@@ -1,4 +1,5 @@
-//! The many ways in which clients say the same, and what they add that asks for nothing.
+//! Tests that the service accepts the many ways in which clients spell the same request, and the
+//! additions that ask for nothing.
 
 use super::multipart::{begin, completion};
 use super::*;
