@@ -1,4 +1,5 @@
-//! The response to one attempt at a request.
+//! Reads the response to one attempt at a request. A proxy or a login page may answer in place of a
+//! server, so the type, the size and the pace of the body are checked before anybody trusts it.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -102,8 +103,9 @@ impl Answer {
         next.unwrap_or_else(|_| Err(format!("it sent nothing for {} s", silence.as_secs_f64())))
     }
 
-    /// The same as [`chunk`](Self::chunk), but adds what else has arrived, until there are `enough`
-    /// bytes, which the body must have. A read may bring too little to hash or write fast.
+    /// Returns the next bytes like [`chunk`](Self::chunk), and adds what else has arrived, until
+    /// there are `enough` bytes, which the body must have. A single read may bring too little to
+    /// hash or write fast.
     pub(super) async fn chunks(
         &mut self,
         silence: Duration,

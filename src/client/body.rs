@@ -1,4 +1,5 @@
-//! The body of a request. That of an upload is streamed and hashed piece by piece.
+//! Sends the body of a request. A content is streamed and hashed piece by piece, and its progress
+//! is recorded, so that the client can tell a slow upload from a server that hangs.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,8 +18,8 @@ use super::concurrent::locked;
 use super::content::Content;
 use super::endpoint::Endpoint;
 
-/// A server counts as silent until the last piece has been sent, and eight uploads may share a slow
-/// link.
+/// How many bytes of a content are sent at a time. It is small because a server counts as silent
+/// while a piece is being sent, and eight uploads may share a slow link.
 pub(super) const PIECE: usize = 32 * 1024;
 
 /// The progress of one attempt at a request.
@@ -27,7 +28,7 @@ pub(super) struct AttemptState {
     pub(super) endpoint: Endpoint,
     /// When a piece of the body was last sent; at first, when the attempt began.
     last_activity: Mutex<Instant>,
-    /// Of what has been sent of the body.
+    /// The hash of the bytes that have been sent.
     hasher: Mutex<blake3::Hasher>,
     /// The error, if the content cannot be read.
     failure: Mutex<Option<io::Error>>,
@@ -44,7 +45,7 @@ pub(super) struct Meter {
 
 /// The body of a request.
 pub enum RequestBody {
-    /// What has not been sent of a small one.
+    /// The unsent rest of a body that is in memory.
     Small(Bytes),
     /// A content.
     Upload(UploadBody),
@@ -123,7 +124,7 @@ impl UploadBody {
         self.go_ahead = Some(go_ahead);
         hyper::ext::on_informational(request, move |response| {
             if response.status() == StatusCode::CONTINUE {
-                // Fails if it has been said before.
+                // The channel is full if the server has sent `100 Continue` before.
                 let _ = say.try_send(());
             }
         });

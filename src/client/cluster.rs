@@ -1,4 +1,5 @@
-//! Administration of the cluster.
+//! The calls with which an operator manages a cluster: its status, its members, transfers of the
+//! leadership, and snapshots.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

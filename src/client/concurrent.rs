@@ -1,4 +1,5 @@
-//! Work on many files at the same time, and what it shares.
+//! Runs an operation on many files with a fixed number of concurrent workers, as backups and
+//! transfers of folders do.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,8 +16,8 @@ pub async fn for_each<T, E>(items: &[T], work: impl AsyncFn(&T) -> Result<(), E>
     for_each_index(items.len(), |index| work(&items[index])).await
 }
 
-/// The same for the numbers below `count`. Of a closure that takes a reference, the compiler cannot
-/// always prove that its future is `Send`.
+/// Calls an operation for each number below `count`, like [`for_each`]. It passes numbers because
+/// the compiler cannot always prove that the future of a closure that takes a reference is `Send`.
 pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
     count: usize,
     work: impl Fn(usize) -> F,
@@ -34,7 +35,7 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
             }
         }
     };
-    // Each has its own connection.
+    // Each worker has its own connection.
     tokio::join!(worker(), worker(), worker(), worker(), worker(), worker(), worker(), worker());
     locked(&failed).take().map_or(Ok(()), Err)
 }

@@ -1,4 +1,4 @@
-//! One request and its response on a connection.
+//! Sends one HTTP request over a TCP or TLS connection, and reads its response.
 //!
 //! No task drives the connection: whoever waits for the response, or for its body, does. So nothing
 //! more is sent once a request has been given up, and no runtime has to outlive its requests.
@@ -169,7 +169,7 @@ pub(super) fn is_closed(error: &hyper::Error) -> bool {
         || of_system.is_some_and(|it| it.kind() == io::ErrorKind::UnexpectedEof)
 }
 
-/// hyper's own text only says what it was doing.
+/// Describes the cause of an error, because hyper's own text only says what it was doing.
 pub(super) fn cause(error: &hyper::Error) -> String {
     error.source().map_or_else(|| error.to_string(), ToString::to_string)
 }
@@ -202,7 +202,7 @@ impl AsyncWrite for Connection {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if !std::mem::replace(&mut self.has_written, true) {
-            // For the read that had to wait.
+            // A read may be waiting for this first write.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)

@@ -1,4 +1,5 @@
-//! Connections to servers, with TLS and the token.
+//! Opens connections to servers: it resolves the name, connects, and makes the TLS handshake. It
+//! also reads the client's token and the certificates that it trusts.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -35,7 +36,7 @@ const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one l
 /// Opens connections.
 #[derive(Clone)]
 pub(super) struct Connector {
-    /// There is one if a server has `https`.
+    /// The TLS configuration, if any endpoint uses `https`.
     tls: Option<Arc<ClientConfig>>,
     /// [`CONNECT`] and [`REACH`], or less for a client with a short timeout.
     connect_timeout: Duration,
@@ -132,7 +133,7 @@ pub(super) fn explain(error: &io::Error) -> String {
 /// make no progress while they are sent.
 #[cfg(target_os = "linux")]
 fn keep_little_unsent(socket: &TcpStream) {
-    // Without it, only probes show that the server is alive.
+    // If the option cannot be set, probes still show that the server is alive.
     let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(128 << 10);
 }
 

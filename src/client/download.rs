@@ -1,4 +1,5 @@
-//! Downloads.
+//! Reads the content of a file as a stream, verifies it, and resumes at another server if the
+//! connection breaks.
 //!
 //! A whole file is verified at its end, by the hash that the store keeps. Anything else comes in
 //! [blocks](crate::api::blocks), each of which is verified before it is returned. An older server
@@ -77,7 +78,7 @@ enum Fault {
     Broken(String),
     /// The body is not as long as was announced.
     Length(&'static str),
-    /// They are not those that the server has sent.
+    /// The bytes do not have the hash that the server has sent.
     Hash,
 }
 
@@ -95,7 +96,7 @@ impl Client {
     pub async fn read<'a>(&self, name: &str, options: ReadOptions) -> Result<Download<'a>, Error> {
         if options.range.as_ref().is_some_and(Range::is_empty) {
             let detail = "an empty range: there is nothing to read";
-            return Err(Refusal::foreseen(416, "range_not_satisfiable", detail));
+            return Err(Refusal::predicted(416, "range_not_satisfiable", detail));
         }
         let (range, wanted) = (options.range.as_ref(), options.version.map(etag));
         let is_part = range.is_some() || options.at.is_some();
@@ -149,7 +150,8 @@ impl Client {
 }
 
 impl Proof {
-    /// What an answer has. A hash in a header adds nothing if all of the download has one.
+    /// Returns the proof that an answer carries. A hash in a header is not needed if the whole
+    /// download has one.
     fn of(answer: &Answer, is_download_hashed: bool) -> Self {
         match answer.header(BODY_HASH).filter(|_| !is_download_hashed) {
             _ if blocks_of(answer).is_some() => Self::Blocks(BytesMut::new(), Default::default()),
@@ -209,7 +211,8 @@ impl Download<'_> {
                 }
                 Err(Fault::Length(reason)) => reason.to_owned(),
                 Err(Fault::Broken(reason)) => {
-                    // If it hangs, a caller that waits for short times would never get past it.
+                    // The server may hang. A caller that waits only briefly each time would never
+                    // get past it.
                     self.client.skip_server();
                     reason
                 }
@@ -289,7 +292,7 @@ impl Download<'_> {
             "`{name}` was changed, replaced or deleted while it was read; the connection broke at \
              byte {position}, and the servers no longer have the old version: read it again"
         );
-        Err(Refusal::foreseen(409, "changed", detail))
+        Err(Refusal::predicted(409, "changed", detail))
     }
 
     async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {

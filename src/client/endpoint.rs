@@ -1,4 +1,5 @@
-//! The addresses of servers.
+//! Parses and prints the URLs at which the client reaches servers, as they are given with
+//! `--endpoints`.
 
 use std::fmt;
 use std::net::Ipv6Addr;

@@ -1,4 +1,5 @@
-//! The errors of the client, and what follows from each.
+//! The errors of the client. Each tells the caller whether a change may have been made. A failed
+//! attempt is also classified here, which decides whether the request is retried.
 
 use std::io;
 use std::time::Duration;
@@ -150,8 +151,8 @@ impl Refusal {
         })
     }
 
-    /// What a server would answer to a request that need not be sent.
-    pub(super) fn foreseen(status: u16, code: &str, detail: impl Into<String>) -> Error {
+    /// Returns the refusal that a server would give, for a request that is not worth sending.
+    pub(super) fn predicted(status: u16, code: &str, detail: impl Into<String>) -> Error {
         Error::Refused(Self {
             status,
             code: code.to_owned(),

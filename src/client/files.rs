@@ -1,4 +1,6 @@
-//! Operations on files: append, copy, rename, delete, stat.
+//! The calls that act on existing files: append, copy, rename, delete, and reading or setting
+//! metadata. The helpers that build their requests, with preconditions and fencing tokens, are here
+//! too.
 
 use std::fmt::Write;
 
@@ -22,7 +24,7 @@ use crate::api::{ATTRIBUTES, COPY, DELETE, Names, encode, encode_path, file_targ
 /// The condition under which a change is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Precondition {
-    /// None.
+    /// The change is made in any case.
     #[default]
     Always,
     /// No file has the name.
@@ -43,7 +45,7 @@ impl Client {
         precondition: Precondition,
         progress: impl Fn(u64) + 'static,
     ) -> Result<Appended, Error> {
-        let request = self.acting_on(name, "/append").await?;
+        let request = self.action_request(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
         let meter = Meter::default();
         let request = request.content(&content.pinned().await?, &meter);
@@ -75,7 +77,7 @@ impl Client {
         ];
         let target = with_query(&format!("{COPY}{}", encode_path(valid_name(to)?)), &parameters);
         let target = with_attributes(&target, attributes.unwrap_or(&Attributes::default()))?;
-        self.write(self.creating(Method::POST, &target, precondition)?, to).await
+        self.write(self.create_request(Method::POST, &target, precondition)?, to).await
     }
 
     /// Replaces all attributes of a file. Without a time, it gets that of the leader.
@@ -89,12 +91,12 @@ impl Client {
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
         let target = format!("{ATTRIBUTES}{}", encode_path(valid_name(name)?));
-        let request = self.changing(Method::PUT, with_attributes(&target, attributes)?);
+        let request = self.change_request(Method::PUT, with_attributes(&target, attributes)?);
         self.write(self.with_precondition(request, name, precondition).await?, name).await
     }
 
     async fn write(&self, request: Request, name: &str) -> Result<FileInfo, Error> {
-        let answer = self.call_new(request).await?;
+        let answer = self.call_needing_level_3(request).await?;
         let written: FileInfo = answer.json()?;
         check_name(&answer, &written.name, name)?;
         Ok(written)
@@ -144,7 +146,7 @@ impl Client {
     /// Renames a folder: all files whose names begin with `folder/`, at once. There may be a folder
     /// `to` already, but no file may have one of the new names. Returns the log index.
     pub async fn rename_folder(&self, folder: &str, to: &str) -> Result<u64, Error> {
-        let request = self.changing(Method::POST, target(folder, "/rename")?);
+        let request = self.change_request(Method::POST, target(folder, "/rename")?);
         self.change(request.json(&json!({ "to": to, "folder": true }))).await
     }
 
@@ -154,7 +156,7 @@ impl Client {
         new_name: &Value,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
-        let request = self.acting_on(name, "/rename").await?;
+        let request = self.action_request(name, "/rename").await?;
         let request = self.with_precondition(request, name, precondition).await?;
         let answer = self.call(request.json(new_name)).await?;
         let renamed: Renamed = answer.json()?;
@@ -164,7 +166,7 @@ impl Client {
 
     /// Deletes a file. Returns the log index of the deletion.
     pub async fn delete(&self, name: &str, precondition: Precondition) -> Result<u64, Error> {
-        let request = self.changing(Method::DELETE, target(name, "")?);
+        let request = self.change_request(Method::DELETE, target(name, "")?);
         let request = self.with_precondition(request, name, precondition).await?;
         self.change(request).await
     }
@@ -184,7 +186,7 @@ impl Client {
     /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
     ///
     /// # Errors
-    /// As for [`delete_each`](Self::delete_each). Servers of version 0.1.0 refuse it.
+    /// As for [`delete_each`](Self::delete_each). Servers up to release cfe76432 refuse it.
     /// `precondition_failed` if all files stay because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
         let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
@@ -196,8 +198,8 @@ impl Client {
     }
 
     async fn send_deletions(&self, files: Names) -> Result<Deleted, Error> {
-        let request = self.changing(Method::POST, DELETE.to_owned());
-        let answer = self.call_new(request.json(&files)).await?;
+        let request = self.change_request(Method::POST, DELETE.to_owned());
+        let answer = self.call_needing_level_3(request.json(&files)).await?;
         let done: Deleted = answer.json()?;
         if done.deleted.len() != files.names.len() {
             return Err(answer.invalid("it does not have an answer for each name"));
@@ -224,7 +226,8 @@ impl Client {
         Ok(self.details(name, at, consistency).await?.file)
     }
 
-    /// The same with its attributes and its time to live.
+    /// Returns the metadata of a file like [`stat`](Self::stat), with its attributes and its time
+    /// to live.
     pub async fn details(
         &self,
         name: &str,
@@ -240,7 +243,7 @@ impl Client {
     }
 
     /// A request that changes a file, under the lock of this client if it has one.
-    pub(super) fn changing(&self, method: Method, target: String) -> Request {
+    pub(super) fn change_request(&self, method: Method, target: String) -> Request {
         let Some(token) = self.fence else { return Request::keyed(method, target) };
         // A server from before locks would ignore the header, but refuses this parameter.
         let target = with_query(&target, &[("fenced", Some("true".to_owned()))]);
@@ -248,12 +251,12 @@ impl Client {
     }
 
     /// A request for an action on a file.
-    async fn acting_on(&self, name: &str, action: &str) -> Result<Request, Error> {
+    async fn action_request(&self, name: &str, action: &str) -> Result<Request, Error> {
         if name.ends_with('/') {
             // A proxy that merges slashes would make it an action on another file.
             self.stat(name, None, Consistency::Linearizable).await?;
         }
-        Ok(self.changing(Method::POST, target(name, action)?))
+        Ok(self.change_request(Method::POST, target(name, action)?))
     }
 
     async fn with_precondition(
@@ -288,9 +291,11 @@ pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
 pub(super) fn valid_name(name: &str) -> Result<&str, Error> {
     match FileName::extended(name) {
         Ok(_) => Ok(name),
-        Err(reason) => {
-            Err(Refusal::foreseen(400, "bad_name", format!("the file name is not valid: {reason}")))
-        }
+        Err(reason) => Err(Refusal::predicted(
+            400,
+            "bad_name",
+            format!("the file name is not valid: {reason}"),
+        )),
     }
 }
 

@@ -1,4 +1,5 @@
-//! A lock that is held, and the task that keeps it.
+//! The guard of a lock that this program holds. A background task renews the lock, and tells the
+//! guard when it is lost.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -110,7 +111,8 @@ impl Lock {
 }
 
 impl State {
-    /// The loss by now. The task may be too late to record it, or have ended with its runtime.
+    /// Returns why the lock is lost, if it is by now. The renewing task may be too late to record a
+    /// loss, or may have ended with its runtime.
     fn loss(&self) -> Option<Loss> {
         self.loss.or((Instant::now() >= self.deadline).then_some(Loss::Unconfirmed))
     }

@@ -1,4 +1,4 @@
-//! The access keys of S3. All of this needs the role `admin`.
+//! The calls that create, list and revoke the access keys of the S3 API. All need the role `admin`.
 
 use http::Method;
 

@@ -1,4 +1,5 @@
-//! The feature level of the cluster, which may have servers that know nothing of levels.
+//! The calls that read and raise the feature level, which says what commands all servers
+//! understand. During an upgrade, some servers may be too old to know of levels.
 
 use super::answer::Answer;
 use super::api::{ClusterLevel, MemberLevel, NewLevel, Status};
@@ -8,7 +9,7 @@ use super::endpoint::Endpoint;
 use super::error::{Error, Refusal};
 
 const LEVEL: &str = "/v1/cluster/level";
-/// How a server of release 0.1.0 answers.
+/// The code with which a server of release a9fd7c1e refuses a request about levels.
 const TOO_OLD: &str = "no_such_route";
 
 impl Client {
@@ -34,7 +35,7 @@ impl Client {
         let answers = self.levels().await.into_iter().filter_map(|(_, answer)| answer.ok());
         match answers.max_by_key(knowledge) {
             Some(level) => Ok(level),
-            // With the retries, and the explanation, of any other request.
+            // No server has answered. An ordinary request retries, and explains its failure.
             None => self.call(Request::get(LEVEL)).await?.json(),
         }
     }
@@ -53,12 +54,12 @@ impl Client {
             }
         }
         let detail = "the servers that answer understand only feature level 1: upgrade them first";
-        Err(Refusal::foreseen(409, "refused", detail))
+        Err(Refusal::predicted(409, "refused", detail))
     }
 
     /// Sends a request whose path or parameters came with feature level 3. The refusal of an older
     /// server becomes `needs_upgrade`.
-    pub(super) async fn call_new(&self, request: Request) -> Result<Answer, Error> {
+    pub(super) async fn call_needing_level_3(&self, request: Request) -> Result<Answer, Error> {
         self.call(request).await.map_err(|error| match &error {
             Error::Refused(Refusal { code, detail, .. })
                 if code == TOO_OLD
@@ -66,7 +67,7 @@ impl Client {
             {
                 let detail = "the server is of an older version, which cannot do this: upgrade all \
                               servers, then run `jangada upgrade --raise`";
-                Refusal::foreseen(409, "needs_upgrade", detail)
+                Refusal::predicted(409, "needs_upgrade", detail)
             }
             _ => error,
         })

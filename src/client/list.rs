@@ -1,4 +1,5 @@
-//! Lists of files: all below a prefix, or one level of them.
+//! Lists files page by page: either all whose names begin with a prefix, or the files and folders
+//! of one level.
 
 use std::marker::PhantomData;
 
@@ -99,7 +100,7 @@ impl FileList<'_> {
         ];
         let request = Request::get(with_query("/v1/files", &parameters));
         let answer = match self.is_one_level {
-            true => self.client.call_new(request).await?,
+            true => self.client.call_needing_level_3(request).await?,
             false => self.client.call(request).await?,
         };
         let page = answer.json()?;

@@ -1,4 +1,6 @@
-//! Locks, elections and presence: files with a time to live.
+//! The calls that take locks and observe their holders. A lock is a file with a time to live, which
+//! also serves to elect a master, or to show that a program is alive. `guard.rs` keeps a lock once
+//! it is taken.
 
 use std::time::Duration;
 
@@ -123,7 +125,7 @@ impl Client {
             }
             match client.ask_holder(name, request.waiting(left.min(ROUND))).await {
                 Ok(Holder { token, .. }) => {
-                    if let Some(tenure) = client.refresh(token, ttl, sent).await? {
+                    if let Some(tenure) = client.confirm_tenure(token, ttl, sent).await? {
                         return Ok(Lock::new(client, name, token, tenure));
                     }
                 }
@@ -136,7 +138,7 @@ impl Client {
 
     /// Returns the tenure of a lock that was asked for at `sent`; `None` if it has expired since.
     /// After a long wait, only a renewal tells how much of its time is left.
-    async fn refresh(
+    async fn confirm_tenure(
         &self,
         token: LockToken,
         ttl: Duration,

@@ -1,4 +1,5 @@
-//! The versions of a program's own state machine, at the admin port of a node.
+//! The calls that read and raise the version of a program's own state machine. They go to the admin
+//! port of a node, not to a file server.
 
 use super::answer::Answer;
 use super::api::{MACHINE, MACHINE_UPGRADE, MachineVersions, NewVersion};
@@ -34,6 +35,6 @@ impl Client {
         }
         let detail = "the servers that answer are of jangada 0.1.0, which has neither backups nor \
                       versions of a program's own state machine: upgrade them first";
-        Err(Refusal::foreseen(409, "needs_upgrade", detail))
+        Err(Refusal::predicted(409, "needs_upgrade", detail))
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps connections for further requests.
+//! A bounded pool of connections, which are kept open for further requests.
 //!
 //! The pool of hyper-util will not do: it has no limit, and leaves each connection to a task of the
 //! runtime that opened it, which goes on sending a request that has been given up.
@@ -21,9 +21,9 @@ use super::error::FailureKind;
 /// Connections to any servers.
 pub(super) struct Pool {
     connector: Connector,
-    /// One for each connection that may be in use.
+    /// One permit for each connection that may be in use.
     permits: Arc<Semaphore>,
-    /// By the time of their last use.
+    /// The idle connections, ordered by the time of their last use.
     idle: Mutex<VecDeque<Idle>>,
 }
 
@@ -42,7 +42,8 @@ pub(super) struct Lease {
 
 /// A connection that was idle for longer is not used: something in between may have forgotten it.
 const MAX_IDLE: Duration = Duration::from_secs(15);
-/// Nor is an older one: the name of its server may have another address by now.
+/// A connection that is older than this is not used: the name of its server may have another
+/// address by now.
 const MAX_AGE: Duration = Duration::from_secs(75);
 
 impl Pool {

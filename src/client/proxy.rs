@@ -3,7 +3,7 @@
 use http::StatusCode;
 use http::header::{HeaderMap, LOCATION, SERVER};
 
-/// The most characters that are quoted of anything that a stranger has sent.
+/// The most characters that an error quotes from a response of unknown origin.
 const MAX_QUOTE: usize = 200;
 
 /// Says who sent a response that has no problem details, what it says, and what may be the cause.

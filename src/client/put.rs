@@ -40,7 +40,7 @@ pub struct PutOptions {
 }
 
 /// The refusals after which nobody will go on with an upload.
-const FUTILE: [&str; 6] =
+const ENDS_UPLOAD: [&str; 6] =
     ["name_exists", "precondition_failed", "too_large", "http_413", "store_full", "needs_upgrade"];
 
 impl Default for PutOptions {
@@ -115,13 +115,14 @@ impl Client {
         meter: &Meter,
     ) -> Result<FileInfo, Error> {
         let whole = with_attributes(&target(name, "")?, &options.attributes)?;
-        let mut whole = self.creating(Method::PUT, &whole, options.precondition)?;
+        let mut whole = self.create_request(Method::PUT, &whole, options.precondition)?;
         if !options.layout.is_empty() {
             return self.put_in_parts(name, content, options, meter).await;
         }
         if content.size() > options.part_bytes_for(content.size()) {
             match self.put_in_parts(name, content, options, meter).await {
-                // One request does it, or its refusal names the limit.
+                // The cluster is too old for parts. A single request stores the file, or is refused
+                // with the limit.
                 Err(error) if error.code() == "needs_upgrade" => {}
                 stored => return stored,
             }
@@ -132,7 +133,7 @@ impl Client {
         let whole = whole.content(&content.pinned().await?, meter);
         let answer = match options.attributes == Attributes::default() {
             true => self.call(whole).await,
-            false => self.call_new(whole).await,
+            false => self.call_needing_level_3(whole).await,
         };
         let answer = answer.map_err(Content::explain)?;
         let stored: FileInfo = answer.json()?;
@@ -177,7 +178,7 @@ impl Client {
         };
         let finish = async |upload: Upload, sent: Vec<Part>| {
             let completed = complete(&upload, &sent).await;
-            if completed.as_ref().is_err_and(|error| FUTILE.contains(&error.code())) {
+            if completed.as_ref().is_err_and(|error| ENDS_UPLOAD.contains(&error.code())) {
                 // If this fails, the upload expires.
                 let _ = self.abort_upload(&upload).await;
             }
@@ -250,14 +251,14 @@ impl Client {
     }
 
     /// A request that makes a new file, if the precondition holds for the one that has its name.
-    pub(super) fn creating(
+    pub(super) fn create_request(
         &self,
         method: Method,
         target: &str,
         precondition: Precondition,
     ) -> Result<Request, Error> {
         let keeps = (precondition == Precondition::Absent).then(|| "false".to_owned());
-        let request = self.changing(method, with_query(target, &[("replace", keeps)]));
+        let request = self.change_request(method, with_query(target, &[("replace", keeps)]));
         match precondition {
             Precondition::Always | Precondition::Absent => Ok(request),
             Precondition::Version(uuid, revision) => Ok(request.if_match((uuid, revision))),

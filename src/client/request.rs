@@ -1,4 +1,5 @@
-//! A request, and what it needs from the attempts at it.
+//! Describes a request independently of the server that it will go to: its target, its body, the
+//! response that it expects, and whether it is safe to repeat.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -171,7 +172,8 @@ impl Request {
         self.asks_first.load(Ordering::Relaxed)
     }
 
-    /// From now on, its content is sent at once. Returns whether that is new.
+    /// Sends the content without waiting for `100 Continue` from now on. Returns whether it had
+    /// waited so far.
     pub(super) fn stop_asking(&self) -> bool {
         self.asks_first.swap(false, Ordering::Relaxed)
     }

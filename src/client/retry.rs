@@ -1,4 +1,11 @@
-//! Whether a request is retried: the rules in docs/client.md.
+//! Decides whether a request is tried again, and when the client gives up.
+//!
+//! The client goes on to the next server if one is down, accepts no connection within 3 s (or a
+//! quarter of the timeout), does not answer while another does, is silent for 8 s, knows no leader,
+//! does not know the token, or is another program. It gives up at the timeout, after three rounds
+//! in which it has reached no server, or when every server has rejected it for good. Servers are
+//! told how much time is left, so that their refusal arrives before the timeout. A transfer that
+//! still makes progress is never cut off.
 
 use std::time::Duration;
 
@@ -111,7 +118,8 @@ impl<'a> RetryState<'a> {
             Error::Refused(refusal) if self.in_doubt && !refusal.is_final() => {
                 self.last_attempt_error(format!("{endpoint}: {refusal}"))
             }
-            // Nor does a local file that cannot be sent again.
+            // If the local file cannot be read again, an earlier attempt may still have been
+            // applied.
             error @ Error::Local { .. } if self.in_doubt => {
                 self.last_attempt_error(error.to_string())
             }
@@ -287,7 +295,7 @@ mod tests {
                 tries.record_failure(FailureKind::MaybeApplied, Duration::ZERO);
             }
             matches!(
-                tries.give_up(&endpoint, Refusal::foreseen(status, code, "")),
+                tries.give_up(&endpoint, Refusal::predicted(status, code, "")),
                 Error::Unknown(_)
             )
         };

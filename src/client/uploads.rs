@@ -1,4 +1,5 @@
-//! Uploads in parts, step by step. [`Client::put`] takes all steps for a large content.
+//! The calls for each step of an upload in parts: begin it, send parts, and complete or abort it.
+//! [`Client::put`] takes these steps by itself for a large content.
 
 use http::Method;
 use jangada_files::Attributes;
@@ -52,8 +53,8 @@ impl Client {
         let target = format!("{BEGIN}{}", encode_path(valid_name(name)?));
         let (size, mark) = (size.map(|it| it.to_string()), mark.map(|it| it.0.to_string()));
         let target = with_query(&target, &[("size", size), ("mark", mark)]);
-        let request = self.changing(Method::POST, with_attributes(&target, attributes)?);
-        let answer = self.call_new(request).await?;
+        let request = self.change_request(Method::POST, with_attributes(&target, attributes)?);
+        let answer = self.call_needing_level_3(request).await?;
         let upload: Upload = answer.json()?;
         check_name(&answer, &upload.name, name)?;
         Ok(upload)
@@ -87,9 +88,9 @@ impl Client {
             ("at", Some(at.to_string())),
             ("s3_checksum", checksum),
         ];
-        let request = self.changing(Method::PUT, with_query(&target(upload)?, &place));
+        let request = self.change_request(Method::PUT, with_query(&target(upload)?, &place));
         let request = request.content(&content.pinned().await?, meter);
-        let answer = self.call_new(request).await.map_err(Content::explain)?;
+        let answer = self.call_needing_level_3(request).await.map_err(Content::explain)?;
         let part: Part = answer.json()?;
         if part.number != number || part.hash != answer.sent.to_string() {
             return Err(content.differs_from(&upload.name));
@@ -99,7 +100,7 @@ impl Client {
 
     /// The parts that an upload has, by number.
     pub async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, Error> {
-        Ok(self.call_new(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
+        Ok(self.call_needing_level_3(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
     }
 
     /// Makes a file of these parts, which are sorted by number, and drops the others.
@@ -112,8 +113,8 @@ impl Client {
         parts: Vec<Part>,
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
-        let request = self.creating(Method::POST, &target(upload)?, precondition)?;
-        let answer = self.call_new(request.json(&Parts { parts })).await?;
+        let request = self.create_request(Method::POST, &target(upload)?, precondition)?;
+        let answer = self.call_needing_level_3(request.json(&Parts { parts })).await?;
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, &upload.name)?;
         Ok(stored)
@@ -121,7 +122,9 @@ impl Client {
 
     /// Ends an upload, and frees the space of its parts.
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Error> {
-        self.call_new(self.changing(Method::DELETE, target(upload)?)).await?.without_content()
+        self.call_needing_level_3(self.change_request(Method::DELETE, target(upload)?))
+            .await?
+            .without_content()
     }
 
     /// The unfinished uploads whose names begin with `prefix`, also those of the S3 port.
@@ -134,7 +137,8 @@ impl Client {
                 ("after", last.as_ref().map(|(name, _)| name.clone())),
                 ("after_id", last.as_ref().map(|(_, id)| id.to_string())),
             ];
-            let answer = self.call_new(Request::get(with_query(UPLOADS, &parameters))).await?;
+            let answer =
+                self.call_needing_level_3(Request::get(with_query(UPLOADS, &parameters))).await?;
             let UploadPage { uploads, more } = answer.json()?;
             if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= last {
                 return Err(answer.invalid("its list of uploads does not advance"));

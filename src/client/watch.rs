@@ -1,4 +1,5 @@
-//! Watches changes of files.
+//! Follows the changes of files, which a server streams as server-sent events. After a broken
+//! connection, the watch goes on at another server without losing or repeating a change.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub struct Watch<'a> {
     pub(super) last_index: u64,
     /// The index of the next entry, and how many of its changes were returned.
     part: (u64, usize),
-    /// The same as of when the connection broke: these changes are skipped after reconnecting.
+    /// The value of `part` when the connection broke. These changes are skipped after reconnecting.
     skip: (u64, usize),
 }
 
@@ -177,7 +178,8 @@ impl Watch<'_> {
                         answer.endpoint,
                         self.last_index
                     );
-                    // If it hangs, a caller that waits for short times would never get past it.
+                    // The server may hang. A caller that waits only briefly each time would never
+                    // get past it.
                     self.answer = None;
                     self.client.skip_server();
                     sleep(PAUSE).await;

@@ -1,4 +1,5 @@
-//! The attributes of a file, as JSON and as query parameters.
+//! Converts the attributes of a file to and from the JSON of responses and the query parameters of
+//! requests.
 //!
 //! Requests have them as parameters, because a server from before attributes refuses those, and
 //! would ignore headers. The parameters can express all attributes that the store accepts.

@@ -1,4 +1,5 @@
-//! A content as blocks with hashes, which a client verifies as they arrive.
+//! The format in which a server sends a content as blocks with hashes, so that a client can verify
+//! each block as it arrives.
 //!
 //! A server knows the hash of a whole file, but not that of a range, of an earlier version, or of
 //! some files from parts. To send it in a header, it would have to read all of the bytes first.

@@ -1,4 +1,5 @@
-//! The cluster as the API has it, in plain types: none of Raft's internals.
+//! The JSON types for the status of a cluster and for changes of its members. They use plain
+//! numbers and strings, so that the API does not depend on the types of the Raft core.
 
 use serde::{Deserialize, Serialize};
 

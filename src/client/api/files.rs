@@ -1,4 +1,5 @@
-//! Files as the API has them: their metadata, changes, versions and paths.
+//! The JSON types for files, listings and changes, and the functions that turn a file's name into a
+//! path and its version into an ETag.
 
 use std::time::Duration;
 

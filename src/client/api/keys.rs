@@ -1,4 +1,4 @@
-//! The access keys of S3, as the API has them.
+//! The JSON types with which an operator creates and lists the access keys of the S3 API.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,6 +6,7 @@ use std::fmt;
 use jangada_files::{Access, Timestamp};
 use serde::{Deserialize, Serialize};
 
+/// The path of the access keys.
 pub const KEYS: &str = "/v1/keys";
 const MAX_NAME_BYTES: usize = 64;
 

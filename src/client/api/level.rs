@@ -1,4 +1,5 @@
-//! The feature level of a cluster, as the API has it.
+//! The JSON types that report the feature level of a cluster and raise it. The level says which
+//! commands all servers understand.
 
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +48,7 @@ impl ClusterLevel {
         Self { level, understands, members, machine: None }
     }
 
-    /// Says of each member that keeps the cluster from rising to this level why it does.
+    /// Returns a reason for each member that keeps the cluster from rising to this level.
     #[doc(hidden)]
     pub fn obstacles(&self, level: u32) -> Vec<String> {
         let obstacle = |&MemberLevel { id, understands, connected }| match understands {

@@ -1,4 +1,4 @@
-//! The limits of the store, as the API has them.
+//! The JSON types that report how much the store may hold, and change those limits.
 
 use jangada_files::Usage;
 use serde::{Deserialize, Serialize};

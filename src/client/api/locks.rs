@@ -1,4 +1,4 @@
-//! Locks as the API has them.
+//! The paths, the header and the JSON type with which a client takes, renews and releases a lock.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub const LOCKS: &str = "/v1/locks/";
 /// The path that renews a lock.
 pub const RENEW: &str = "/v1/lock/renew";
-/// The path that releases one.
+/// The path that releases a lock.
 pub const RELEASE: &str = "/v1/lock/release";
 /// The header with the token of a lock.
 pub const IF_LOCK: &str = "if-lock";

@@ -1,4 +1,5 @@
-//! The versions and the backups of a program's own state machine, as the API has them.
+//! The paths and JSON types with which an operator upgrades, saves and restores a program's own
+//! state machine.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ pub const MACHINE: &str = "/v1/machine";
 pub const MACHINE_UPGRADE: &str = "/v1/machine/upgrade";
 /// The path of a backup.
 pub const MACHINE_BACKUP: &str = "/v1/machine/backup";
-/// The path that restores one.
+/// The path that restores a backup.
 pub const MACHINE_RESTORE: &str = "/v1/machine/restore";
 
 /// The version of a state machine that is in force, and those that the members know.

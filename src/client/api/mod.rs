@@ -1,4 +1,5 @@
-//! What the HTTP client and the HTTP server agree on: the JSON types, ETags and paths.
+//! The JSON types, paths and ETags of the HTTP API. The client and the server both use these
+//! definitions, so they cannot disagree, and the OpenAPI document is generated from them.
 
 pub mod attributes;
 pub mod blocks;

@@ -1,4 +1,4 @@
-//! Uploads in parts, as the API has them.
+//! The paths and JSON types of uploads in parts, by which a large file is sent in several requests.
 
 use jangada_files::{Attributes, MultipartInfo, PartInfo};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A backup as a tar archive, which can go through a pipe.
+//! Writes and reads a backup as a tar archive, which can go through a pipe.
 //!
 //! Format 1 has these entries, in this order: `format` with the line `jangada-archive-1`, each
 //! content as `contents/HASH`, and `manifest.json`. So `tar -x` makes a backup directory of it, and
@@ -70,7 +70,7 @@ impl Client {
         let ((entries, mut queue), (done, written)) = (mpsc::channel(1), oneshot::channel());
         let write = move || {
             let entries = std::iter::from_fn(|| queue.blocking_recv());
-            // Fails if the backup has failed.
+            // Nobody waits for the result if the backup has failed already.
             let _ = done.send(write_archive(BufWriter::new(to), entries));
         };
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
@@ -121,7 +121,8 @@ fn temporary(error: io::Error) -> Error {
 /// Writes the entries up to the manifest. Without one, the archive gets no end mark.
 fn write_archive(mut out: impl Write, entries: impl Iterator<Item = Entry>) -> io::Result<()> {
     for (number, (path, mut bytes)) in entries.enumerate() {
-        // Not before there is something to write: if no server answers, the output stays empty.
+        // The archive begins only with its first entry, so that the output stays empty if no server
+        // answers.
         if number == 0 {
             let line = format!("{FORMAT}\n");
             write_entry(&mut out, FORMAT_ENTRY, line.len() as u64, line.as_bytes())?;
@@ -156,7 +157,7 @@ impl Archive {
     /// # Errors
     /// If it is no such archive, is cut short, or a content is damaged or missing.
     pub fn read(file: File, what: &str) -> Result<Self, Error> {
-        BackupSource::archive(file, what)?.sound().map(Self)
+        BackupSource::archive(file, what)?.require_undamaged().map(Self)
     }
 
     /// Its manifest.
@@ -177,7 +178,8 @@ impl BackupSource {
         Self::archive_after(&[], file, what)
     }
 
-    /// Does the same for a pipe from which these bytes have been `consumed`.
+    /// Reads an archive like [`archive`](Self::archive), from a pipe whose first bytes have been
+    /// `consumed` already.
     #[doc(hidden)]
     pub fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
@@ -266,7 +268,8 @@ impl Found {
     /// Of the kind `Other` if that block is not made of zeros.
     fn read_entries(&mut self, input: impl Read, start: u64) -> io::Result<()> {
         let most_entries = Capacity::default().files as usize * PASSES as usize;
-        // Raw: otherwise a long name of any size would be read into memory.
+        // The entries are read raw, because the library would read a long name of any size into
+        // memory.
         for entry in tar::Archive::new(input).entries()?.raw(true) {
             let mut entry = entry?;
             self.entries += 1;

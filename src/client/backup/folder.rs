@@ -1,4 +1,4 @@
-//! A backup in a directory.
+//! Writes and reads a backup in a local directory.
 //!
 //! Until it is finished, it has a `manifest.new`, which says that another attempt may continue with
 //! the contents that are there. Like a data directory, it is for its owner alone.
@@ -77,7 +77,7 @@ impl Target for Contents<'_> {
 
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error> {
         let local = |error: io::Error| Error::local(self.0, error);
-        // Its mode is 0600.
+        // A temporary file has the mode 0600, so only its owner can read the content.
         let mut kept = NamedTempFile::new_in(self.0).map_err(local)?;
         while let Some(bytes) = download.next().await? {
             kept.write_all(&bytes).map_err(local)?;
@@ -93,7 +93,7 @@ impl Backup {
     /// # Errors
     /// If there is no valid manifest, or a content is damaged or missing.
     pub async fn open(folder: &Path) -> Result<Self, Error> {
-        Ok(BackupSource::folder(folder).await?.sound()?.manifest.backup)
+        Ok(BackupSource::folder(folder).await?.require_undamaged()?.manifest.backup)
     }
 }
 
@@ -237,7 +237,8 @@ async fn remove_damaged(contents: &Path) -> io::Result<()> {
 
 async fn sync_contents(contents: &Path) -> io::Result<()> {
     let directory = fs::File::open(contents)?;
-    // Writes all of them at once, which is ten times as fast as one after the other. Only Linux can.
+    // Syncing the whole file system is ten times as fast as syncing each file. Only Linux can do
+    // it.
     #[cfg(target_os = "linux")]
     rustix::fs::syncfs(&directory)?;
     for entry in fs::read_dir(contents)? {

@@ -342,7 +342,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         let target = with_query(&target(name, "/stat")?, &parameters);
         let mut others = self.client.endpoints().len() - 1;
         loop {
-            match self.client.call_new(Request::get(&target)).await {
+            match self.client.call_needing_level_3(Request::get(&target)).await {
                 // The server that has listed the file knows of layouts.
                 Err(error) if error.code() == "needs_upgrade" && others > 0 => others -= 1,
                 answer => return answer?.json(),

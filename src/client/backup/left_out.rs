@@ -1,4 +1,5 @@
-//! What a cluster has besides its files.
+//! Records what a backup does not save: locks, unfinished uploads, access keys and changed limits.
+//! A restore reports these, so that the operator can set them up again.
 
 use jangada_actors::Consistency;
 use jangada_files::{Capacity, Limits};
@@ -28,7 +29,8 @@ pub struct LeftOut {
 }
 
 impl Client {
-    /// Asks for what a backup leaves out. No backup fails for it.
+    /// Asks the cluster for what a backup leaves out. If it does not answer, the backup still
+    /// succeeds.
     pub(super) async fn left_out(&self, locks: Vec<String>, consistency: Consistency) -> LeftOut {
         let locks = Some(locks);
         // Only a leader can answer, and there may be none.

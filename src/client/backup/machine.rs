@@ -33,7 +33,7 @@ impl Client {
         let to = file.set_len(0).and_then(|()| file.try_clone()).map_err(failed)?;
         let backup =
             self.backup_machine_to(to, &folder.to_string_lossy(), consistency, progress).await?;
-        // It is left, and empty, if a backup of files was tried first.
+        // An attempt at a backup of files may have left this folder behind, empty.
         let _ = fs::remove_dir(folder.join(CONTENTS));
         file.sync_all().map_err(failed)?;
         fs::rename(folder.join(UNFINISHED_MANIFEST), folder.join(FILE)).map_err(failed)?;
@@ -41,7 +41,8 @@ impl Client {
         Ok(backup)
     }
 
-    /// Does the same, but writes the backup to `to`, on a thread of its own. `what` names that in errors.
+    /// Saves the state like [`backup_machine`](Self::backup_machine), but writes the backup to
+    /// `to`, on a thread of its own. `what` names the destination in errors.
     ///
     /// # Errors
     /// As for [`backup_machine`](Self::backup_machine). What has been written then is no backup.

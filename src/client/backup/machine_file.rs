@@ -1,4 +1,4 @@
-//! The backup of a program's own state machine, which is one file.
+//! The file format for the backup of a program's own state machine, with its writer and its reader.
 //!
 //! ```text
 //! backup = "jangada-machine-backup-1\n", frame(description), frame(part of the state)*, frame()
@@ -21,7 +21,7 @@ use tempfile::NamedTempFile;
 use crate::content::Content;
 use crate::error::Error;
 
-/// Its name in the folder of a backup.
+/// The name of the backup's file, if it is saved in a folder.
 pub(super) const FILE: &str = "machine.backup";
 const FIRST_LINE: &[u8] = b"jangada-machine-backup-1\n";
 const MAX_FRAME_BYTES: usize = 1 << 20;
@@ -62,7 +62,7 @@ pub struct FrameWriter(blake3::Hasher);
 #[derive(Debug, Default)]
 pub struct FrameReader {
     unread: BytesMut,
-    /// Of all before `unread`.
+    /// The hash of all bytes before `unread`.
     hasher: blake3::Hasher,
     backup: Option<MachineBackup>,
     has_ended: bool,
@@ -85,6 +85,7 @@ impl FrameWriter {
 }
 
 impl FrameReader {
+    /// Adds the next bytes of the backup.
     pub fn feed(&mut self, piece: &[u8]) {
         self.unread.put_slice(piece);
     }
@@ -207,7 +208,7 @@ impl MachineBackup {
             return Err(failed(io::Error::other("it is not a regular file")));
         }
         let folder = path.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
-        // Its mode is 0600.
+        // A temporary file has the mode 0600, so only its owner can read the backup.
         let file = NamedTempFile::new_in(folder).map_err(failed)?;
         let backup = Self::copy(pieces, file.as_file(), &path.display().to_string())?;
         file.as_file().sync_all().map_err(failed)?;
@@ -230,7 +231,7 @@ impl MachineSource {
         Self::new(Content::from_file(&MachineBackup::file_at(path))?)
     }
 
-    /// Does the same for any content.
+    /// Reads and checks the backup in a content. Blocks until that is done.
     ///
     /// # Errors
     /// As for [`MachineBackup::verify`].
@@ -239,12 +240,12 @@ impl MachineSource {
         Ok(Self { content, backup })
     }
 
-    /// What it has.
+    /// Returns the description of the backup.
     pub fn backup(&self) -> &MachineBackup {
         &self.backup
     }
 
-    /// Reads it again. Each piece blocks.
+    /// Reads the backup again, piece by piece. Each step of the iterator blocks.
     #[doc(hidden)]
     pub fn pieces(&self) -> impl Iterator<Item = Result<Bytes, Error>> {
         pieces_of(&self.content)

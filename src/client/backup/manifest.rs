@@ -1,4 +1,5 @@
-//! The manifest of a backup.
+//! Writes and checks the manifest of a backup, the JSON file that lists each saved file with the
+//! hash of its content.
 //!
 //! Format 1 lists names and contents. Format 2 adds `attributes`, by name, and allows the names of
 //! feature level 3. A backup that needs neither is written in format 1, for older programs.
@@ -237,7 +238,7 @@ impl Manifest {
         files.filter(|(place, _)| !self.faults.contains_key(place)).map(|(_, entry)| entry)
     }
 
-    /// The others.
+    /// Returns the files that cannot be restored, each with the reason.
     pub(super) fn damaged(&self) -> Vec<FailedFile> {
         let failed = |(place, fault): (&usize, &String)| FailedFile {
             name: self.backup.files[*place].name.clone(),

@@ -28,7 +28,7 @@ pub(super) struct Version {
 /// How far a backup has come with a version.
 #[derive(Clone)]
 pub(super) enum Known {
-    /// A change has told of it, which says too little.
+    /// The version is known only from a change event, which lacks its hash and its attributes.
     Nothing,
     Listed(Box<FileDetails>),
     Saved(Box<Saved>),
@@ -71,7 +71,7 @@ impl Version {
 }
 
 impl Mirror {
-    /// An empty one, for a list whose first page is of this index.
+    /// Creates an empty mirror, for a list whose first page is of this log index.
     pub(super) fn new(index: u64) -> Self {
         let (files, later, waiting, urgent) = Default::default();
         Self { files, index, later, position: index, is_listing: true, waiting, urgent }

@@ -1,4 +1,5 @@
-//! Restores a backup.
+//! Stores the files of a backup in a cluster. Files that the cluster already has are skipped, so an
+//! interrupted restore can be run again. A report names all that could not be brought back.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -111,7 +112,7 @@ impl Client {
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
-        let source = BackupSource::folder(folder).await?.sound()?;
+        let source = BackupSource::folder(folder).await?.require_undamaged()?;
         self.restore_from(&source, replace, progress).await?.summary()
     }
 
@@ -371,7 +372,7 @@ impl<'a> Restoring<'a> {
             return Ok(None);
         }
         let detail = "a name that ends in `/` or has more than 1,024 bytes needs feature level 3";
-        Err(Refusal::foreseen(409, "needs_upgrade", detail))
+        Err(Refusal::predicted(409, "needs_upgrade", detail))
     }
 
     async fn store(
@@ -451,7 +452,9 @@ impl RestoreReport {
                 self.losses.extend((!lacks.is_empty()).then_some(Loss { name, lacks }));
             }
             Ok(None) => self.skipped_markers.push(name),
-            Err(error) => self.failed.push(FailedFile { error: explained(&name, error), name }),
+            Err(error) => {
+                self.failed.push(FailedFile { error: with_name_and_advice(&name, error), name })
+            }
         }
     }
 
@@ -497,7 +500,7 @@ fn is_about_the_file(error: &Error) -> bool {
 }
 
 /// Adds the name of the file to a refusal, and what to do about it.
-fn explained(name: &str, error: Error) -> Error {
+fn with_name_and_advice(name: &str, error: Error) -> Error {
     let advice = match error.code() {
         "too_large" => {
             ". Raise the limit (`jangada limits`, or the servers' `http-body`), then restore again"

@@ -1,4 +1,5 @@
-//! A backup that is read: where its contents are, and which of its files are damaged.
+//! Represents a backup that has been read and checked, whether it is a folder or an archive. A
+//! restore learns from it where each content is, and which files are damaged.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -70,7 +71,7 @@ impl BackupSource {
     }
 
     /// Fails if any file is damaged.
-    pub(super) fn sound(self) -> Result<Self, Error> {
+    pub(super) fn require_undamaged(self) -> Result<Self, Error> {
         match self.manifest.damaged().into_iter().next() {
             Some(FailedFile { error, .. }) => {
                 Err(Error::Damaged(format!("{error}; nothing was restored")))

@@ -1,4 +1,5 @@
-//! A lock that is held by a thread.
+//! The guard of a lock for programs that are not async. A background thread renews the lock, and
+//! dropping the guard releases it.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ impl Lock {
 
     /// Whether the lock is still held, as far as this program knows.
     pub fn is_held(&self) -> bool {
-        // By the clock of the background: that of the caller's runtime may be paused.
+        // The background runtime reads the clock, because that of the caller's runtime may be
+        // paused.
         self.background.block_on(async { self.inner().is_held() })
     }
 

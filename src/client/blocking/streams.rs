@@ -1,4 +1,5 @@
-//! What arrives bit by bit: contents and changes.
+//! Downloads and watches for programs that are not async. A download is a reader, and a watch is an
+//! iterator over changes.
 
 use std::io::{self, BufRead, Read};
 use std::time::Duration;

@@ -13,7 +13,7 @@ use crate::error::{Error, Refusal};
 /// cluster that an older release has founded.
 pub(super) type Expected = Arc<OnceLock<Option<Uuid>>>;
 
-/// The code of the error if an answer has another.
+/// The code of the error for an answer from another founding.
 pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
 
 impl Client {
@@ -24,7 +24,8 @@ impl Client {
         Self { founding: Some(Arc::new(Some(founding).into())), ..self.clone() }
     }
 
-    /// The same for the founding that answers first, to this client or to one of its clones.
+    /// Returns a client that takes answers only from the founding that answers first, to it or to
+    /// one of its clones.
     pub(crate) fn in_one_cluster(&self) -> Self {
         Self { founding: Some(self.founding.clone().unwrap_or_default()), ..self.clone() }
     }
@@ -52,6 +53,6 @@ impl Client {
              knows nothing of that one's files and changes: list the files again, and start over",
             answer.endpoint
         );
-        Err(Refusal::foreseen(410, OTHER_CLUSTER, detail))
+        Err(Refusal::predicted(410, OTHER_CLUSTER, detail))
     }
 }

@@ -1,4 +1,6 @@
-//! Sends requests, and retries them at other servers.
+//! Defines the [`Client`], and the loop that its requests go through: choose a server, make an
+//! attempt, and go on to the next server if the attempt fails. All attempts at a change carry the
+//! same idempotency key. `retry.rs` decides when to give up.
 
 mod founding;
 
@@ -86,7 +88,7 @@ pub struct Client {
 /// What a client shares with those that are made from it.
 struct Shared {
     authorization: Option<HeaderValue>,
-    /// A renewal must not queue behind uploads.
+    /// Separate connections for locks, because a renewal must not queue behind uploads.
     lock_pool: Arc<Pool>,
     watched_locks: Semaphore,
     /// The uuids for idempotency keys that no change in flight uses, and the last number of each.
@@ -173,7 +175,8 @@ impl Client {
         Self { fence: Some(token), ..self.clone() }
     }
 
-    /// The same client for requests about locks, which nobody is told about if they take long.
+    /// Returns a client for requests about locks. It uses their own connections, and its requests
+    /// are not reported as slow, because waiting for a lock is normal.
     pub(super) fn for_locks(&self) -> Self {
         Self { pool: Arc::clone(&self.shared.lock_pool), activity: Arc::default(), ..self.clone() }
     }
@@ -237,7 +240,8 @@ impl Client {
 
     /// Tries one server after the other, until one succeeds or another attempt is useless.
     async fn call_with_retries(&self, pending: &PendingRequest) -> Result<Answer, Error> {
-        // Local, because concurrent requests advance `self.next_server`, too.
+        // Each call keeps its own position, because concurrent requests advance `self.next_server`,
+        // too.
         let mut next_server =
             self.choose_server(&pending.request, self.next_server.load(Relaxed)).await;
         let mut tries = RetryState::new(&pending.request, self.endpoints.len(), self.timeout);
@@ -368,7 +372,8 @@ impl Client {
             true => deadline.max(began + self.silence()),
             false => deadline,
         };
-        // What gets its turn at the last moment would be cut off, with an unknown outcome.
+        // A request that gets a connection at the last moment would be cut off, with an unknown
+        // outcome.
         let patience = deadline.saturating_duration_since(began).min(self.silence()) / 2;
         let lease =
             timeout_at(began + patience, self.pool.lease(endpoint)).await.map_err(|_| {
@@ -461,7 +466,7 @@ impl Client {
         }
     }
 
-    /// What is sent in an attempt that begins now.
+    /// Builds the HTTP request for an attempt that begins now.
     fn message(
         &self,
         endpoint: &Endpoint,

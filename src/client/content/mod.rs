@@ -1,4 +1,5 @@
-//! Contents to upload, which can be read again for a retry.
+//! A [`Content`] is the source of an upload: bytes in memory, a file, or a stream that was spooled
+//! to a temporary file. It can be read more than once, because a request may have to be retried.
 
 mod steady;
 
@@ -91,7 +92,8 @@ impl Content {
         Self::read_limited(Capacity::default().file_bytes, reader, what.into())
     }
 
-    /// The same with a limit of `most` bytes: an endless stream would fill the disk.
+    /// Reads a stream like [`from_reader`](Self::from_reader), but at most `most` bytes, because an
+    /// endless stream would fill the disk.
     fn read_limited(most: u64, mut reader: impl Read, what: String) -> Result<Self, Error> {
         let mut bytes = Vec::new();
         if let Err(error) = reader.by_ref().take(SMALL + 1).read_to_end(&mut bytes) {

@@ -1,4 +1,5 @@
-//! Files that somebody changes while they are read.
+//! Detects that a local file changes while it is uploaded, so that no mixture of two versions is
+//! stored.
 //!
 //! If two passes over a file give the same bytes, it has had these bytes between the two. So a file
 //! is hashed before it is sent, and its last piece goes out only if all that was sent has the same
