@@ -66,6 +66,7 @@ mod endpoint;
 mod error;
 mod files;
 mod guard;
+mod in_memory;
 mod keys;
 mod level;
 mod limits;

@@ -35,4 +35,5 @@ mod signals;
 mod support;
 mod sync;
 mod unreachable;
+mod verbs;
 mod wrapper;

@@ -14,7 +14,7 @@
 //! client.if_lock(lock.token()).put("notes.txt", &content, Precondition::Always)?;
 //! drop(lock);
 //!
-//! assert_eq!(client.get("notes.txt")?, b"set sail");
+//! assert_eq!(client.read_bytes("notes.txt")?, "set sail");
 //! for change in client.watch(None, "notes")? {
 //!     println!("{:?}", change?);
 //! }
@@ -27,14 +27,16 @@ mod streams;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_actors::{Background, Consistency};
-use jangada_files::LockToken;
+use jangada_files::{Attributes, LockToken};
 
 pub use lock::Lock;
 pub use streams::{Download, Watch};
 
 use crate::{
-    Appended, Content, Error, FileInfo, Holder, Options, Precondition, ReadOptions, Renamed, Status,
+    Appended, Content, Deleted, Error, FileDetails, FileInfo, Holder, Options, Precondition,
+    ReadOptions, Renamed, Status,
 };
 
 /// A [`Client`](crate::Client) whose calls return when they are done, with the same guarantees and
@@ -49,6 +51,18 @@ pub struct Client {
     background: Background,
 }
 
+impl crate::Client {
+    /// Returns a clone whose calls block.
+    ///
+    /// # Errors
+    /// If the system refuses the thread that serves blocking clients.
+    pub fn blocking(&self) -> Result<Client, Error> {
+        let refused = |error| Error::Local { what: "the thread of the client".to_owned(), error };
+        let background = Background::get().map_err(refused)?;
+        Ok(Client { inner: self.clone(), background })
+    }
+}
+
 impl Client {
     /// Creates a client. It connects with the first request.
     ///
@@ -56,9 +70,7 @@ impl Client {
     /// If there are no endpoints, if the authority or the token cannot be used, or if the system
     /// refuses a thread.
     pub fn new(options: Options) -> Result<Self, Error> {
-        let refused = |error| Error::Local { what: "the thread of the client".to_owned(), error };
-        let background = Background::get().map_err(refused)?;
-        Ok(Self { inner: crate::Client::new(options)?, background })
+        crate::Client::new(options)?.blocking()
     }
 
     /// Makes any call of the async client, and waits for it.
@@ -72,6 +84,12 @@ impl Client {
     /// ```
     pub fn run<'a, F: Future>(&'a self, call: impl FnOnce(&'a crate::Client) -> F) -> F::Output {
         self.background.block_on(async { call(&self.inner).await })
+    }
+
+    /// Returns a clone whose requests are retried for this long, in place of [`Options::timeout`].
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { inner: self.inner.with_timeout(timeout), background: self.background.clone() }
     }
 
     /// Returns the same client, which changes files only while the lock with this token is held.
@@ -90,6 +108,16 @@ impl Client {
         self.run(|client| client.put(name, content, precondition, |_| {}))
     }
 
+    /// Stores bytes under a name, and replaces the file that has that name.
+    pub fn put_bytes(
+        &self,
+        name: &str,
+        content: impl Into<Bytes>,
+        attributes: Attributes,
+    ) -> Result<FileInfo, Error> {
+        self.run(|client| client.put_bytes(name, content, attributes))
+    }
+
     /// Appends a content to a file.
     pub fn append(
         &self,
@@ -100,16 +128,19 @@ impl Client {
         self.run(|client| client.append(name, content, precondition, |_| {}))
     }
 
-    /// Returns the whole content of a file, in memory. [`read`](Self::read) streams it.
+    /// Appends bytes to a file.
+    pub fn append_bytes(&self, name: &str, content: impl Into<Bytes>) -> Result<Appended, Error> {
+        self.run(|client| client.append_bytes(name, content))
+    }
+
+    /// Returns the whole content of a file. [`read`](Self::read) streams it instead.
+    pub fn read_bytes(&self, name: &str) -> Result<Bytes, Error> {
+        self.run(|client| client.read_bytes(name))
+    }
+
+    /// Returns what [`read_bytes`](Self::read_bytes) returns, as a vector.
     pub fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
-        self.run(|client| async move {
-            let mut download = client.read(name, ReadOptions::default()).await?;
-            let mut content = Vec::new();
-            while let Some(bytes) = download.next().await? {
-                content.extend_from_slice(&bytes);
-            }
-            Ok(content)
-        })
+        self.read_bytes(name).map(Vec::from)
     }
 
     /// Begins to read a file, or a range or an earlier version of it.
@@ -121,6 +152,11 @@ impl Client {
     /// Returns the current metadata of a file.
     pub fn stat(&self, name: &str) -> Result<FileInfo, Error> {
         self.run(|client| client.stat(name, None, Consistency::Linearizable))
+    }
+
+    /// Returns the current metadata of a file, with its attributes and its time to live.
+    pub fn details(&self, name: &str) -> Result<FileDetails, Error> {
+        self.run(|client| client.details(name, None, Consistency::Linearizable))
     }
 
     /// Returns all files whose names begin with `prefix`, by name.
@@ -138,6 +174,16 @@ impl Client {
         self.run(|client| client.copy(from, to, None, precondition))
     }
 
+    /// Replaces all attributes of a file. Without a time, it gets that of the leader.
+    pub fn set_attributes(
+        &self,
+        name: &str,
+        attributes: &Attributes,
+        precondition: Precondition,
+    ) -> Result<FileInfo, Error> {
+        self.run(|client| client.set_attributes(name, attributes, precondition))
+    }
+
     /// Renames a file. No other file may have the new name.
     pub fn rename(
         &self,
@@ -148,9 +194,24 @@ impl Client {
         self.run(|client| client.rename(name, to, precondition))
     }
 
+    /// Renames a file, and deletes the one that has the new name, if there is one.
+    pub fn rename_over(
+        &self,
+        name: &str,
+        to: &str,
+        precondition: Precondition,
+    ) -> Result<Renamed, Error> {
+        self.run(|client| client.rename_over(name, to, precondition))
+    }
+
     /// Deletes a file. Returns the log index of the deletion.
     pub fn delete(&self, name: &str, precondition: Precondition) -> Result<u64, Error> {
         self.run(|client| client.delete(name, precondition))
+    }
+
+    /// Deletes up to 1,000 files in one step. A missing file is no error.
+    pub fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
+        self.run(|client| client.delete_each(names))
     }
 
     /// Watches changes of files whose names begin with `prefix`: those after the log index `from`,
@@ -187,6 +248,16 @@ impl Client {
     /// Returns who holds a lock, if anybody does.
     pub fn holder(&self, name: &str) -> Result<Option<Holder>, Error> {
         self.run(|client| client.holder(name))
+    }
+
+    /// Returns the holders of the locks whose names begin with `prefix`, by name.
+    pub fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
+        self.run(|client| client.holders(prefix))
+    }
+
+    /// Waits until a lock has a holder other than the `known` one, and returns that holder.
+    pub fn next_holder(&self, name: &str, known: Option<LockToken>) -> Result<Holder, Error> {
+        self.run(|client| client.next_holder(name, known))
     }
 
     /// Returns the status of the cluster, as its leader sees it if that can be reached.

@@ -169,6 +169,13 @@ impl Client {
         Ok(Self { pool, endpoints, next_server, timeout, fence, founding, shared, activity })
     }
 
+    /// Returns a clone whose requests are retried for this long, in place of [`Options::timeout`].
+    /// It shares the connections of this client, and so its time limit for opening one.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
     /// Returns the same client, which changes files only while the lock with this token is held.
     /// Otherwise a change is refused with `lock_lost`. The check and the change are one step.
     pub fn if_lock(&self, token: LockToken) -> Self {
