@@ -109,7 +109,7 @@ pub use protocol::limits::{MAX_AGES, MAX_EXPIRED};
 pub use protocol::logged::{LoggedRequest, Sample, expiry_of, request_of, sample_of};
 pub use protocol::operation::{
     command_of, expire_locks, expire_multiparts, keeps_time, open_session_at, raise_level,
-    raised_level, renews, report_ages, reports_ages, stamp, timed,
+    raised_level, renews, report_ages, reports_ages, timed, with_cluster,
 };
 pub use protocol::query::awaited_turn;
 pub use protocol::reply::encode as encode_reply;

@@ -3,6 +3,7 @@
 mod crates;
 mod dependencies;
 mod links;
+mod rooms;
 
 use std::fs;
 use std::path::{Path, PathBuf};

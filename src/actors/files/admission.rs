@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangada_files::{
-    FeatureLevel, Timestamp, close_session, keeps_time, open_session, renews, stamp, timed,
+    FeatureLevel, Timestamp, close_session, keeps_time, open_session, renews, timed, with_cluster,
 };
 use jangada_raft::{Entries, Payload, RoleKind};
 use uuid::Uuid;
@@ -54,7 +54,7 @@ impl Admission for FileAdmission {
         let command = self.shared.feature_level().impose_on(command);
         let command = if self.adds_time { timed(command, date()) } else { command };
         // Lock tokens name the founding, because a cluster that is founded again has the same uuid.
-        stamp(command, self.founding.unwrap_or(self.cluster))
+        with_cluster(command, self.founding.unwrap_or(self.cluster))
     }
 
     fn reserve_claim(&self, command: &Bytes) -> ReserveClaim {

@@ -79,7 +79,7 @@ mod tests {
         Answer, Command, IdempotencyKey, LockToken, Query, Request, expire_locks, open_session_at,
         raise_level, raised_level, renew, report_ages,
     };
-    use crate::{Timestamp, expire_multiparts, stamp};
+    use crate::{Timestamp, expire_multiparts, with_cluster};
 
     const NEEDS_LOCKS: Refusal =
         Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };
@@ -137,7 +137,7 @@ mod tests {
         let mut harness = Harness::with_locks();
         let payload = harness.timed_request(acquire(1, "lock"), b"");
         assert_eq!(raised_level(&payload), Some(FeatureLevel::ATTRIBUTES));
-        let answer = harness.apply(stamp(payload, uuid(7)));
+        let answer = harness.apply(with_cluster(payload, uuid(7)));
         assert!(
             matches!(answer, Ok(Answer::Acquired { lock, .. }) if lock.token.cluster() == uuid(7))
         );

@@ -22,7 +22,7 @@ const MAX_HEADER: usize = 8 * 1024;
 /// The maximum size of a header at the level that has attributes, and lists of parts and deletions.
 const MAX_LONG_HEADER: usize = 2 << 20;
 
-/// The uuid of the cluster that has logged an entry. The leader [fills it in](stamp).
+/// The uuid of the cluster that has logged an entry. The leader [fills it in](with_cluster).
 type ClusterId = [u8; 16];
 
 /// The first bytes of the operations that go on with a [`ClusterId`].
@@ -195,14 +195,14 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// returns any other as it is. The store cannot be told instead: a salvaged cluster has a new uuid,
 /// and must apply the entries of the old one as that did.
 #[doc(hidden)]
-pub fn stamp(payload: Bytes, cluster: Uuid) -> Bytes {
+pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let (_, start) = open_envelope(&payload);
     if payload.len() <= start + size_of::<ClusterId>() || !WITH_CLUSTER.contains(&payload[start]) {
         return payload;
     }
-    let mut stamped = Vec::from(payload);
-    stamped[start..][1..=size_of::<ClusterId>()].copy_from_slice(cluster.as_bytes());
-    stamped.into()
+    let mut rewritten = Vec::from(payload);
+    rewritten[start..][1..=size_of::<ClusterId>()].copy_from_slice(cluster.as_bytes());
+    rewritten.into()
 }
 
 /// Describes a payload in one line, for people: `append notes.txt +5 B`. Accepts any bytes.

@@ -8,7 +8,7 @@ use s3s::xml::{DeError, DeResult, Deserializer};
 use s3s::{S3Result, s3_error};
 
 use super::conditions::{Conditions, timestamp, unquoted};
-use super::{Call, sought_name};
+use super::{Call, lookup_name};
 use crate::error::{OrS3, no_such_key, precondition_failed};
 use crate::response::{Response, document, empty};
 use crate::text::{number, parse_date};

@@ -11,7 +11,7 @@ use crate::testing::acquire;
 use crate::testing::objects::{at, complete, copy, label, rich};
 use crate::{
     Access, AccessKey, Attributes, FeatureLevel, IdempotencyKey, LockToken, raise_level, renew,
-    report_ages, stamp,
+    report_ages, with_cluster,
 };
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
@@ -47,9 +47,9 @@ fn store(version: u32) -> Harness {
         harness.serial = 100;
         for (number, name) in [(5 << 100, "held"), (6 << 100, "revoked")] {
             let payload = harness.request(acquire(number, name), b"holder");
-            harness.apply(stamp(payload, uuid(77))).unwrap();
+            harness.apply(with_cluster(payload, uuid(77))).unwrap();
         }
-        harness.apply(stamp(renew(LockToken::new(uuid(77), 14)), uuid(77))).unwrap();
+        harness.apply(with_cluster(renew(LockToken::new(uuid(77), 14)), uuid(77))).unwrap();
         harness.rename("revoked", "renamed").unwrap();
         harness.apply(report_ages(vec![(15, 2500), (16, 700)])).unwrap();
     }

@@ -12,7 +12,7 @@ use crate::testing::{
 };
 use crate::{
     ChangeKind, Command, FeatureLevel, FileStore, MAX_EXPIRED, Query, awaited_turn, expire_locks,
-    makes_room, renew, report_ages, reports_ages, stamp,
+    makes_room, renew, report_ages, reports_ages, with_cluster,
 };
 
 impl Harness {
@@ -125,18 +125,21 @@ fn a_token_passes_only_in_its_cluster() {
     let mut harness = Harness::with_locks();
     let (old, new) = (uuid(70), uuid(71));
     let payload = harness.request(acquire(1, "lock"), b"");
-    let lock = acquired(harness.apply(stamp(payload, old)));
+    let lock = acquired(harness.apply(with_cluster(payload, old)));
     let (own, foreign) = (LockToken::new(old, 2), LockToken::new(new, 2));
     assert_eq!(lock.token, own);
     for (token, cluster) in [(foreign, old), (own, new), (foreign, new)] {
         let fenced = harness.request(append("lock").if_lock(token), b"x");
         for payload in [fenced, renew(token)] {
-            assert_eq!(harness.apply(stamp(payload, cluster)), Err(Refusal::LockLost { token }));
+            assert_eq!(
+                harness.apply(with_cluster(payload, cluster)),
+                Err(Refusal::LockLost { token })
+            );
         }
     }
-    harness.apply(stamp(renew(own), old)).unwrap();
+    harness.apply(with_cluster(renew(own), old)).unwrap();
     for other in [harness.request(append("lock"), &[0; 50]), Bytes::new(), vec![4; 16].into()] {
-        assert_eq!(stamp(other.clone(), old), other);
+        assert_eq!(with_cluster(other.clone(), old), other);
     }
 }
 
