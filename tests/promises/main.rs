@@ -17,6 +17,7 @@ mod facts;
 mod fingerprints;
 mod language;
 mod log_filters;
+mod log_targets;
 mod metrics;
 mod openapi;
 #[path = "../daemon/process.rs"]
