@@ -1,5 +1,5 @@
-//! Busy links, which are not in the paper: a server that waits for a message behind data that is
-//! still arriving does not time out.
+//! A server does not time out while the message that it waits for is queued behind data that is
+//! still arriving. This rule is an addition to the paper.
 //!
 //! A heartbeat waits behind the entries that were sent before it, and on a slow link these take
 //! longer than any sensible election timeout. Only the driver sees the bytes of a message that is
@@ -22,6 +22,7 @@ impl Node {
         self.links_watched = true;
     }
 
+    /// Whether the driver has declared that it watches the links.
     #[doc(hidden)]
     pub fn are_links_watched(&self) -> bool {
         self.links_watched
@@ -57,7 +58,8 @@ impl Node {
     }
 
     /// Whether this message asks to replace a leader from which data is still arriving. The server
-    /// would refuse if that were complete (leader stickiness), but may have forgotten its promise.
+    /// would refuse the request if the leader's message had arrived completely (leader stickiness),
+    /// but its promise to that leader may have expired in the meantime.
     #[doc(hidden)]
     pub fn disturbs_busy_leader(
         &self,

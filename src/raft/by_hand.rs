@@ -1,5 +1,6 @@
-//! What a sandbox does to a running server, so that a situation of the paper can be staged by hand.
-//! These are no [`Input`](super::Input)s, because no server of a real cluster is subject to them.
+//! These methods let a sandbox change the options and the election timer of a running server, so
+//! that a scenario can stage a situation from the paper. They are not [`Input`](super::Input)s,
+//! because they never happen to a server of a real cluster.
 
 use super::node::{Context, Node, RandomSource};
 use super::{Options, Time};

@@ -1,4 +1,5 @@
-//! Who votes, and what a quorum is (sections 5.2 and 6).
+//! A [`Configuration`] says which servers belong to the cluster, and which of them vote. Elections,
+//! commits and reads all ask it whether a quorum has been reached (sections 5.2 and 6).
 
 use std::fmt;
 
@@ -20,7 +21,7 @@ pub struct Configuration {
     outgoing: Vec<ServerId>,
     learners: Vec<ServerId>,
     target: Vec<ServerId>,
-    /// Only priorities other than [`DEFAULT_PRIORITY`].
+    /// The priorities that differ from [`DEFAULT_PRIORITY`].
     priorities: Vec<(ServerId, u8)>,
 }
 
@@ -144,7 +145,7 @@ impl Configuration {
         learned: impl Fn(ServerId) -> bool,
     ) -> Result<Self, ChangeRefusal> {
         let (mut voters, mut next) = (self.future_voters().to_vec(), self.clone());
-        // Except those that are learners only in order to become voters.
+        // Learners stay, except those that are learners only in order to become voters.
         next.learners.retain(|it| !self.target.contains(it) || learned(*it));
         match change {
             Change::Add(server) => voters.push(*server),
@@ -252,9 +253,8 @@ fn reached_by_majority<T: Ord + Copy + Default>(
     place.and_then(|place| values.get(place).copied()).unwrap_or_default()
 }
 
-/// `voters S1 S2 S3`, followed by `from`, `learners`, `to` and `priority` where they apply.
 impl Configuration {
-    /// Parses what is displayed, such as `voters S1 S2 learners S3`.
+    /// Parses the format that `Display` writes, such as `voters S1 S2 learners S3`.
     #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         let (mut parsed, mut list) = (Self::default(), "");
@@ -279,6 +279,7 @@ impl Configuration {
     }
 }
 
+/// Shows `voters S1 S2 S3`, followed by `from`, `learners`, `to` and `priority` where they apply.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut list = |word: &str, servers: &[ServerId]| {

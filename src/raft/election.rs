@@ -1,4 +1,7 @@
-//! Elections (sections 5.2 and 5.4.1), with pre-vote and leader stickiness (thesis 9.6 and 4.2.3).
+//! A server that hears from no leader starts an election, and becomes the leader if a majority
+//! votes for it (section 5.2). This module has both sides: requesting and counting votes, and
+//! granting them to candidates whose log is up-to-date (section 5.4.1). Pre-votes and leader
+//! stickiness keep a server that was cut off from deposing a working leader (thesis 9.6 and 4.2.3).
 
 use jangada_museum::{Bug, is_on};
 
@@ -39,8 +42,8 @@ impl Node {
         }
     }
 
-    /// Requests the votes of all other voters, and counts those there are: the own vote may already
-    /// be a majority.
+    /// Requests the votes of all other voters. It also counts the votes at once, because this
+    /// server's own may already be a majority.
     pub(super) fn request_votes(&mut self, context: &mut Context<'_>) {
         let (pre_vote, forced) = match &self.role {
             Role::PreCandidate(campaign) => (true, campaign.forced),
@@ -89,8 +92,8 @@ impl Node {
         context.send(from, RequestVoteReply { term, pre_vote, vote, early });
     }
 
-    /// Why the vote is refused. It is granted to a candidate whose log is at least as up-to-date,
-    /// if this server has voted for no other in this term.
+    /// Returns why the vote is refused, if it is. A vote is granted to a candidate whose log is at
+    /// least as up-to-date, if this server has voted for no other in this term.
     fn reason_to_refuse(
         &self,
         candidate: ServerId,
@@ -159,8 +162,8 @@ impl Node {
         reply: RequestVoteReply,
         context: &mut Context<'_>,
     ) {
-        // A server that is to join also refuses without a log, and would prevent the cluster from
-        // being founded.
+        // A server that waits to join refuses even though it has no log. Counting that refusal
+        // would prevent the cluster from being founded.
         if self.may_bootstrap() && reply.vote == Err(VoteRefusal::Recovering) {
             return;
         }
@@ -204,8 +207,9 @@ impl Node {
         }
     }
 
-    /// Campaigns if it still may. A snapshot that was installed since it asked may remove it, or
-    /// show that the cluster that it was founding exists already.
+    /// Starts the real election, if this server still may. A snapshot that was installed since it
+    /// asked for pre-votes may have removed it, or shown that the cluster that it was founding
+    /// exists already.
     fn on_pre_votes_won(&mut self, context: &mut Context<'_>) {
         let Role::PreCandidate(campaign) = &self.role else { return };
         let forced = campaign.forced;

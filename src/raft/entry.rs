@@ -1,5 +1,6 @@
-//! Log entries and contiguous batches of them. The [`Node`](super::Node) never touches a payload:
-//! it names ranges of the log, and the driver has the entries.
+//! The log consists of [`Entry`] values, which are stored and sent in shared batches ([`Entries`]).
+//! The [`Node`](super::Node) never touches a payload: it names ranges of the log, and the driver
+//! has the entries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use super::{Configuration, Term};
 /// The content of an entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Payload {
-    /// Nothing. The first entry of a new leader, which lets it commit the entries of earlier terms
-    /// (section 8).
+    /// An empty entry. A new leader appends one first, which lets it commit the entries of earlier
+    /// terms (section 8).
     NoOp,
     /// The members of the cluster from this entry on (section 6). Every server uses the latest
     /// configuration in its log, committed or not.

@@ -1,12 +1,12 @@
-//! Fast failover, which is not in the paper: a server that learns that its leader's process has
-//! ended does not wait for an election timeout.
+//! Fast failover replaces a leader whose process has ended without waiting for an election timeout.
+//! It is an addition to the paper.
 //!
-//! It campaigns as soon as no lease can still be valid: the remaining voter with the lowest ID
-//! first, each further one a little later, to avoid split votes. Nobody is overruled, because
-//! servers that still hear from the leader do not vote.
+//! The followers campaign as soon as no lease can still be valid. The remaining voter with the
+//! lowest ID goes first and each further one a little later, to avoid split votes. Nobody is
+//! overruled, because servers that still hear from the leader do not vote.
 //!
-//! The hint is a connection that the leader closed, with nobody listening there afterwards. A wrong
-//! hint costs an election at most.
+//! The driver takes a process for ended if it has closed its connection, and nothing listens on its
+//! port afterwards. If that is wrong, it costs an election at most.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ use super::role::{Follower, Role};
 use super::{RoleChangeReason, ServerId, Time};
 
 impl Node {
-    /// Sets the election timer to this server's turn, if the process of its leader has ended. A
-    /// leader no longer counts on the server, and hands over to another one.
+    /// Handles the news that the process of `gone` has ended. If that was the leader, a follower
+    /// sets its election timer to its turn to campaign. A leader treats `gone` as silent, and so
+    /// does not choose it for a handover.
     pub(super) fn on_peer_gone(&mut self, gone: ServerId, context: &mut Context<'_>) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer_mut(gone)

@@ -1,5 +1,6 @@
-//! Leadership transfer (thesis 3.10): at an operator's request, to a server of a higher priority,
-//! or because the leader can no longer do its work.
+//! In a leadership transfer, or *handover*, a leader makes another voter its successor (thesis
+//! 3.10). It does so when an operator asks for it, when that voter has a higher priority, or when
+//! it can no longer do its work.
 //!
 //! The target is told to campaign as soon as everything has been sent to it; the order names the
 //! last entry that it must have. From then on, the leader accepts no writes and begins no rounds,
@@ -37,7 +38,7 @@ const MAX_PRIORITY_BACKOFF_FACTOR: u32 = 16;
 pub(crate) struct Handover {
     pub(crate) to: ServerId,
     pub(crate) why: HandoverReason,
-    /// When it is aborted.
+    /// When the transfer is aborted.
     pub(crate) until: Time,
     /// The target was told to campaign.
     pub(crate) timeout_now_sent: bool,
@@ -46,9 +47,10 @@ pub(crate) struct Handover {
 /// What a server must achieve to show that it could take over in time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Trial {
-    /// Must be on its disk, and committed.
+    /// The entry that must be committed, and on the server's disk.
     pub(crate) entry: Index,
-    /// Must be applied; the leader had applied it one round before the trial.
+    /// The index that the server must have applied. The leader had applied it one round before the
+    /// trial.
     pub(crate) applied: Index,
     /// The end of the trial.
     pub(crate) until: Time,
@@ -57,9 +59,9 @@ pub(crate) struct Trial {
 /// Detects whether a part of the server that must keep up with the log has stalled.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct StallDetector {
-    /// How far it had got when it last made progress.
+    /// The index that the part had reached when it last made progress.
     pub(crate) reached: Index,
-    /// When that was, or when it last had nothing to do.
+    /// When the part last made progress, or last had nothing to do.
     since: Time,
 }
 
@@ -75,7 +77,7 @@ impl StallDetector {
         Self { reached: Index(0), since: now }
     }
 
-    /// How long it has been stalled at `reached`, with work to do up to `goal`.
+    /// Returns how long the part has been stalled at `reached`, with work to do up to `goal`.
     pub(crate) fn stalled_for(&mut self, now: Time, reached: Index, goal: Index) -> Duration {
         if reached > self.reached || reached >= goal || now < self.since {
             *self = Self { reached, since: now };
@@ -202,11 +204,12 @@ impl Node {
         let Some(handover) = leader.handover.take() else { return };
         leader.last_round_without_lease = leader.round;
         if handover.timeout_now_sent {
-            // It has begun no round since then.
+            // The leader has begun no round since it sent `TimeoutNow`, so check-quorum counts from
+            // now.
             leader.confirmed.1 = context.now;
         }
-        // Back off for as long as it has led, so that repeated failures become less and less
-        // frequent.
+        // Back off for as long as this server has led, so that repeated failures become less and
+        // less frequent.
         let led = context.now.since(leader.elected_at);
         leader.priority_backoff_until =
             context.now + led.clamp(backoff, backoff.saturating_mul(MAX_PRIORITY_BACKOFF_FACTOR));
@@ -214,8 +217,8 @@ impl Node {
         let why = match handover.why {
             HandoverReason::Ordered | HandoverReason::Priority => {
                 self.begin_round(context);
-                // A membership change may have waited for this, and reads may keep postponing the
-                // timer.
+                // A membership change may have waited for the handover. It cannot be left to the
+                // timer, which reads may keep postponing.
                 return self.advance_membership_change(context);
             }
             HandoverReason::Removed => RoleChangeReason::Removed,
@@ -232,7 +235,7 @@ impl Node {
         context: &mut Context<'_>,
     ) {
         let Role::Follower(follower) = &self.role else { return };
-        // Too late if the leader has resumed since, or may have.
+        // The order comes too late if the leader has resumed since, or may have.
         let led_on = match &follower.leader {
             Some(leader) => leader.round > order.round,
             None => self.earlier_promise_broken_by(from, context.now).is_some(),
@@ -285,7 +288,7 @@ impl Node {
         };
         // If the others commit without this disk, they can also elect and follow a new leader
         // without it. If not, a new leader could probably not even serve reads, which wait for its
-        // first entry: only if it heard voters that this one does not hear.
+        // first entry. It could do so only if it heard voters that this one does not hear.
         let dispensable = committed > durable;
         if disk_stalled
             && dispensable

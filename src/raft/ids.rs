@@ -1,4 +1,5 @@
-//! The numbers of the protocol, each a type of its own so that they cannot be confused.
+//! Server IDs, terms, log indexes, heartbeat rounds and times are all numbers. Each has a type of
+//! its own here, so that they cannot be confused.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -59,7 +60,7 @@ impl ServerId {
         (1..=Self::MAX_NUMBER).contains(&number).then_some(Self(number))
     }
 
-    /// Parses what is displayed, such as `S1`.
+    /// Parses the format that `Display` writes, such as `S1`.
     #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         text.strip_prefix('S')?.parse().ok().map(Self)

@@ -1,4 +1,6 @@
-//! The inputs of a server, and the effects that it requests in return.
+//! A [`Node`](super::Node) and its driver talk through the types of this module. An [`Input`] tells
+//! the node what has happened, and each [`Effect`] asks the driver to do something, such as writing
+//! an entry or sending a message.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -199,7 +201,7 @@ pub enum Effect {
     ReadRefused {
         /// The read.
         ticket: Ticket,
-        /// Why.
+        /// Why the read was refused.
         reason: Refusal,
     },
     /// The membership change has begun, with the entry at this index. It is complete when a
@@ -219,7 +221,7 @@ pub enum Effect {
     HandingOver {
         /// The new leader.
         to: ServerId,
-        /// Why.
+        /// Why the leader hands over.
         why: HandoverReason,
     },
     /// The leader does not hand over.
@@ -245,9 +247,9 @@ pub enum Effect {
     RolledBack {
         /// The peer.
         peer: ServerId,
-        /// The first of these entries.
+        /// The first entry that the peer has lost.
         first: Index,
-        /// The last of them.
+        /// The last entry that the peer has lost.
         last: Index,
     },
 }
@@ -348,7 +350,7 @@ pub enum ChangeRefusal {
     LosesMajority {
         /// The future voters.
         voters: Vec<ServerId>,
-        /// Those of them that answer, or are new.
+        /// The future voters that answer, or are new.
         alive: Vec<ServerId>,
         /// The size of a majority.
         needed: usize,
@@ -362,13 +364,13 @@ pub enum HandoverRefusal {
     /// Only the leader can hand over.
     #[error("{0}")]
     NotLeader(Refusal),
-    /// It leads already.
+    /// The target is the leader already.
     #[error("{0} is already the leader")]
     Leads(ServerId),
     /// Only voters can lead.
     #[error("{0} is not a voter")]
     NotVoter(ServerId),
-    /// Its priority is 0.
+    /// The target has priority 0.
     #[error("{0} has priority 0 and never leads")]
     NeverLeads(ServerId),
     /// The other server has not been heard from for an election timeout.

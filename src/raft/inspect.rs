@@ -1,4 +1,6 @@
-//! What drivers, the black box and the explorer read of a server's state.
+//! These methods of [`Node`] expose a server's state. Drivers use them, as do the black box, which
+//! records a server's inputs for replay, and the explorer, which searches all states of a small
+//! cluster.
 
 use std::sync::Arc;
 
@@ -16,12 +18,12 @@ impl Node {
         self.role.kind()
     }
 
-    /// `current_term`.
+    /// The latest term that this server has seen (`currentTerm` in figure 2).
     pub fn term(&self) -> Term {
         self.current_term
     }
 
-    /// `commit_index`.
+    /// The highest index that this server knows to be committed (`commitIndex` in figure 2).
     pub fn commit_index(&self) -> Index {
         self.commit_index
     }
@@ -90,15 +92,15 @@ impl Node {
         })
     }
 
-    /// Whether a snapshot is being sent to any server that `is_meant`.
+    /// Whether a snapshot is being sent to any live peer for which `is_meant` returns true.
     #[doc(hidden)]
     pub fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         self.live_peers(now)
             .any(|peer| matches!(peer.state, ProgressState::Snapshot { .. }) && is_meant(peer.id))
     }
 
-    /// Whether any server that `is_meant` gets no more of the log, but a snapshot: it lacks too
-    /// much, or does not acknowledge what it has.
+    /// Whether any live peer for which `is_meant` returns true is sent no more entries: it needs a
+    /// snapshot, or has too many entries that it has not acknowledged.
     #[doc(hidden)]
     pub fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
         let (last, limits) = (self.log.last().index, &self.options.limits);
@@ -108,7 +110,7 @@ impl Node {
         })
     }
 
-    /// The timings that it runs with.
+    /// The timings that the server runs with.
     #[doc(hidden)]
     pub fn timing(&self) -> super::Timing {
         self.options.timing
@@ -120,7 +122,7 @@ impl Node {
         self.id
     }
 
-    /// `voted_for`.
+    /// The candidate that this server has voted for in the current term.
     #[doc(hidden)]
     pub fn voted_for(&self) -> Option<ServerId> {
         self.voted_for
@@ -209,7 +211,7 @@ impl Node {
                         in_flight.iter_mut().for_each(|sent| sent.round = Round(0));
                     }
                     if peer.caught_up {
-                        // Every later round is as quick.
+                        // While time stands still, every later catch-up round is fast enough, too.
                         peer.catching_up = peer.catching_up.map(|_| (Index(0), now));
                     }
                 }

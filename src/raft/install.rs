@@ -1,9 +1,11 @@
-//! Snapshot transfer: section 7.
+//! A server compacts its log once a snapshot covers it, and a leader sends its snapshot to any
+//! follower that needs the compacted entries (section 7).
 //!
-//! The protocol decides who needs a snapshot and when it takes effect; it never looks into it.
-//! Offers replace heartbeats. The follower requests the parts that it lacks, a few at a time, and
-//! the leader sends each on request. Lost parts are requested again, duplicates have no effect, and
-//! parts already received survive a change of leaders and a crash of either side.
+//! The protocol decides who needs a snapshot and when it takes effect; it never looks into the
+//! snapshot. The leader sends such a follower offers in place of heartbeats. The follower requests
+//! the parts that it lacks, a few at a time, and the leader sends each on request. Lost parts are
+//! requested again, duplicates have no effect, and parts already received survive a change of
+//! leaders and a crash of either side.
 
 use jangada_museum::{Bug, is_on};
 
@@ -152,7 +154,7 @@ impl Node {
     }
 
     /// Offers the latest snapshot, with the next heartbeat, to peers that are fetching one that the
-    /// driver no longer has. It only has the two in `kept`.
+    /// driver no longer has. The driver has only the two snapshots in `kept`.
     fn replace_stale_offers(&mut self, kept: [Position; 2]) {
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in &mut leader.peers {
@@ -212,9 +214,10 @@ impl Node {
         self.compact_log(needed.map_or(to, |needed| needed.min(to)), context);
     }
 
-    /// Offers the snapshot, with the next heartbeat, to peers that it would bring further than the
-    /// entries that they were sent, and that get no more because they acknowledge none: their disks
-    /// may be full, and what follows may free space. The log is not kept for them.
+    /// Switches saturated peers to the snapshot, if it would bring them further than the entries
+    /// that they were sent. Such peers get no more entries because they acknowledge none: their
+    /// disks may be full, and what follows may free space. The log is not kept for them, and the
+    /// next heartbeat offers the snapshot.
     fn replace_withheld_entries(&mut self, context: &mut Context<'_>) {
         let (end, limits) = (self.snapshot.last_included.index, &self.options.limits);
         let mut to = Index(0);

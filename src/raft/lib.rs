@@ -1,11 +1,19 @@
-//! The Raft protocol as a plain value that is advanced step by step: no clock, no randomness, no
-//! disk, no network, no actors. A driver tells a [`Node`] what happened ([`Input`]) and carries out
-//! the [`Effect`]s that it returns, in their order.
+//! This crate implements the Raft consensus protocol, by which a cluster of servers agrees on one
+//! log of commands. The servers elect a leader, which appends commands to its log and replicates
+//! them. Once a majority has stored an entry, it is committed, and every server applies it.
+//!
+//! One server is a [`Node`]: a plain value that never blocks, and has no clock, randomness, disk or
+//! network of its own. The code around it is called the *driver*. The driver passes each event as
+//! an [`Input`] to [`Node::step`], and carries out the resulting [`Effect`]s in their order.
+//! [`Node::deadline`] tells it when the server's one timer is due.
+//!
+//! The commands themselves stay with the driver. A node knows only the term and the size of each
+//! entry, and its messages name ranges of the log.
 //!
 //! Sections and figures are those of "In Search of an Understandable Consensus Algorithm" (Ongaro
 //! and Ousterhout, extended version); "thesis" is Ongaro's, "Consensus: Bridging Theory and
-//! Practice". "TRAPS 8" refers to a known mistake of other implementations, which the tests named
-//! `trap_08_...` would catch.
+//! Practice". "TRAPS 8" refers to a known mistake of other implementations, which `docs/traps.md`
+//! describes and the tests named `trap_08_...` would catch.
 //!
 //! # Figure 2 in the code
 //!
@@ -75,11 +83,12 @@
 //!
 //! **Membership (6, `membership.rs`).** Any set of members can replace any other by joint
 //! consensus. A [`Configuration`] is a log entry and takes effect as soon as it is appended,
-//! committed or not; if the entry is truncated, the previous configuration applies again. New
-//! voters are learners until they have caught up (thesis 4.2.1). A leader that is removed leads
-//! until its removal is committed and then hands over (thesis 4.2.2); until then, any server that
-//! is being removed may campaign. A change is refused if too few of the future voters answer, or if
-//! none of them may lead. If they stop answering while new ones catch up, it waits.
+//! committed or not; if the entry is truncated, the previous configuration applies again. The
+//! latest configuration determines the next step of a change. New voters are learners until they
+//! have caught up (thesis 4.2.1). A leader that is removed leads until its removal is committed and
+//! then hands over (thesis 4.2.2); until then, any server that is being removed may campaign. A
+//! change is refused if too few of the future voters answer, or if none of them may lead. If they
+//! stop answering while new ones catch up, it waits.
 //!
 //! **Lost disks (`rejoin.rs`).** Raft assumes that a server remembers its votes and what it
 //! acknowledged. A server whose disk was formatted after the cluster was founded neither votes nor
@@ -96,10 +105,10 @@
 //! for it, when it is removed, to a voter of a higher priority, and when its disk or its state
 //! machine stalls while another server's makes progress.
 //!
-//! Not included: changing one server at a time without a joint configuration (thesis 4.1: joint
-//! consensus covers it); sessions, which make retried commands harmless (thesis 6.3: up to the
-//! state machine); recovery from the loss of a majority of the disks, which no protocol can
-//! promise. If a disk was lost and the leader does not know of it yet, it may begin a membership
+//! **What is left out.** Servers are not changed one at a time (thesis 4.1), because joint
+//! consensus covers that case. Sessions, which make retried commands harmless (thesis 6.3), are up
+//! to the state machine. No protocol can promise to recover from the loss of a majority of the
+//! disks. If a disk was lost and the leader does not know of it yet, it may begin a membership
 //! change that cannot complete without that server. The term and the size of each log entry stay in
 //! memory, at 8 bytes an entry; snapshots bound the length of the log.
 
@@ -156,7 +165,7 @@ pub use role::RoleKind;
 pub use snapshot::{ChunkId, SnapshotMeta};
 pub use status::{PeerStatus, Status};
 
-// For the other crates of the workspace: hidden, and not promised to programs.
+// The items below serve the other crates of the workspace, and are not part of the public API.
 pub use configuration::majority;
 pub use membership::MAX_MEMBERS;
 pub use trace::Seconds;

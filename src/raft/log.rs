@@ -1,7 +1,7 @@
-//! The log (section 5.3), as far as the protocol needs it: the term and the size of every entry,
-//! and the configurations; not the payloads.
+//! [`Log`] is the protocol's view of the replicated log (section 5.3). It holds the term and the
+//! size of every entry, and the configurations. The payloads stay with the driver.
 //!
-//! Invariants:
+//! These invariants always hold:
 //! - indexes are contiguous from the base, which is not an entry of this log, to `last().index`;
 //! - terms never decrease from one entry to the next;
 //! - a run of equal terms is stored once, a size takes 8 bytes per entry;
@@ -22,7 +22,7 @@ pub(crate) struct Log {
     runs: Vec<Position>,
     /// For each entry after the base, the total bytes of all payloads up to and including it.
     ends: Vec<u64>,
-    /// The same total at the base.
+    /// The total bytes of all payloads up to and including the base.
     bytes_before: u64,
     /// Every configuration that may still apply, with the index of its entry, ascending.
     configurations: Vec<(Index, Arc<Configuration>)>,
@@ -161,7 +161,7 @@ impl Log {
         Index(earliest.0 + 1 + candidates.partition_point(|at| *at < limit) as u64).min(end)
     }
 
-    /// Museum only: goes on using the configuration of a replaced log.
+    /// Goes on using the configuration of a replaced log. Only a bug of the museum calls this.
     pub(crate) fn keep_configuration_of(&mut self, before: &Log) {
         self.configurations = vec![(self.configured_at(), before.configuration().clone())];
     }

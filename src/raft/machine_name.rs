@@ -1,12 +1,13 @@
-//! The name of a state machine. The core has no use for it; disks and connections, which both build
-//! on this crate, keep different machines apart by it.
+//! A [`MachineName`] says which state machine a log is for. The protocol does not use it. It is
+//! defined here because the storage and network crates both need it, to keep the data of different
+//! machines apart.
 
 use std::fmt;
 use std::str::FromStr;
 
 /// The name of a state machine: 1 to 32 ASCII letters, digits, `-`, `_` and `.`.
 ///
-/// A data directory records it, and servers and clients tell it each other when they connect, so
+/// A data directory records the name, and servers and clients exchange it when they connect, so
 /// that no machine gets the commands or the snapshots of another.
 ///
 /// ```
@@ -22,7 +23,7 @@ pub struct MachineName {
     length: u8,
 }
 
-/// A text is no [`MachineName`].
+/// The error for a text that is not a valid [`MachineName`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "the name of a state machine has 1 to {} ASCII letters, digits, `-`, `_` and `.`",
@@ -32,7 +33,7 @@ pub struct MachineName {
 pub struct InvalidMachineName;
 
 impl MachineName {
-    /// The most characters of a name.
+    /// The maximum length of a name.
     pub const MAX_LENGTH: usize = 32;
     /// `files`: the file store.
     pub const FILES: Self = Self::of_valid(b"files");
@@ -42,7 +43,7 @@ impl MachineName {
     /// Checks a name.
     ///
     /// # Errors
-    /// If it is empty or too long, or has another character.
+    /// If the name is empty or too long, or has another character.
     pub const fn new(name: &str) -> Result<Self, InvalidMachineName> {
         let mut rest = name.as_bytes();
         while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.', behind @ ..] = rest
@@ -66,19 +67,19 @@ impl MachineName {
         str::from_utf8(&self.bytes[..self.length.into()]).expect("invariant: a name is ASCII")
     }
 
-    /// Whether it is [`FILES`](Self::FILES) or [`UNNAMED`](Self::UNNAMED). Only these machines
-    /// existed in release 0.1.0, whose directories and peers give no name.
+    /// Whether the name is [`FILES`](Self::FILES) or [`UNNAMED`](Self::UNNAMED). Only these
+    /// machines existed in release a9fd7c1e, whose directories and peers give no name.
     pub const fn is_reserved(&self) -> bool {
         matches!(self.bytes.split_at(self.length as usize).0, b"files" | b"unnamed")
     }
 
-    /// Whether a peer that gives this name, or none, may be one of this machine.
+    /// Whether a peer that gives the name `other`, or no name, may be running this machine.
     #[doc(hidden)]
     pub fn admits(&self, other: Option<Self>) -> bool {
         other.map_or(self.is_reserved(), |other| other == *self)
     }
 
-    /// Returns the machine as part of a sentence.
+    /// Describes the machine in words that fit into a sentence.
     #[doc(hidden)]
     pub fn described(&self) -> String {
         match *self {

@@ -1,4 +1,5 @@
-//! Membership changes: section 6, with the catch-up rounds of thesis 4.2.1.
+//! A leader changes the members of the cluster by joint consensus (section 6). New servers first
+//! catch up with the log as learners (thesis 4.2.1).
 //!
 //! A change goes through several configurations, each a log entry. The latest one determines the
 //! next, so a new leader continues where the old one stopped, and a crash at any time leaves a
@@ -9,8 +10,9 @@
 //! change begins while the latest configuration is joint, uncommitted or not the expected one, or
 //! before the leader has committed an entry of its term.
 //!
-//! The leader goes on sending to a removed server until that has applied its removal, but no longer
-//! than four election timeouts. Later, pre-vote and leader stickiness keep it from disrupting.
+//! The leader goes on sending to a removed server until that server has applied its removal, but no
+//! longer than four election timeouts. Later, pre-vote and leader stickiness keep it from
+//! disrupting.
 
 use std::sync::Arc;
 
@@ -221,7 +223,7 @@ impl Node {
             return self.follow_nobody(RoleChangeReason::Removed, context);
         }
         self.replicate(context);
-        // The new voters alone may have more of the log than both majorities.
+        // A majority of the new voters alone may have more of the log than the joint quorum had.
         self.advance_commit(context);
     }
 

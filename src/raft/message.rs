@@ -1,6 +1,6 @@
-//! The messages between servers: the RPCs of figure 2, with requests and replies as separate
-//! one-way messages, because no server blocks on a reply. Any of them may be lost, duplicated,
-//! delayed or reordered.
+//! Servers talk to each other with the messages of this module, which include the RPCs of figure 2.
+//! Requests and replies are separate one-way messages, because no server blocks on a reply. Any of
+//! them may be lost, duplicated, delayed or reordered.
 
 use std::fmt;
 
@@ -172,7 +172,7 @@ pub struct InstallSnapshotReply {
     pub want: Option<SnapshotPart>,
     /// How much of the snapshot the follower has.
     pub have: Fetched,
-    /// As in [`AppendEntriesReply`].
+    /// Whether the follower is [recovering](AppendEntriesReply::recovering).
     pub recovering: bool,
 }
 

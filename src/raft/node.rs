@@ -1,5 +1,6 @@
-//! The state of a server, its only entry point, and the rule on terms, which every message is
-//! subject to (section 5.1).
+//! A [`Node`] holds the whole state of one Raft server, and [`Node::step`] passes each input to the
+//! module that handles it. The rule on terms (section 5.1) is applied here, before a message
+//! reaches its handler.
 
 use std::time::Duration;
 
@@ -44,13 +45,13 @@ pub struct Node {
     pub(super) commit_index: Index,
     /// Volatile: the last index that the state machine has applied.
     pub(super) applied: Index,
-    /// What it still owes to a leader that it no longer follows, or that it has not heard since its
-    /// timings were changed.
+    /// The promise to elect no other leader for a while. It was made to a leader that this server
+    /// no longer follows, or has not heard from since its timings were changed.
     pub(super) promise: Promise,
-    /// Set when the leader's process was found to be gone. Until then, an unsuccessful campaign is
-    /// soon followed by another: the voters that have not noticed yet are about to.
+    /// Set when the leader's process was found to be gone. Until this time, an unsuccessful
+    /// campaign is soon followed by another: the voters that have not noticed yet are about to.
     pub(super) fast_failover_until: Time,
-    /// The latest time that its clock has shown. An earlier one means that the clock went
+    /// The latest time that the server's clock has shown. An earlier one means that the clock went
     /// backwards.
     pub(super) latest_time: Time,
     pub(super) role: Role,
@@ -160,7 +161,8 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) {
         let context = &mut Context { now, rng, effects };
-        // These two are frequent, and no decision on them depends on a timer.
+        // `Persisted` and `Applied` skip the check of the clock: they are frequent, and no decision
+        // on them depends on a timer.
         if !matches!(input, Input::Persisted { .. } | Input::Applied(_)) {
             self.clamp_timers(context);
         }
@@ -208,7 +210,7 @@ impl Node {
         if term > self.current_term.latest_plausible() {
             return; // Treated as lost (TRAPS 21).
         }
-        // Both before a higher term makes this server forget its leader.
+        // Both values must be computed before a higher term makes this server forget its leader.
         let (mut stickiness_refusal, mut early) = (None, false);
         if let Message::RequestVote(request) = &message {
             stickiness_refusal = self.stickiness_refusal(from, request, context.now);
@@ -216,7 +218,7 @@ impl Node {
         }
         if term > self.current_term {
             match &message {
-                // Only asks, or only replies about a term that no server has entered.
+                // A pre-vote and its grant name a term that no server has entered yet.
                 Message::RequestVote(request) if request.pre_vote => {}
                 Message::RequestVoteReply(reply) if reply.pre_vote && reply.vote.is_ok() => {}
                 // Leader stickiness: a server that hears from a leader does not even adopt the

@@ -1,5 +1,5 @@
-//! The settings of a server: its timeouts (section 5.6 of the paper), the optional parts of the
-//! protocol, and bounds.
+//! [`Options`] configures a server: its timeouts (section 5.6), the optional parts of the protocol,
+//! and the limits on its work in progress.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub struct Options {
     /// leader's process is gone ([`Input::PeerGone`](super::Input::PeerGone)) need not wait for a
     /// lease to expire.
     pub leases: bool,
-    /// Bounds.
+    /// The limits on the server's work in progress.
     pub limits: Limits,
 }
 
@@ -40,14 +40,15 @@ pub struct Limits {
     pub window_bytes: u64,
     /// Maximum uncommitted entries on a leader; beyond that it refuses proposals.
     pub uncommitted_entries: u64,
-    /// The same in payload bytes; a larger command is accepted if it is the only one.
+    /// Maximum uncommitted payload bytes on a leader; a larger command is accepted if it is the
+    /// only one.
     pub uncommitted_bytes: u64,
     /// Maximum reads waiting for confirmation.
     pub pending_reads: usize,
     /// Maximum entries before the end of a snapshot that remain in the log, for followers that are
     /// slightly behind.
     pub kept_entries: u64,
-    /// The same in payload bytes.
+    /// Maximum payload bytes before the end of a snapshot that remain in the log.
     pub kept_bytes: u64,
 }
 
@@ -86,7 +87,7 @@ impl Timing {
     /// less than `election_timeout_min`, which must not exceed `election_timeout_max`.
     ///
     /// # Errors
-    /// Which condition is violated.
+    /// If one of these conditions is violated.
     pub fn check(&self) -> Result<(), TimingError> {
         let Self { election_timeout_min: min, election_timeout_max: max, heartbeat } = *self;
         if min > max {
@@ -135,7 +136,7 @@ impl Default for Limits {
 }
 
 impl Default for Timing {
-    /// 150 to 350 ms, with heartbeats every 50 ms.
+    /// Election timeouts of 150 to 350 ms, with heartbeats every 50 ms.
     fn default() -> Self {
         Self {
             election_timeout_min: Duration::from_millis(150),

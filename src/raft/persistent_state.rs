@@ -1,4 +1,5 @@
-//! The persistent state of figure 2, as a server finds it on its disk when it starts.
+//! A server starts from the [`PersistentState`] that its disk has preserved: the term, the vote and
+//! the log of figure 2, and what its snapshot covers.
 
 use super::log::Log;
 use super::{Configuration, EntryMeta, Limits, Position, ServerId, SnapshotMeta, Term};
@@ -6,9 +7,9 @@ use super::{Configuration, EntryMeta, Limits, Position, ServerId, SnapshotMeta, 
 /// The state that a server's disk has preserved.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PersistentState {
-    /// `current_term`.
+    /// The latest term that the server has seen.
     pub current_term: Term,
-    /// `voted_for`.
+    /// The candidate that the server has voted for in that term.
     pub voted_for: Option<ServerId>,
     /// What its snapshot covers; without a snapshot, the founding configuration at index 0.
     pub snapshot: SnapshotMeta,
@@ -49,7 +50,7 @@ impl PersistentState {
         self.base = Position::new(log.term_at(start).unwrap_or_default(), start);
     }
 
-    /// Museum only: makes every member a voter.
+    /// Makes every member a voter. Only a bug of the museum calls this.
     pub(super) fn make_learners_voters(&mut self) {
         let entries = self.log.iter_mut().filter_map(|entry| entry.configuration.as_mut());
         entries.for_each(|it| *it = std::sync::Arc::new(Configuration::new(it.members())));

@@ -1,5 +1,5 @@
-//! A leader's view of one peer (`nextIndex` and `matchIndex` of figure 2), and the limits on what
-//! is in flight to it.
+//! A leader keeps a [`Progress`] for each peer. It records how much of the log the peer has
+//! (`nextIndex` and `matchIndex` of figure 2), and limits how much may be in flight to it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::{
     Time,
 };
 
-/// So many payload bytes may always be in flight to a peer: two messages with a part of an upload
+/// This many payload bytes may always be in flight to a peer: two messages with a part of an upload
 /// each. Heartbeats wait behind them: on a slow link, for longer than an election timeout
 /// (`busy_links.rs`).
 pub(super) const MIN_WINDOW_BYTES: u64 = 640 << 10;
@@ -57,13 +57,13 @@ pub(crate) enum QuorumStatus {
     /// The peer does not know what it voted for or acknowledged before its disk was formatted: it
     /// does not count.
     Suspended,
-    /// The same, but the peer was assigned this entry: it counts once the entry is committed and on
-    /// its disk.
+    /// The peer is recovering, and was assigned this entry. It counts once the entry is committed
+    /// and on its disk.
     Recovering {
         life: Ticket,
         entry: Position,
     },
-    /// It counts again. A late request of this incarnation changes nothing.
+    /// The peer counts again. A late request of this incarnation changes nothing.
     Recovered {
         life: Ticket,
     },
@@ -86,7 +86,7 @@ pub(crate) enum ProgressState {
     /// with `last_included`.
     Snapshot {
         last_included: Position,
-        /// How much of it the peer has.
+        /// How much of the snapshot the peer has.
         have: Fetched,
     },
 }
@@ -181,10 +181,10 @@ impl Progress {
         }
     }
 
-    /// Adjusts the window after a reply, before which this many bytes were in flight. Twice as many
-    /// as have arrived may follow, unless a quorum answers `late`: heartbeats wait behind them, and
-    /// on a slow link, a leader would be deposed by its own writes. What a disk has stored says
-    /// nothing about the link, and what arrived long ago says little.
+    /// Adjusts the window after a reply; `before` is how many bytes were in flight until then.
+    /// Twice as many bytes as have arrived may follow, unless a quorum answers `late`: heartbeats
+    /// wait behind them, and on a slow link, a leader would be deposed by its own writes. What a
+    /// disk has stored says nothing about the link, and what arrived long ago says little.
     pub(crate) fn adjust_window(&mut self, before: u64, late: bool) {
         let arrived = before.saturating_sub(self.bytes_in_flight());
         self.window = match late {

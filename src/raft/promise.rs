@@ -1,6 +1,6 @@
-//! The promise of a server to the leader that it has heard from: to elect no other for a while
-//! (leader stickiness, thesis 4.2.3). The leader's lease (thesis 6.4.1) relies on it, so it remains
-//! in force in a new term and after a restart.
+//! A server that has heard from a leader promises to elect no other for the minimum election
+//! timeout (leader stickiness, thesis 4.2.3). The leader's lease (thesis 6.4.1) relies on it, so it
+//! remains in force in a new term and after a restart.
 //!
 //! A server whose timeouts are shortened keeps the longer promise. The lease ends 0.9 of the
 //! minimum election timeout after the latest confirmed round began, and a leader that hands over
@@ -40,7 +40,8 @@ impl Node {
         }
     }
 
-    /// The same for leaders that it no longer follows, and for promises under earlier timings.
+    /// Why electing `candidate` would break a promise to a leader that this server no longer
+    /// follows, or a promise made under earlier timings.
     pub(super) fn earlier_promise_broken_by(
         &self,
         candidate: ServerId,
@@ -94,10 +95,10 @@ impl Node {
         let (leader, latest) = match &self.role {
             Role::Leader(leader) => (self.id, leader.round),
             Role::Follower(Follower { leader: Some(leader), .. }) => (leader.id, leader.round),
-            // It may have heard a later round, but no longer knows.
+            // This server may have heard a later round, but no longer knows.
             _ => return self.earlier_promise_broken_by(candidate, now),
         };
-        // Too late if the leader has resumed since: it may have a lease again.
+        // The request comes too late if the leader has resumed since: it may have a lease again.
         let led_on = self.options.check_quorum && latest > round;
         led_on.then_some(VoteRefusal::LeaderAlive(leader))
     }

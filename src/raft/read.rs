@@ -1,4 +1,5 @@
-//! Linearizable reads without a log write (ReadIndex: thesis 6.4; section 8).
+//! Reads are linearizable without being written to the log (ReadIndex: thesis 6.4; section 8). This
+//! module finds the index that a state machine must have applied before it answers a read.
 //!
 //! A read may be answered from index `i` if `i` was at least the cluster's commit index when the
 //! read began. The leader's commit index qualifies once an entry of its own term is committed

@@ -1,4 +1,5 @@
-//! Recovery of a server whose disk was formatted after the cluster was founded (TRAPS 34 and 45).
+//! A server whose disk was formatted after the cluster was founded must recover before it votes or
+//! counts towards a quorum (TRAPS 34 and 45).
 //!
 //! The server may have voted and acknowledged entries before, and does not know which. So it
 //! neither votes nor counts until a quorum has recovered it: it asks the leader, the leader appends

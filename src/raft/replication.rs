@@ -1,4 +1,6 @@
-//! Log replication and commitment: sections 5.3 and 5.4.2.
+//! A leader appends the commands of clients to its log, sends them to its followers, and commits
+//! them once a quorum has them on disk (sections 5.3 and 5.4.2). This module has both the leader's
+//! and the follower's side of `AppendEntries`.
 //!
 //! Few entries are in flight while a majority answers late: on a slow link, heartbeats would wait
 //! behind them, and a leader would be deposed by its own writes. An entry is in flight until the
@@ -131,7 +133,8 @@ impl Node {
             }
         }
         self.confirm_round(context);
-        // Not left to the timer: rounds for reads postpone it for as long as clients read.
+        // This check cannot be left to the heartbeat timer, because rounds for reads postpone that
+        // timer for as long as clients read.
         self.maybe_hand_over(context);
     }
 
@@ -379,7 +382,7 @@ impl Node {
         let Some(peer) = leader.peer_mut(from) else { return };
         let (counted, in_flight) = (peer.counts_for_quorum(), peer.bytes_in_flight());
         peer.on_reply(&reply, last, committed, context.now);
-        // From now on its entries count towards a quorum.
+        // Whether the peer's entries begin to count towards a quorum with this reply.
         let joins = peer.counts_for_quorum() && !counted;
         let heard = peer.on_round_answered(answered);
         match reply.outcome {

@@ -1,5 +1,6 @@
-//! The roles of figure 4. Each owns the state that only it needs, so that no state of an old role
-//! survives a change.
+//! A server is a follower, a candidate or a leader (figure 4), or a pre-candidate while it asks for
+//! pre-votes. Each role owns the state that only it needs, so that no state of an old role survives
+//! a change.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -33,11 +34,11 @@ pub(crate) struct Follower {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct KnownLeader {
     pub(crate) id: ServerId,
-    /// When it was last heard from.
+    /// When the leader was last heard from.
     pub(crate) heard_at: Time,
-    /// Its process was found to be gone since then.
+    /// Whether the leader's process was found to have ended since then.
     pub(crate) gone: bool,
-    /// Its latest round that was heard.
+    /// The latest round that was heard from the leader.
     pub(crate) round: Round,
     /// The log agrees with the leader's up to this index.
     pub(crate) matched: Index,
@@ -56,9 +57,10 @@ pub(crate) struct Campaign {
     /// How many servers, including itself, it heard from in the previous campaign; `None` in the
     /// first.
     pub(crate) heard_before: Option<usize>,
-    /// Who told it to campaign, if not its own timer.
+    /// Who told the server to campaign, if not its own timer.
     pub(crate) forced: Option<ForcedBy>,
-    /// It has a vote, maybe its own, of a server that another leader may still rely on.
+    /// Whether one of the votes, maybe the candidate's own, comes from a server that another
+    /// leader's lease may still rely on.
     pub(crate) early: bool,
 }
 
@@ -92,7 +94,7 @@ pub(crate) struct Leader {
     /// Rounds up to this one give no lease: the leader was handing over, and the server that was
     /// told to campaign may still do so.
     pub(crate) last_round_without_lease: Round,
-    /// Until then, it does not hand over because of priorities.
+    /// Until this time, the leader does not hand over because of priorities.
     pub(crate) priority_backoff_until: Time,
     /// The latest trial of servers with a higher priority.
     pub(crate) trial: Option<Trial>,
@@ -174,7 +176,7 @@ impl Campaign {
         }
     }
 
-    /// How many replies granted a vote. Not a measure for a majority.
+    /// How many replies granted a vote. Only the configuration can tell whether they are a quorum.
     pub(crate) fn votes_granted(&self) -> usize {
         self.votes.iter().filter(|(_, granted)| *granted).count()
     }
@@ -185,7 +187,7 @@ impl Campaign {
 }
 
 impl RoleKind {
-    /// Parses what is displayed.
+    /// Parses the name that `Display` writes, such as `follower`.
     #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         let all = [Self::Follower, Self::PreCandidate, Self::Candidate, Self::Leader];

@@ -1,5 +1,5 @@
-//! Detection of a server whose disk was rolled back to an older copy, because its data directory
-//! was restored from a backup or the disk lost writes that it had reported as complete.
+//! A leader detects a follower whose disk was rolled back to an older copy. That happens if a data
+//! directory is restored from a backup, or a disk loses writes that it had reported as complete.
 //!
 //! The server cannot know, and continues as if nothing had happened. The leader detects it when the
 //! server rejects an entry that it has acknowledged in this term. The rejection is proof only if it
@@ -35,7 +35,7 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(peer) = leader.peer_mut(from) else { return false };
         let had = peer.match_index;
-        // If it still had that entry, its hint would be that entry or a later one.
+        // If the peer still had that entry, its hint would be that entry or a later one.
         let lacks = hint.index < had || self.log.term_at(had) > Some(hint.term);
         let knows_better = !peer.counts_for_quorum() || reply.recovering;
         if !lacks || knows_better || reply.round <= peer.matched_round {
@@ -43,7 +43,7 @@ impl Node {
         }
         peer.reset(last);
         peer.heard_at = Some(context.now);
-        // Differs from any incarnation that asks for an entry itself.
+        // A random ticket differs from that of any incarnation that asks for an entry itself.
         let life = Ticket(context.rng.next_u64());
         let entry = Position::new(self.current_term, last.next());
         peer.quorum_status = QuorumStatus::Recovering { life, entry };

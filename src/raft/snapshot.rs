@@ -1,4 +1,5 @@
-//! Snapshots, which replace the beginning of the log (section 7).
+//! A snapshot of the state machine replaces the beginning of the log (section 7). The protocol
+//! knows only what a snapshot covers ([`SnapshotMeta`]), and the IDs of its chunks ([`ChunkId`]).
 
 use std::cmp::Ordering;
 use std::fmt;

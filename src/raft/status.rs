@@ -1,4 +1,5 @@
-//! A summary of a server's state, shared by the console, the tests, the traces and the checks.
+//! [`Status`] summarizes the state of a server at one moment, for the console, the tests, the
+//! traces and the invariant checks.
 
 use super::node::Node;
 use super::progress::{Progress, ProgressState};
@@ -12,9 +13,9 @@ pub struct Status {
     pub id: ServerId,
     /// Its role.
     pub role: RoleKind,
-    /// `current_term`.
+    /// Its current term.
     pub term: Term,
-    /// `voted_for` in that term.
+    /// The candidate that it has voted for in that term.
     pub voted_for: Option<ServerId>,
     /// The leader of that term, if the server knows it.
     pub leader: Option<ServerId>,
@@ -38,7 +39,7 @@ pub struct Status {
     pub no_commit_before: Option<Time>,
     /// All entries up to this index are on its disk.
     pub durable_index: Index,
-    /// `commit_index`.
+    /// The highest index that it knows to be committed.
     pub commit_index: Index,
     /// When its next timer fires.
     pub deadline: Time,
@@ -51,13 +52,13 @@ pub struct Status {
 pub struct PeerStatus {
     /// The peer's ID.
     pub id: ServerId,
-    /// `next_index`.
+    /// The index of the next entry to send to the peer.
     pub next_index: Index,
-    /// `match_index`.
+    /// The highest index that is known to be on the peer's disk.
     pub match_index: Index,
-    /// How much it has received of a snapshot.
+    /// How much of a snapshot the peer has received, if it is being sent one.
     pub fetched: Option<Fetched>,
-    /// Whether it was heard from within the maximum election timeout.
+    /// Whether the peer was heard from within the maximum election timeout.
     pub alive: bool,
 }
 

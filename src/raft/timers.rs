@@ -1,5 +1,6 @@
-//! The timer of each role: when it fires, what it does, and how it is reset (sections 5.2 and 5.6;
-//! check-quorum: thesis 6.2).
+//! A server has one timer, whose meaning depends on its role. Followers and candidates start an
+//! election when it fires (sections 5.2 and 5.6). A leader sends heartbeats, or steps down if no
+//! quorum has answered (check-quorum, thesis 6.2).
 
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ impl Node {
         leader.heartbeat_due = leader.heartbeat_due.min(context.now + timing.heartbeat);
         // The followers made their promises under the old timings.
         leader.last_round_without_lease = leader.round;
-        // Nor has anybody had to answer within the new timeouts yet.
+        // No follower has had to answer within the new timeouts yet, so check-quorum counts from
+        // now.
         leader.confirmed.1 = context.now;
         leader.priority_backoff_until =
             leader.priority_backoff_until.min(context.now + timing.priority_backoff());

@@ -1,4 +1,4 @@
-//! The time at the beginning of each line of a trace.
+//! Each line of a trace begins with a time, which [`Seconds`] formats and parses.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use super::Time;
 pub struct Seconds(pub Time);
 
 impl Seconds {
-    /// Parses what is displayed.
+    /// Parses the format that `Display` writes.
     pub fn parse(text: &str) -> Option<Time> {
         let (seconds, micros) = text.split_once('.').filter(|(_, micros)| micros.len() == 6)?;
         let (seconds, micros): (u64, u64) = (seconds.parse().ok()?, micros.parse().ok()?);

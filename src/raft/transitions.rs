@@ -1,5 +1,5 @@
-//! The changes between the roles: the arrows of figure 4. `role` is assigned only here,
-//! `current_term` and `voted_for` only by `save_vote`.
+//! A server changes its role through the methods of this module, which are the arrows of figure 4.
+//! `role` is assigned only here, and `current_term` and `voted_for` only by `save_vote`.
 
 use std::time::Duration;
 
@@ -212,5 +212,5 @@ impl Node {
     }
 }
 
-/// Longer than any run: for a timer that the museum leaves out.
+/// A timeout that outlasts any run. It stands for a timer that a bug of the museum forgets to set.
 const A_WEEK: Duration = Duration::from_secs(7 * 24 * 3600);

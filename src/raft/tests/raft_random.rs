@@ -1,9 +1,10 @@
-//! Random schedules on a few servers. They include lost, duplicated and reordered messages, cut
-//! links, crashes that lose unfinished writes, lost disks (on so few servers that the others can
-//! recover them; these join again or are reinitialized), proposals, reads by round and by lease,
-//! membership changes, snapshots, handovers and forced elections. After every event, the properties
-//! in figure 3 of the paper must hold. At the end all faults are repaired, and the cluster must
-//! make progress. `RAFT_SEED=n` runs the single schedule that a failure names.
+//! This test runs a few Raft cores through random schedules of events. They include lost,
+//! duplicated and reordered messages, cut links, crashes that lose unfinished writes, lost disks
+//! (on so few servers that the others can recover them; these join again or are reinitialized),
+//! proposals, reads by round and by lease, membership changes, snapshots, handovers and forced
+//! elections. After every event, the properties in figure 3 of the paper must hold. At the end all
+//! faults are repaired, and the cluster must make progress. `RAFT_SEED=n` runs the single schedule
+//! that a failure names.
 
 mod support;
 

@@ -1,6 +1,6 @@
-//! When the election timer is reset (figure 2, rules for followers): on a message from the current
-//! leader, on starting an election, on granting a vote, and at no other time. Also, a message that
-//! makes a server step down is immediately handled in its new role.
+//! These tests check when the election timer is reset (figure 2, rules for followers): on a message
+//! from the current leader, on starting an election, on granting a vote, and at no other time.
+//! Also, a message that makes a server step down is immediately handled in its new role.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Figure 2: the state, the two RPCs, and the rules for servers.
+//! These tests check the core against figure 2 of the Raft paper: the state, the two RPCs, and the
+//! rules for servers.
 
 use std::time::Duration;
 

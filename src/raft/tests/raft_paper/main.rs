@@ -1,7 +1,8 @@
-//! The Raft paper ("In Search of an Understandable Consensus Algorithm", extended version) as
-//! tests: one for each of its statements, in the order and with the numbers of its sections. The
-//! comment on each test restates the statement. Sections 6 (membership changes) and 7 (snapshots)
-//! are covered by `members.rs` and `snapshots.rs` in `tests/raft_traps/`.
+//! These tests check the core against the Raft paper ("In Search of an Understandable Consensus
+//! Algorithm", extended version). There is one for each of its statements, in the order and with
+//! the numbers of its sections. The comment on each test restates the statement. Sections 6
+//! (membership changes) and 7 (snapshots) are covered by `members.rs` and `snapshots.rs` in
+//! `tests/raft_traps/`.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! Section 5.1: servers, terms, RPCs.
+//! These tests check what section 5.1 of the Raft paper says about roles, terms and RPCs.
 
 use std::time::Duration;
 

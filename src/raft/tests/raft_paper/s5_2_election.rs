@@ -1,4 +1,4 @@
-//! Section 5.2: leader election.
+//! These tests check what section 5.2 of the Raft paper says about leader election.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Section 5.3: log replication.
+//! These tests check what section 5.3 of the Raft paper says about log replication.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Section 5.4: safety.
+//! These tests check the safety rules in section 5.4 of the Raft paper: who may be elected, and
+//! which entries a leader may commit.
 
 use jangada_raft::{Position, RoleKind, ServerId, VoteRefusal};
 

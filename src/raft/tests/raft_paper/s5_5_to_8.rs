@@ -1,4 +1,5 @@
-//! Sections 5.5 (crashes), 5.6 (timing) and 8 (clients).
+//! These tests check what the Raft paper says about crashes (section 5.5), timing (section 5.6) and
+//! clients (section 8).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Client calls and resource limits: TRAPS 65, 68 and 69.
+//! These tests guard against known mistakes in answering clients, and in limiting the resources
+//! that their calls take (TRAPS 65, 68 and 69).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

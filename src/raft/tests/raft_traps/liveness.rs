@@ -1,5 +1,6 @@
-//! Liveness, and the role of the membership in elections: TRAPS 36 to 62. Clusters run in virtual
-//! time; messages are delivered immediately unless a link is cut.
+//! These tests guard against known mistakes that keep a cluster from making progress, or let the
+//! wrong members take part in elections (TRAPS 36 to 62). Clusters run in virtual time; messages
+//! are delivered immediately unless a link is cut.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Safety of the log and of elections: TRAPS 1 to 21.
+//! These tests guard against known mistakes that break the safety of the log or of elections (TRAPS
+//! 1 to 21).
 
 use std::collections::BTreeMap;
 

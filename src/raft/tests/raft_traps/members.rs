@@ -1,5 +1,6 @@
-//! Membership, lost disks and leadership transfer: TRAPS 31 to 45, 56 and 63, and related bugs of
-//! actix-raft and similar projects.
+//! These tests guard against known mistakes in membership changes, recovery from lost disks and
+//! leadership transfer. They cover TRAPS 31 to 45, 56 and 63, and related bugs of actix-raft and
+//! similar projects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Descriptions of Raft that are wrong, incomplete or contradictory.
+//! Some descriptions of Raft are wrong, incomplete or contradictory. These tests fail for a core
+//! that follows them.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Bugs of actix-raft, async-raft, openraft and related projects. Those in the list of TRAPS are
-//! tested there: async-raft 106 is number 1, openraft a48a3282 number 2, 9540c904 numbers 4 and 5,
-//! 6d53aa12 number 13, d60f1e85 number 22, 6c0ccaf3 number 33, 228077a6 number 54, hashicorp/raft
-//! 606 number 62, goraft 44 number 53. hashicorp/raft PR 609 is in
-//! `raft_paper/election_timer.rs`.
+//! These tests guard against bugs that actix-raft, async-raft, openraft and related projects have
+//! had. Those in the list of TRAPS are tested there: async-raft 106 is number 1, openraft a48a3282
+//! number 2, 9540c904 numbers 4 and 5, 6d53aa12 number 13, d60f1e85 number 22, 6c0ccaf3 number 33,
+//! 228077a6 number 54, hashicorp/raft 606 number 62, goraft 44 number 53. hashicorp/raft PR 609 is
+//! in `raft_paper/election_timer.rs`.
 
 use jangada_raft::{
     AppendOutcome, Configuration, Effect, Index, Input, Message, Options, PersistentState,

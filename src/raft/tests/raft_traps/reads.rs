@@ -1,5 +1,6 @@
-//! Reads: TRAPS 22 to 30. `Cluster` also checks every answered read against what any server had
-//! committed when the read began.
+//! These tests guard against known mistakes that let a read return stale data (TRAPS 22 to 30).
+//! `Cluster` also checks every answered read against what any server had committed when the read
+//! began.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

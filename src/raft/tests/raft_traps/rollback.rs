@@ -1,4 +1,5 @@
-//! Servers whose disks were rolled back to an older copy without their knowledge.
+//! A server cannot know that its disk was rolled back to an older copy. These tests check that its
+//! leader notices, and does not count on it until it has recovered.
 
 use jangada_raft::{Effect, Index};
 

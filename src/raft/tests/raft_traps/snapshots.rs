@@ -1,4 +1,5 @@
-//! Snapshots: TRAPS 6, 7, 8, 14, 41 and 58 to 61, and related bugs of openraft.
+//! These tests guard against known mistakes in taking, sending and installing snapshots. They cover
+//! TRAPS 6, 7, 8, 14, 41 and 58 to 61, and related bugs of openraft.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! A cluster of Raft cores without a runtime. Nothing happens by itself: a test delivers each
-//! message (or drops, duplicates or reorders it), completes each disk write, and moves the only
-//! clock. What must always hold is asserted on the way: one leader in a term, one entry at each
-//! committed index.
+//! This harness runs a cluster of Raft cores without a runtime. Nothing happens by itself: a test
+//! delivers each message (or drops, duplicates or reorders it), completes each disk write, and
+//! moves the only clock. What must always hold is asserted on the way: one leader in a term, one
+//! entry at each committed index.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

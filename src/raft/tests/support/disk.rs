@@ -1,5 +1,5 @@
-//! A server's disk: writes are submitted, completed later in the same order, and lost in a crash if
-//! they are not complete.
+//! Each server of a test cluster has a model of a disk. Writes are submitted, completed later in
+//! the same order, and lost in a crash if they are not complete.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,6 @@
-//! Support for the tests of the protocol: a single server, for which the test plays everything else
-//! (`node`), and a whole cluster, of which the test controls every message, disk write and clock
-//! tick (`cluster`).
+//! The tests of the protocol share two harnesses. With `node`, a test runs a single server and
+//! plays everything else. With `cluster`, it runs a whole cluster and controls every message, disk
+//! write and clock tick.
 
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 

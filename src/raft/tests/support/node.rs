@@ -1,5 +1,5 @@
-//! One server of a cluster. The test plays all the others, and decides what arrives, when, and
-//! which random numbers are drawn.
+//! This harness runs one server of a cluster. The test plays all the others, and decides what
+//! arrives, when, and which random numbers are drawn.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How a cluster is shown in a transcript.
+//! These functions turn the state and the events of a test cluster into the lines of a transcript.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! Snapshots in the tests' driver: the state is the list of applied entries, in chunks of two. What
-//! was received of another server's snapshot survives a crash.
+//! The tests' driver takes and transfers snapshots here. The state is the list of applied entries,
+//! in chunks of two. What was received of another server's snapshot survives a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
