@@ -1,4 +1,5 @@
-//! Corrupts data on a disk as a flipped bit, a lost write or a misdirected write does.
+//! These functions damage the data on a simulated disk, as a flipped bit, a lost write or a
+//! misdirected write would. They choose only places where the server can notice the damage.
 
 use super::segments::{Identity, LogFiles, Record, single_copy_chunks};
 use super::simulated::SimulatedDisk;
@@ -56,7 +57,8 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
     }
 }
 
-/// Returns the records of a log that are protected by a later one.
+/// Returns the records that a later record shows to have been synced, so that recovery cannot take
+/// their loss for a torn write.
 fn protected(
     disk: &SimulatedDisk,
     identity: &Identity,

@@ -1,5 +1,6 @@
-//! The interface of the segment log to a disk: numbered files, and one batch of changes at a time,
-//! which is applied and synced as a whole.
+//! The segment log reaches its disk through the trait [`Disk`], which real directories and
+//! simulated disks implement. A disk has numbered files, and applies and syncs one batch of changes
+//! at a time.
 //!
 //! Batches implement group commit: whatever is written while a batch is in flight makes up the next
 //! one. Submitting a batch does not block: a disk of files hands it to a thread of its own, and
@@ -55,7 +56,8 @@ pub(super) fn bytes_written(changes: &[Change]) -> usize {
 
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// All of it is durable, including directory entries, and so is everything written before.
+    /// The whole batch is durable, including directory entries, and so is everything written
+    /// before.
     Done,
     /// There was no space. Any part of the batch may be on the disk, and it may be retried as it
     /// is.

@@ -1,4 +1,5 @@
-//! Storage errors, in words for the operator who has to act on them.
+//! A [`StorageError`] says why a server cannot start or continue with its disk. The messages are
+//! written for the operator who has to act on them.
 
 use std::fmt;
 
@@ -144,9 +145,9 @@ pub enum StorageError {
          hangs. Check the disk, then restart the server"
     )]
     Backlog {
-        /// How many are waiting.
+        /// How many bytes are waiting.
         bytes: u64,
-        /// How many may wait.
+        /// How many bytes may wait.
         limit: u64,
     },
     /// The disk failed.

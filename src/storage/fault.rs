@@ -1,4 +1,5 @@
-//! The faults of a sandbox's disks, as data.
+//! Scenarios and simulations choose the kind of their disks ([`DiskKind`]), and inject faults into
+//! them ([`DiskFault`]). This module only names the faults; `server_disk.rs` applies them.
 
 /// Which kind of disk the servers of a sandbox have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,8 +37,8 @@ pub enum DiskFault {
     Tear,
     /// One bit flips in a record of the log or in a chunk of the snapshot.
     Flip,
-    /// A bit flips in every chunk of the snapshot that the disk has once. The storage still lists
-    /// them, but cannot read them. The server can get them from the others.
+    /// A bit flips in every chunk of the snapshot of which the disk has only one copy. The storage
+    /// still lists them, but cannot read them. The server can get them from the others.
     Rot,
     /// The last protected write never reached the disk.
     Lose,
@@ -51,7 +52,7 @@ pub enum DiskFault {
 }
 
 impl DiskFault {
-    /// Whether it may make a server fail, or lose what was written.
+    /// Whether the fault may make a server fail, or lose what was written.
     #[doc(hidden)]
     pub fn harms(self) -> bool {
         match self {

@@ -1,4 +1,5 @@
-//! The label of a disk, which says what state machine its commands and snapshots are for.
+//! The label of a disk names the state machine that its commands and snapshots are for. A server
+//! with another machine refuses to start from that disk, with a [`MachineMismatch`].
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ pub enum MachineMismatch {
     Named {
         /// The directory.
         path: PathBuf,
-        /// The name in it.
+        /// The name that the directory records.
         found: MachineName,
         /// The machine that was to start.
         runs: MachineName,
@@ -37,7 +38,8 @@ pub enum MachineMismatch {
     Contents {
         /// The directory.
         path: PathBuf,
-        /// What its data is: [`MachineName::FILES`] or [`MachineName::UNNAMED`].
+        /// The machine that the data belongs to: [`MachineName::FILES`] or
+        /// [`MachineName::UNNAMED`].
         found: MachineName,
         /// The machine that was to start.
         runs: MachineName,
@@ -64,10 +66,10 @@ pub enum MachineMismatch {
 /// Where a disk keeps the name of its state machine.
 #[doc(hidden)]
 pub trait Label {
-    /// The place of the disk, for messages.
+    /// The path of the disk, for error messages.
     fn path(&self) -> &Path;
 
-    /// The name, if there is one.
+    /// The name of the state machine, if the disk has one.
     fn machine(&self) -> Option<MachineName>;
 
     /// Sets the name until the disk is closed.
@@ -76,7 +78,7 @@ pub trait Label {
     /// Sets the name durably.
     ///
     /// # Errors
-    /// Why it cannot be written.
+    /// If the name cannot be written.
     fn record(&self, machine: MachineName) -> Result<(), String>;
 }
 
@@ -84,7 +86,7 @@ impl MachineMismatch {
     /// Compares the name in a directory with that of the machine that is to start from it.
     ///
     /// # Errors
-    /// If they differ.
+    /// If the names differ.
     #[doc(hidden)]
     pub fn compare(path: &Path, found: MachineName, runs: MachineName) -> Result<(), Self> {
         let path = path.to_owned();

@@ -1,4 +1,5 @@
-//! Durable server state: the term and the vote, the log, and the snapshot that replaces its prefix.
+//! This crate stores what a Raft server must not forget: its term and vote, its log, and the
+//! snapshot that replaces the beginning of the log. Servers use it through the trait [`Storage`].
 //!
 //! Writes are asynchronous. A server writes, requests a sync and carries on; the storage reports
 //! later what is durable. A crash loses whatever was written but not synced.
@@ -26,7 +27,19 @@
 //! | `SegmentLog` | real disks: a log on top of the trait `Disk`, in `segments/` |
 //!
 //! A [`DataDir`] runs the segment log on files. The simulation runs it on a `SimulatedDisk`, which
-//! injects disk faults ([`DiskFault`]).
+//! injects disk faults ([`DiskFault`]). The same tests run on both. The segment log follows these
+//! rules:
+//!
+//! - Term, vote and entries are records of one log, so one sync covers them all.
+//! - Durable data is never overwritten while it is needed, and a record in the wrong place is
+//!   invalid.
+//! - A torn end of the log is cut off. If there is damage before the end, the server does not
+//!   start.
+//! - The contents of files are written once: a snapshot refers to slices of the log.
+//! - A snapshot is a tree of chunks, and shares whatever has not changed with the one before it.
+//! - A failed sync stops the server, but a full disk does not.
+//! - A disk that has lost everything is refused, because a server with an empty log and its old ID
+//!   could vote twice in a term.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "disk"), allow(dead_code, reason = "only processes use some parts"))]
@@ -75,7 +88,7 @@ pub use segments::{Identity, LogDumpLine, LogSummary};
 pub use server_disk::DiskUsage;
 pub use snapshots::Snapshot;
 
-// For the other crates of the workspace: hidden, and not promised to programs.
+// The items below serve the other crates of the workspace, and are not part of the public API.
 #[cfg(feature = "disk")]
 pub use directory::NEWEST_FORMAT;
 pub use label::Label;
@@ -133,13 +146,14 @@ pub trait Storage: ChunkReader {
     /// the log never waits for them.
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite;
 
-    /// Stores a chunk that cannot be [read](ChunkReader::chunk) again, with bytes that have this
-    /// hash.
+    /// Replaces a stored chunk that cannot be [read](ChunkReader::chunk). The bytes must have the
+    /// hash `id`.
     fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
         self.put_chunk(id, bytes)
     }
 
-    /// Returns a chunk that the storage could not read when it collected garbage, once.
+    /// Returns a chunk that the storage could not read when it collected garbage. Each such loss is
+    /// reported once.
     fn take_lost_chunk(&mut self) -> Option<ChunkId> {
         None
     }
@@ -178,23 +192,25 @@ pub trait Storage: ChunkReader {
     /// until the next call or a crash.
     fn pin_chunks(&mut self, _chunks: BTreeSet<ChunkId>) {}
 
-    /// Returns how many IDs a list of chunks should have on average, if the storage knows lists: it
-    /// keeps what is in one for as long as the list itself, and [reads](ChunkReader::chunk) it from
-    /// memory. A list is put after the chunks in it.
+    /// Returns how many IDs a list of chunks should have on average, or `None` if the storage does
+    /// not support lists. A storage that does keeps the chunks in a list for as long as the list
+    /// itself, and [reads](ChunkReader::chunk) lists from memory. A list is put after the chunks in
+    /// it.
     #[doc(hidden)]
     fn list_length(&self) -> Option<usize> {
         None
     }
 
-    /// Returns about how many chunks are stored, if the storage knows lists.
+    /// Returns about how many chunks are stored, if the storage supports lists.
     #[doc(hidden)]
     fn chunk_count(&self) -> usize {
         0
     }
 
-    /// Returns the next stored chunk or list after a `cursor` of any value, and advances that. Each
-    /// comes once in a round, however often it is referenced, and then the next round begins. `None`
-    /// if there is none to read this time, or the storage does not know lists.
+    /// Returns the next stored chunk or list after `cursor`, which may have any value, and advances
+    /// the cursor. Each chunk comes once in a round, however often it is referenced, and then the
+    /// next round begins. Returns `None` if there is none to read this time, or the storage does
+    /// not support lists.
     #[doc(hidden)]
     fn next_chunk(&self, _cursor: &mut u64) -> Option<ChunkId> {
         None
@@ -240,8 +256,8 @@ pub trait Storage: ChunkReader {
         None
     }
 
-    /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is left
-    /// out, for small ones. While there is little, the storage takes more trouble to free some.
+    /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is held
+    /// back for small entries. While space is short, the storage works harder to free some.
     #[doc(hidden)]
     fn measure_room(&mut self) -> Option<u64> {
         None
@@ -269,7 +285,7 @@ pub trait Storage: ChunkReader {
         None
     }
 
-    /// Returns where it keeps the name of its state machine, if it does.
+    /// Returns where the storage keeps the name of its state machine, if it keeps one.
     #[doc(hidden)]
     fn label(&self) -> Option<Rc<dyn Label>> {
         None
@@ -283,7 +299,7 @@ pub enum Reserve {
     None,
     /// The full reserve is available.
     Whole,
-    /// Part of it was needed, and there has been no space to replenish it since.
+    /// Part of the reserve was needed, and there has been no space to replenish it since.
     Spent,
 }
 

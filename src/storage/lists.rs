@@ -1,4 +1,4 @@
-//! Chunks that list other chunks, which makes a snapshot a tree.
+//! A chunk may list other chunks, which makes a snapshot a tree.
 //!
 //! Wherever a snapshot names a chunk, it may name a *list* instead, which stands for the chunks and
 //! lists in it, in order. Two snapshots share every list in which nothing has changed, so the next
@@ -55,11 +55,12 @@ pub struct ChunkWalk {
 }
 
 impl ChunkWalk {
+    /// Begins a walk through the chunks and lists that a snapshot names.
     pub fn new(chunks: Arc<[ChunkId]>) -> Self {
         Self { path: vec![(chunks, 0)] }
     }
 
-    /// Returns the next ID. If it is that of a list, this can be [entered](Self::enter).
+    /// Returns the next ID. If it is that of a list, the list can be [entered](Self::enter).
     pub fn advance(&mut self) -> Option<ChunkId> {
         loop {
             let (ids, place) = self.path.last_mut()?;
@@ -71,7 +72,7 @@ impl ChunkWalk {
         }
     }
 
-    /// Goes on in this list, and leaves out its first `skip` IDs.
+    /// Continues the walk inside this list, after its first `skip` IDs.
     pub fn enter(&mut self, list: &[u8], skip: usize) {
         self.path.push((listed(list).collect(), skip));
     }

@@ -1,5 +1,6 @@
-//! A disk in memory, with the crash semantics of a real one. A sync takes time, may stall, and
-//! covers what was written before it began. A crash undoes whatever no sync has covered.
+//! [`MemoryDisk`] is the default storage of a sandbox. It keeps everything in memory, but behaves
+//! like a real disk in a crash. A sync takes time, may stall, and covers what was written before it
+//! began. A crash undoes whatever no sync has covered.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

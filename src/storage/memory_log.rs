@@ -1,4 +1,8 @@
-//! Log entries in memory: all of them for the disk of a sandbox, the latest ones for a log on disk.
+//! [`MemoryLog`] holds log entries in memory. The memory disk of a sandbox keeps its whole log in
+//! one, and the segment log uses one as a cache of its latest entries.
+//!
+//! Entries are stored in *runs*, the batches in which they were appended. Short runs are later
+//! *packed* into longer ones, to save memory.
 
 use std::collections::VecDeque;
 
@@ -12,7 +16,7 @@ pub(super) const LARGE_PAYLOAD_BYTES: usize = if cfg!(test) { 32 } else { 16 << 
 /// At least this many runs at the end are kept as they were appended: they are still on their way
 /// to other servers and to the state machine.
 const UNPACKED_RUNS: usize = 64;
-/// Runs before those are packed if they are shorter than this on average: an entry in a run of its
+/// Older runs are packed if they have fewer entries than this on average: an entry in a run of its
 /// own takes twice the memory.
 const SHORT_RUN_ENTRIES: u64 = 8;
 /// When everything is packed, a run is complete at this many entries or bytes of payload.
@@ -94,8 +98,8 @@ impl MemoryLog {
         self.runs.front().map_or(self.last.index.next(), |(first, _)| *first)
     }
 
-    /// Evicts entries up to `to` at most, which can be read from elsewhere, while those in memory
-    /// take more than this many bytes.
+    /// Evicts the oldest entries while those in memory take more than `bytes`. Only entries up to
+    /// `to` are evicted, which the caller can read from elsewhere.
     pub(super) fn evict_entries(&mut self, to: Index, bytes: u64) {
         while let Some((first, run)) = self.runs.front()
             && first.0 + run.len() as u64 <= to.0 + 1
@@ -171,7 +175,7 @@ impl MemoryLog {
         removed
     }
 
-    /// As [`Storage::read`](super::Storage::read), provided that the first of these entries is in
+    /// Reads entries like [`Storage::read`](super::Storage::read). The first of them must be in
     /// memory.
     pub(super) fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
         let last = last.min(self.last.index);

@@ -1,5 +1,5 @@
-//! Salvages a cluster that has permanently lost its majority: the disk of one server becomes a
-//! cluster of its own.
+//! A salvage is the last resort for a cluster that has permanently lost its majority. It turns the
+//! data of one surviving server into a new cluster, with that server as its only member.
 //!
 //! The new cluster has a new uuid, so servers of the old one are ignored until they join it.
 
@@ -39,14 +39,16 @@ pub struct Salvage {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[doc(hidden)]
 pub enum SalvageError {
+    /// The server has not been stopped.
     #[error("it is running: stop it first, and every other server of its cluster")]
     Running,
-    /// It has no configuration to start from.
+    /// The server has no configuration to start from.
     #[error(
         "it does not know the members yet, because it was still joining: there is nothing to \
          salvage"
     )]
     Joining,
+    /// The old disk cannot be read, or the new one cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The disk has lost a chunk that a server needs to start.
@@ -119,7 +121,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
         let (mut walk, mut unflushed, mut put) =
             (ChunkWalk::new(snapshot.chunks.clone()), 0, ChunkWrite(0));
         while let Some(id) = walk.advance() {
-            // Copies name the same chunks and lists again.
+            // Copies of a file name the same chunks and lists again.
             if fresh.has_chunk(&id) {
                 continue;
             }
@@ -131,7 +133,8 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
                     }
                     StorageError::ChunkLost { .. } => {
                         lost_chunks.push(id);
-                        // Its hash is wrong, so this counts as damaged.
+                        // An empty chunk does not match the hash, so it counts as damaged on the
+                        // new disk, too.
                         Bytes::new()
                     }
                     error => return Err(error.into()),

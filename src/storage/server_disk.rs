@@ -1,4 +1,6 @@
-//! The disk of one server of a sandbox. Its supervisor owns it, and it outlives the server.
+//! A [`ServerDisk`] is the disk of one server in a sandbox: either plain memory, or the segment log
+//! on a simulated disk. The sandbox's supervisor owns it, so it outlives crashes of the server, and
+//! injects faults through it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,9 +18,12 @@ use super::segments::{Identity, Options, SegmentLog};
 use super::simulated::{Faults, SimulatedDisk};
 use super::{DiskFault, DiskFiles, DiskKind, DiskSpeed, MemoryDisk, Storage, StorageError};
 
+/// The disk of one server in a sandbox, which outlives crashes of that server.
 #[doc(hidden)]
 pub enum ServerDisk {
+    /// Plain memory, with the identity of its owner.
     Memory(MemoryDisk, Identity),
+    /// The segment log on a disk that can have faults.
     Simulated(Box<Simulated>),
 }
 
@@ -41,10 +46,11 @@ type Opened = Result<Rc<RefCell<SegmentLog<SimulatedDisk>>>, StorageError>;
 pub enum ServerDiskError {
     /// The disk is plain memory.
     Memory,
-    /// There is nothing on it whose corruption recovery would notice.
+    /// There is nothing on the disk whose corruption recovery would notice.
     NothingToCorrupt,
+    /// The operation is possible only while the server is down.
     Running,
-    /// It is intact: its server can start.
+    /// The disk is intact: its server can start.
     Sound,
 }
 
@@ -214,6 +220,7 @@ impl ServerDisk {
         }
     }
 
+    /// Returns whether a fault has left the disk without space, except perhaps for its reserve.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Simulated(simulated) if simulated.disk.is_full())
     }
@@ -236,7 +243,8 @@ impl ServerDisk {
     /// Injects a fault.
     ///
     /// # Errors
-    /// As for [`can_inject_fault`](Self::can_inject_fault); nothing has happened then.
+    /// If [`can_inject_fault`](Self::can_inject_fault) refuses the fault. Nothing has happened
+    /// then.
     pub fn inject_fault(&mut self, fault: DiskFault, running: bool) -> Result<(), ServerDiskError> {
         self.can_inject_fault(fault, running)?;
         let simulated = match self {

@@ -1,4 +1,6 @@
-//! A disk with the faults of real disks, driven by a seed.
+//! [`SimulatedDisk`] keeps the files of a segment log in memory, and fails as real disks do: it
+//! fills up, fails syncs, and tears writes in a crash. All its choices come from a seeded random
+//! number generator, so a run can be repeated.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -83,7 +85,7 @@ impl SimulatedDisk {
         medium.room = Some(medium.room.unwrap_or(u64::MAX).min(room));
     }
 
-    /// Has space again.
+    /// Gives the disk unlimited space again.
     pub(super) fn free(&self) {
         let medium = &mut *self.0.borrow_mut();
         medium.faults.full = false;
@@ -246,8 +248,8 @@ impl Medium {
         self.files.values().map(|file| file.size as u64).sum()
     }
 
-    /// Returns whether the files that these changes create fit. As on a disk of files, those that
-    /// can wait leave the reserve alone, and the space of the others is allocated already.
+    /// Returns whether the files that these changes create fit. As on a real disk, only urgent
+    /// files may use the reserve, and writes to existing files need no further space.
     fn has_space_for(&self, changes: &[Change]) -> bool {
         let Some(room) = self.room else { return true };
         let (mut created, mut removed, mut reserve) = (0, 0, 0);

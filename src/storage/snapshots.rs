@@ -1,4 +1,6 @@
-//! Which snapshots a storage retains, and hence which chunks are referenced.
+//! A storage retains more than its latest snapshot, because a crash or a slow peer may need an
+//! earlier one. [`Snapshots`] tracks which ones are retained, and thereby which chunks must be
+//! kept.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,7 +27,7 @@ pub(super) struct Snapshots {
     /// Oldest first, each with the write that saved it; never empty.
     kept: VecDeque<(WriteId, Snapshot)>,
     saved: u64,
-    /// How many of them are durable.
+    /// How many of the saved snapshots are durable.
     durable: u64,
     /// The chunks of a snapshot that is being received.
     incoming: BTreeSet<ChunkId>,
@@ -95,12 +97,13 @@ impl Snapshots {
         Some((number, outdated.map(|(_, snapshot)| snapshot).collect()))
     }
 
-    /// Sets the chunks of the snapshot that is being received, and returns those before.
+    /// Sets the chunks of the snapshot that is being received, and returns the previous set.
     pub(super) fn set_incoming(&mut self, chunks: BTreeSet<ChunkId>) -> BTreeSet<ChunkId> {
         std::mem::replace(&mut self.incoming, chunks)
     }
 
-    /// Sets the chunks that are kept even if no snapshot references them, and returns those before.
+    /// Sets the chunks that are kept even if no snapshot references them, and returns the previous
+    /// set.
     pub(super) fn pin(&mut self, chunks: BTreeSet<ChunkId>) -> BTreeSet<ChunkId> {
         std::mem::replace(&mut self.pinned, chunks)
     }

@@ -1,5 +1,5 @@
-//! One server's disk under random writes, snapshots, syncs, faults and crashes, and then
-//! corruption.
+//! These tests put one server's disk through random writes, snapshots, syncs, faults and crashes,
+//! and check that it keeps whatever was durable. Then they corrupt it.
 
 use bytes::Bytes;
 use jangada_raft::{Configuration, Entry, Payload, PersistentState, Position, SnapshotMeta};

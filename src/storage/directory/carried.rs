@@ -1,4 +1,5 @@
-//! The files of a node that a salvage carries over to the new directory.
+//! A node, which runs a program's own state machine, keeps a few files of its own beside the log. A
+//! salvage copies those that the node needs to replay its log into the new data directory.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -9,20 +10,22 @@ use jangada_raft::Index;
 
 use super::DataDirError;
 
-/// The commands that are left out, without which the node could not replay its log.
+/// The file that lists the commands to skip, without which the node could not replay its log.
 pub(super) const SKIP: &str = "skip";
-/// The folder of the next files.
+/// The folder that contains [`PROGRAM`], [`HASHES`] and [`SALVAGED`].
 pub(super) const APPLIED: &str = "applied";
-/// The types of the data, and the hashes by which the node proves its replay.
+/// The files with the types of the node's data, and with the hashes by which it verifies its
+/// replay.
 const PROGRAM: &str = "applied/program-1.json";
 const HASHES: &str = "applied/hashes-1";
-/// Has the index of the last entry that was salvaged, as text. The node drops the hashes of later
-/// entries, which were lost, and then removes this file.
+/// The file with the index of the last entry that was salvaged, as text. The node drops the hashes
+/// of later entries, which were lost, and then removes this file.
 const SALVAGED: &str = "applied/salvaged";
 
-/// Copies those that the old directory has, durably. Its log ends with the entry `last`.
+/// Durably copies those of the node's files that exist in `old` to `new`. The salvaged log ends
+/// with the entry `last`.
 pub(super) fn copy(old: &Path, new: &Path, last: Index) -> Result<(), DataDirError> {
-    // An attempt that was interrupted may have left them.
+    // An interrupted attempt may have left copies behind.
     remove(new);
     let is_there = |name: &&str| old.join(name).is_file();
     for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(is_there) {
@@ -37,7 +40,7 @@ pub(super) fn copy(old: &Path, new: &Path, last: Index) -> Result<(), DataDirErr
     Ok(())
 }
 
-/// Removes them from a directory that has not been created.
+/// Removes the copies from a data directory whose creation has not been completed.
 pub(super) fn remove(new: &Path) {
     let _ = (fs::remove_file(new.join(SKIP)), fs::remove_dir_all(new.join(APPLIED)));
 }

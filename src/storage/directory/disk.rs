@@ -1,4 +1,6 @@
-//! A disk of files, with a thread that applies its batches.
+//! The types here implement [`Disk`] on the files of a directory. A running server uses
+//! [`FileDisk`], which writes on a thread of its own. Offline commands use [`InlineDisk`], which
+//! writes on the caller's thread, or [`ReadOnlyDisk`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,8 +19,8 @@ use super::vfs::OsVfs;
 use super::writer::{LARGE_BATCH_BYTES, Writer};
 use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 
-/// Files in a directory. Both channels hold one batch, because there is never more than one in
-/// flight.
+/// A disk that hands each batch to a thread of its own. Both channels hold one batch, because there
+/// is never more than one in flight.
 ///
 /// Dropping this waits for the batch in flight, so that nothing writes to the directory after its
 /// owner has released it.
@@ -93,7 +95,7 @@ impl Drop for FileDisk {
     fn drop(&mut self) {
         self.orders = None;
         if let Some(thread) = self.thread.take() {
-            // If it panicked, that was reported then.
+            // If the thread has panicked, the panic was reported already.
             let _ = thread.join();
         }
     }

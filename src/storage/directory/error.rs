@@ -1,4 +1,5 @@
-//! The errors of a data directory, in words for the operator who has to act on them.
+//! A [`DataDirError`] says why a data directory cannot be created or opened. The messages are
+//! written for the operator who has to act on them.
 
 use std::fs;
 use std::io;
@@ -36,7 +37,7 @@ pub enum DataDirError {
         /// Something that is in it.
         entry: String,
     },
-    /// Another process is using it.
+    /// Another process is using the directory.
     #[error(
         "{path} is in use by another process{}: two servers must not share a directory. Stop the \
          other one first",
@@ -48,8 +49,8 @@ pub enum DataDirError {
         /// The other process.
         process: Option<u32>,
     },
-    /// Others than its owner have access to it. Not returned: platforms set the modes of a volume
-    /// at each mount, so a server only warns.
+    /// Users other than its owner have access to the directory. This error is never returned:
+    /// platforms set the modes of a volume at each mount, so a server only warns.
     #[error(
         "users other than its owner have access to {path} (mode {mode:03o}), and so to all data in \
          it: run `chmod 700 {path}`, then start again"
@@ -60,7 +61,7 @@ pub enum DataDirError {
         /// Its permissions.
         mode: u32,
     },
-    /// The file that identifies it is not valid.
+    /// The directory's file `identity` is not valid.
     #[error(
         "{path} has no valid {what}: it is damaged, or not a file of jangada. Its lines must be \
          `format NUMBER`, `cluster UUID` and `server NUMBER`{}",
@@ -72,7 +73,7 @@ pub enum DataDirError {
         /// What is missing or invalid.
         what: &'static str,
     },
-    /// It has the format of another version.
+    /// The directory has the format of another version.
     #[error("{path} has format {found}; this version of jangada reads formats up to {reads}")]
     Format {
         /// The directory.
@@ -82,7 +83,7 @@ pub enum DataDirError {
         /// The newest format that can be read.
         reads: u32,
     },
-    /// It belongs to another server.
+    /// The directory belongs to another server.
     #[error(
         "{path} belongs to {found}, but this is {expected}: name the directory of this server, or \
          start the server that it belongs to"
@@ -95,10 +96,10 @@ pub enum DataDirError {
         /// The identity that was expected.
         expected: Identity,
     },
-    /// It belongs to another state machine.
+    /// The directory belongs to another state machine.
     #[error(transparent)]
     Machine(#[from] MachineMismatch),
-    /// It has a name already, so it is not [adopted](super::DataDir::adopt).
+    /// The directory names a state machine already, so it is not [adopted](super::DataDir::adopt).
     #[error(
         "{path} already belongs to {}. If that name is wrong, or the machine was renamed, add \
          `--replace {found}`",
@@ -108,10 +109,10 @@ pub enum DataDirError {
     HasMachine {
         /// The directory.
         path: PathBuf,
-        /// The name in it.
+        /// The name that the directory records.
         found: MachineName,
     },
-    /// Nothing is wrong with it, so it is not reformatted.
+    /// Nothing is wrong with the directory, so it is not reformatted.
     #[error(
         "{path} is not damaged: its server can start from it, and would lose acknowledged data if \
          it were created again"
@@ -120,22 +121,22 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// It could not be [salvaged](super::DataDir::salvage).
+    /// The directory could not be [salvaged](super::DataDir::salvage).
     #[error("{path} cannot be salvaged: {error}")]
     SalvageFailed {
         /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// Why the salvage failed.
         error: String,
     },
-    /// The log in it cannot be used.
+    /// The directory's log cannot be used.
     #[error("{path}: {error}")]
     Storage {
         /// The directory of the log.
         path: PathBuf,
         /// The identity of its server.
         identity: Identity,
-        /// Why.
+        /// Why the log cannot be used.
         error: Box<StorageError>,
     },
     /// The operating system returned an error.
@@ -197,7 +198,7 @@ pub(super) fn ownership_hint(
 ) -> Option<String> {
     let is_other = |owner: &u32| user != 0 && *owner != user;
     let data = data.display();
-    // A volume as a platform hands it over: nobody should run the server as root for that.
+    // Platforms hand over volumes that belong to root. Do not advise running the server as root.
     if of_data == Some(0) && user != 0 {
         return Some(format!(
             ". {data} belongs to root, but this is user {user}: run `chown -R {user} {data}` as \

@@ -1,4 +1,24 @@
-//! The file that identifies a data directory.
+//! The file `identity` says whose data directory this is. It is text, with one fact in each line:
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `format N` | the feature level that a program must understand, plus 1000 for a named machine |
+//! | `cluster UUID`, `server N` | the owner |
+//! | `founders N,N,...` | the first voters, as `jangada init` or `salvage` has named them |
+//! | `founding unanimous` | the founding takes all founders, and not only a majority |
+//! | `founding-level N` | becomes the format if this server takes part in the first election |
+//! | `machine NAME` | the state machine, once a server has started from the directory |
+//! | `charter ...` | tells one founding of the cluster from another |
+//!
+//! A server rewrites the format before it stores anything of a higher level.
+//!
+//! `jangada init` writes `charter new`. A salvage writes `charter salvaged TERM`, which counts only
+//! while the directory is in that term. Before a server votes or takes an entry, it writes
+//! `charter DISK ROUND N=DISK,...`: the uuid of its own disk (`-` if it has joined), the round in
+//! which the founders agreed, and the disk of each founder that took part. The founding id is the
+//! XOR of these disks, marked as a uuid of version 4. A cluster has no such id if the list is `-`,
+//! if it has the nil uuid (a founder of an older release), or if a directory with entries has no
+//! list. Older releases keep the line, and ignore it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,7 +33,7 @@ use super::{ExpectedIdentity, Identity};
 
 /// The name of the file.
 pub(super) const IDENTITY_FILE: &str = "identity";
-/// Its name until it is complete.
+/// The name of the file while it is being written.
 pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
 /// The newest format of a data directory; the files of the log have a format of their own. The
 /// format is the feature level that a program must understand, so that older ones refuse it.
@@ -41,13 +61,14 @@ impl Levels {
 #[derive(Default)]
 pub(super) struct Founders {
     pub(super) servers: Vec<ServerId>,
-    /// Whether it takes all of them, and not only a majority.
+    /// Whether the founding takes all founders, and not only a majority.
     pub(super) unanimous: bool,
-    /// What tells this founding from others. The connections of the server keep it up to date.
+    /// The record that tells this founding from others. The server's network layer keeps it up to
+    /// date.
     pub(super) charter: Option<String>,
 }
 
-/// Returns the lines of the file, each a name and its value, but for the format and the machine.
+/// Returns the lines of the file, each a name and its value, except for the format and the machine.
 fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     let Identity { cluster, server } = identity;
     let mut text = format!("cluster {cluster}\nserver {}\n", server.0);
@@ -175,7 +196,7 @@ pub(super) fn read(directory: &Path, expected: ExpectedIdentity) -> Result<Ident
     let (path, text) = (directory.join(IDENTITY_FILE), load(directory)?);
     let value = |name| value(&text, name);
     let unreadable = |what| DataDirError::Unreadable { path: path.clone(), what };
-    // First, because the rest may be different in another format.
+    // Check the format first, because the other lines may differ in another format.
     levels(directory)?;
     let cluster = value("cluster").and_then(|it| it.parse().ok()).ok_or(unreadable("cluster"))?;
     let server = value("server").and_then(|it| it.parse().ok()).ok_or(unreadable("server"))?;

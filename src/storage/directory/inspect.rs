@@ -1,4 +1,5 @@
-//! Inspects a data directory without a server.
+//! An inspection reads a data directory without starting a server or changing a file, and reports
+//! its contents and any damage. It also works while a server is using the directory.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -32,7 +33,7 @@ pub struct Inspection {
 /// it.
 ///
 /// # Errors
-/// If there is none, or it is of another format.
+/// If there is no data directory, or it has another format.
 pub fn inspect(
     path: &Path,
     mut on_line: impl FnMut(&LogDumpLine),

@@ -1,4 +1,5 @@
-//! Ensures that a data directory has a single owner.
+//! A process holds a file lock on its data directory for as long as it uses it, so that no two
+//! servers write to the same log.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Read;
@@ -20,7 +21,7 @@ pub(super) struct Lock(File);
 impl Drop for Lock {
     fn drop(&mut self) {
         // Closing is not enough while another thread starts a process, which has a copy of the
-        // descriptor for a moment. It still ends the lock if this fails.
+        // descriptor for a moment. If unlocking fails, closing still releases the lock.
         let _ = self.0.unlock();
     }
 }
@@ -46,7 +47,7 @@ impl Lock {
         let mut file = options.open(&path).map_err(failed)?;
         let mut locked = file.try_lock();
         for _ in 0..RETRIES {
-            // An owner would not share it.
+            // If even a shared lock is refused, the directory has an owner, and waiting is useless.
             if locked.is_ok() || file.try_lock_shared().is_err() {
                 break;
             }
@@ -62,7 +63,8 @@ impl Lock {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        // Over the old text: a full disk may have no space for another block, or the same one.
+        // Overwrite the old text before truncating: a full disk might not give back a block that
+        // was freed.
         let id = format!("{}\n", std::process::id());
         let written = file.write_all_at(id.as_bytes(), 0);
         written.and_then(|()| file.set_len(id.len() as u64)).map_err(failed)?;

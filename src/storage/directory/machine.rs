@@ -1,4 +1,5 @@
-//! The state machine that a data directory belongs to.
+//! A data directory records the name of the state machine that its data belongs to. This module
+//! reads, checks and changes that name.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,8 @@ impl Label for DirectoryLabel {
 
 impl DataDir {
     /// Returns the name of the state machine that a data directory belongs to, whether it is in use
-    /// or not. It has none until a server starts from it, and none if only release 0.1.0 has.
+    /// or not. The name is recorded when a server first starts from the directory; release a9fd7c1e
+    /// records none.
     ///
     /// # Errors
     /// If there is no data directory, or if it has another format.
@@ -62,8 +64,8 @@ impl DataDir {
     /// checked nor converted: the machine must understand its commands and its snapshot.
     ///
     /// # Errors
-    /// If there is no data directory, if a process uses it, or if it has a name that is neither of
-    /// the two.
+    /// If there is no data directory, if a process uses it, or if it has a name that is neither
+    /// `machine` nor `replaced`.
     pub fn adopt(
         path: &Path,
         machine: MachineName,

@@ -1,4 +1,5 @@
-//! Measures how long batches take.
+//! [`DiskMetrics`] measures how long the disk takes for each batch of writes, and how many bytes it
+//! writes. A server exports both as Prometheus metrics.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -8,13 +9,13 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 pub struct DiskMetrics {
     /// How many seconds each batch took, from its first write to the end of its sync.
     pub sync_seconds: Histogram,
-    /// How many bytes they wrote.
+    /// How many bytes the batches wrote.
     pub written_bytes: Counter,
 }
 
 impl Default for DiskMetrics {
     fn default() -> Self {
-        // From 100 µs to 6.6 s.
+        // The buckets range from 100 µs to 6.6 s.
         let sync_seconds = Histogram::new(exponential_buckets(1e-4, 2.0, 17));
         Self { sync_seconds, written_bytes: Counter::default() }
     }

@@ -1,4 +1,6 @@
-//! A server's data directory: its log on real files, and its identity.
+//! A [`DataDir`] is the directory in which a server process keeps its data: the segment log on real
+//! files, and the identity of the server. This module creates, opens and salvages such directories.
+//! In the table, a *node* is a server that runs a program's own state machine.
 //!
 //! | in the directory | what |
 //! |---|---|
@@ -16,7 +18,8 @@
 //! | `log.new` | a log that is being created |
 //!
 //! The directory and its files are created for their owner alone (modes 0700 and 0600). A platform
-//! that mounts the directory may own it and set other modes. `docs/storage.md` shows every byte.
+//! that mounts the directory may own it and set other modes. `segments/record.rs` and
+//! `segments/payload.rs` show every byte.
 
 mod carried;
 mod disk;
@@ -60,7 +63,7 @@ pub use metrics::DiskMetrics;
 
 /// The directory of the log.
 const LOG: &str = "log";
-/// Its name while it is being created.
+/// The name of the log's directory while it is being created.
 const NEW_LOG: &str = "log.new";
 /// The prefix of logs that were moved aside.
 const DAMAGED: &str = "damaged-";
@@ -90,7 +93,7 @@ pub struct DataDir {
     wake: Arc<OnceLock<Wake>>,
 }
 
-/// Called by the thread of the disk.
+/// A callback that the disk's thread runs whenever a batch has ended.
 type Wake = Box<dyn Fn() + Send + Sync>;
 
 /// The identity that a data directory must have. `None` is not checked.
@@ -123,8 +126,9 @@ impl DataDir {
         Self::create_with(path, identity, founding, FILE_OPTIONS)
     }
 
-    /// Does the same for a founding member of a cluster that begins at this feature level. If that
-    /// is to be `unanimous`, it takes all founders, and not only a majority.
+    /// Creates the data directory of a founding member, like [`create`](Self::create), for a
+    /// cluster that begins at feature level `level`. With `unanimous`, the founding takes all
+    /// founders, and not only a majority.
     #[doc(hidden)]
     pub fn create_founder(
         path: &Path,
@@ -185,14 +189,15 @@ impl DataDir {
             let error = format!("the new cluster needs a {what} of its own");
             Err(DataDirError::SalvageFailed { path: old.to_owned(), error })
         };
-        // Otherwise it would be in use by another process: this one.
+        // Without this check, the error would blame another process for the lock that this one
+        // holds.
         if let (Ok(one), Ok(other)) = (fs::canonicalize(old), fs::canonicalize(path))
             && one == other
         {
             return lacks("directory");
         }
-        // Otherwise a majority of the old members could come back, lead this server, and delete
-        // what the new cluster has written.
+        // With the same uuid, a majority of the old members could come back, lead this server, and
+        // delete what the new cluster has written.
         if cluster == old_identity.cluster {
             return lacks("uuid");
         }
@@ -224,8 +229,8 @@ impl DataDir {
     /// Opens a data directory and reads its log.
     ///
     /// # Errors
-    /// If there is none, if another process uses it, if it belongs to another server or has another
-    /// format, or if the server must not start from it.
+    /// If there is no data directory, if another process uses it, if it belongs to another server
+    /// or has another format, or if the server must not start from it.
     pub fn open(path: &Path, expected: ExpectedIdentity) -> Result<Self, DataDirError> {
         Self::open_with(path, expected, FILE_OPTIONS)
     }
@@ -262,14 +267,14 @@ impl DataDir {
     /// news then. Call this once, when the server has started, with its
     /// `ReplicaHandle::wake`.
     pub fn on_progress(&self, wake: impl Fn() + Send + Sync + 'static) {
-        // Only the first one is called.
+        // If a callback is set already, it stays.
         let _ = self.wake.set(Box::new(wake));
     }
 
     /// Returns the identity of a data directory, whether it is in use or not.
     ///
     /// # Errors
-    /// If there is none, or if it belongs to another server or has another format.
+    /// If there is no data directory, or if it belongs to another server or has another format.
     pub fn identify(path: &Path, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
         identity_file::read(path, expected)
     }
@@ -319,17 +324,17 @@ impl DataDir {
         Ok(aside.map(|name| path.join(name)))
     }
 
-    /// Returns the identity of its server.
+    /// Returns the identity of the directory's server.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Returns its path.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns the storage for its server. To start that again, close the directory and open it
+    /// Returns the storage for its server. To restart the server, close the directory and open it
     /// again: the same storage would claim to have saved what is still on its way to the disk.
     pub fn storage(&self) -> Box<dyn Storage> {
         Box::new(self.log.clone())
@@ -347,20 +352,22 @@ impl DataDir {
         self.founders.unanimous
     }
 
-    /// Returns what it had recorded about the founding of its cluster when it was opened.
+    /// Returns the charter, which records how the cluster was founded, as it was when the directory
+    /// was opened.
     #[doc(hidden)]
     pub fn charter(&self) -> Option<&str> {
         self.founders.charter.as_deref()
     }
 
-    /// Returns a function, for any thread, that durably replaces that record by a line of text.
+    /// Returns a function that durably replaces the charter with a line of text. Any thread may
+    /// call it.
     #[doc(hidden)]
     pub fn charter_writer(&self) -> impl Fn(&str) -> Result<(), DataDirError> + Send + use<> {
         let path = self.path.clone();
         move |charter| identity_file::set_charter(&path, charter)
     }
 
-    /// Returns the feature level that a program had to understand to open it.
+    /// Returns the feature level that a program had to understand to open the directory.
     #[doc(hidden)]
     pub fn level(&self) -> u32 {
         self.levels.format
@@ -372,20 +379,20 @@ impl DataDir {
         self.levels.founding
     }
 
-    /// Returns a function, for any thread, that durably closes the directory to programs that do
-    /// not understand a feature level.
+    /// Returns a function that durably closes the directory to programs that do not understand a
+    /// feature level. Any thread may call it.
     #[doc(hidden)]
     pub fn level_writer(&self) -> impl Fn(u32) -> Result<(), DataDirError> + Send + use<> {
         let path = self.path.clone();
         move |level| identity_file::set_format(&path, level)
     }
 
-    /// Returns how much space it takes.
+    /// Returns how much space the log and the chunks take.
     pub fn sizes(&self) -> DiskUsage {
         self.log.borrow().sizes()
     }
 
-    /// Returns the torn tail that was cut off when it was opened.
+    /// Returns the torn tail that was cut off when the directory was opened.
     pub fn torn(&self) -> Option<TornTail> {
         self.log.borrow().torn()
     }
@@ -422,7 +429,8 @@ fn lock_existing(
     path: &Path,
     expected: ExpectedIdentity,
 ) -> Result<(Lock, Identity), DataDirError> {
-    // First, because the lock creates a file, which does not belong into any other directory.
+    // Check the identity before locking: the lock creates a file, which must not be left in a
+    // directory that is not a data directory.
     identity_file::read(path, ExpectedIdentity::default())?;
     let lock = Lock::acquire(path)?;
     Ok((lock, identity_file::read(path, expected)?))
@@ -492,7 +500,7 @@ fn copy_log(
         let mut log = Rc::new(RefCell::new(log));
         let mended = mend(&mut log, &salvage.lost_chunks);
         mended.map_err(|error| match error {
-            // Where it was on the old disk.
+            // Report where the chunk was on the old disk.
             StorageError::ChunkLost { chunk, .. } => {
                 SalvageError::NeedsChunk(old.chunk_error(chunk))
             }

@@ -1,4 +1,6 @@
-//! Reads the files of a log.
+//! [`Reader`] lists and reads the segments and packs in a log's directory. For a server that
+//! starts, it syncs each file and drops it from the page cache first, so that recovery sees only
+//! what is durable.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +17,7 @@ use crate::disk::{DiskError, DiskFiles, FileId, is_zeroed};
 #[derive(Clone)]
 pub(super) struct Reader {
     path: PathBuf,
-    /// Neither syncs files nor drops them from the page cache.
+    /// If set, files are neither synced nor dropped from the page cache.
     read_only: bool,
 }
 
@@ -50,8 +52,9 @@ impl<D: HasReader> DiskFiles for D {
         self.read_prefix(id, usize::MAX)
     }
 
-    /// Most of a segment may be zeros, and what is read of it stays in memory with its entries.
-    /// Pages that are never written to take no memory.
+    /// Reads the beginning of a file, and copies only the blocks that are not all zeros. Most of a
+    /// segment may be zeros, and the buffer stays in memory with its entries; pages that are never
+    /// written to take no memory.
     fn read_prefix(&self, id: FileId, length: usize) -> Result<Bytes, DiskError> {
         /// How many bytes are examined at a time.
         const BLOCK: usize = 64 << 10;
@@ -85,7 +88,7 @@ impl<D: HasReader> DiskFiles for D {
 
     fn read_range(&self, id: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
         let file = open(id, &self.reader().path_of(id))?;
-        // Not filled with zeros first, which takes as long as reading from the page cache.
+        // The buffer is not zeroed first, which would take as long as reading from the page cache.
         let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
             let at = at + bytes.len() as u64;
@@ -101,12 +104,12 @@ impl<D: HasReader> DiskFiles for D {
 }
 
 impl Reader {
-    /// For a server that is starting: whatever it reads is durable.
+    /// Creates a reader for a server that is starting: whatever it reads is durable.
     pub(super) fn new(path: &Path) -> Self {
         Self { path: path.to_owned(), read_only: false }
     }
 
-    /// For an inspection, which changes nothing.
+    /// Creates a reader for an inspection, which changes nothing.
     pub(super) fn read_only(path: &Path) -> Self {
         Self { path: path.to_owned(), read_only: true }
     }

@@ -1,5 +1,5 @@
-//! The system calls of which a batch consists. Tests replace them with others that fail, or that
-//! lose what was not synced.
+//! The log's writer makes its system calls through the trait [`Vfs`]. Tests replace the operating
+//! system with an implementation that fails, or that loses what was not synced.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -1,4 +1,5 @@
-//! Applies batches to files.
+//! [`Writer`] applies the segment log's batches of changes to real files, and syncs them, in an
+//! order that is safe against a crash at any point.
 //!
 //! **New files** are created under a temporary name, get their full size, are synced, and only then
 //! renamed: whatever a crash leaves, no file with a number is shorter than it should be. The zeros
@@ -74,7 +75,8 @@ impl Writer<OsVfs> {
         let vfs = vfs.map_err(|error| DiskError::io("open", path, &error))?;
         let mut writer = Self::new(vfs, path.to_owned(), segment_bytes);
         writer.reserve = writer.vfs.allocated_bytes(RESERVE);
-        // Before others take the space. If there is none, the next file will fail for that reason.
+        // Fill the reserve before other programs take the space. If there is none, the creation of
+        // the next file will report that.
         let _ = writer.replenish_reserve();
         Ok(writer)
     }
@@ -93,7 +95,8 @@ impl<F: Vfs> Writer<F> {
             Ok(()) => Outcome::Done,
             Err(fault) if fault.full => {
                 self.release_space(&changes);
-                // Take back what its files got of the reserve, before others fill the same disk.
+                // Take back what the batch's files got of the reserve, before others fill the same
+                // disk.
                 let _ = self.grow_reserve(reserve);
                 Outcome::Full(changes)
             }

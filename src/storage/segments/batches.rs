@@ -1,4 +1,6 @@
-//! What is submitted to the disk, and when.
+//! The segment log gathers its writes into batches, each of which the disk applies with one sync
+//! (group commit). This module decides what goes into a batch, when it is submitted, and what
+//! follows when it is done.
 //!
 //! One batch is in flight at a time. Three numbers say how safe the records are, and always
 //! `protected <= synced <= sequence`: the records up to `sequence` are written, those up to

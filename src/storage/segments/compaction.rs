@@ -1,4 +1,5 @@
-//! Which segments the log still needs.
+//! Compaction removes the segments that a snapshot has made unnecessary. [`Segments`] tracks which
+//! files the log still needs, and when the others can be removed safely.
 //!
 //! A segment can be removed when nothing in it is needed any more: no entry after the base, and not
 //! the latest snapshot, whose record repeats everything else. The header of the next new segment
@@ -23,9 +24,9 @@ use crate::disk::Change;
 pub(super) struct SegmentFile {
     pub(super) number: u64,
     pub(super) bytes: u64,
-    /// The number of its header; `None` if the file was torn when it was created.
+    /// The sequence number of its header; `None` if the file was torn when it was created.
     pub(super) header: Option<u64>,
-    /// Whether it has space for a link, but no link yet.
+    /// Whether the segment has space for a link, but no link yet.
     pub(super) wants_link: bool,
 }
 
@@ -152,12 +153,12 @@ impl Segments {
         self.planned.map(|(_, needs)| needs)
     }
 
-    /// Returns whether that would free two segments or more.
+    /// Returns whether the planned beginning of the log would free two segments or more.
     pub(super) fn frees_several(&self) -> bool {
         self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
     }
 
-    /// Returns the segments that it would free.
+    /// Returns the segments that the planned beginning of the log would free.
     pub(super) fn unneeded(&self) -> impl Iterator<Item = &SegmentFile> {
         let unneeded = self.stated.file..self.planned.map_or(0, |(beginning, _)| beginning.file);
         self.files.iter().filter(move |file| unneeded.contains(&file.number))

@@ -1,4 +1,5 @@
-//! What the log does on a full disk: it creates files only as large as their contents.
+//! On a full disk, the segment log keeps its writes in memory and retries them. Where that helps to
+//! free space, it creates *short files*, which are only as large as their contents.
 //!
 //! Freeing space takes a new file: the segments before a snapshot can be removed when the header of
 //! a later segment says so, and a snapshot needs a pack for its chunks. If these were always of
@@ -27,9 +28,9 @@ const RECORDS_BYTES: u64 = 2 << 10;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Purpose {
     pub(super) has_entries: bool,
-    /// Something else can be removed when it is durable.
+    /// Whether other files can be removed once the batch is durable.
     pub(super) makes_room: bool,
-    /// Its entries may use some of the reserve.
+    /// Whether the batch's entries may use some of the reserve.
     may_use_reserve: bool,
 }
 
@@ -42,8 +43,8 @@ impl Purpose {
         }
     }
 
-    /// Returns whether it may use the last space on a disk. Entries have to wait: they are what
-    /// fills it.
+    /// Returns whether the batch may use the last space on a disk. Entries have to wait: they are
+    /// what fills the disk.
     fn is_urgent(self) -> bool {
         self.makes_room || !self.has_entries
     }
@@ -57,7 +58,7 @@ impl<D: Disk> SegmentLog<D> {
             return false;
         }
         if let Some(batch) = &mut self.batch {
-            // It is retried if there is no space for it.
+            // The batch in flight is retried anyway if there is no space for it.
             batch.purpose.may_use_reserve = true;
             return false;
         }
@@ -101,11 +102,12 @@ impl<D: Disk> SegmentLog<D> {
         self.purpose.is_urgent() || may_use_reserve
     }
 
-    /// Returns the same for chunks. They leave an eighth to the log, which also has votes to write.
+    /// Returns whether these chunks may be written to short files. They leave an eighth of the
+    /// reserve to the log, which also has votes to write.
     fn may_shorten_chunks(&self, chunks: &[Change]) -> bool {
         let Some(left) = self.disk.reserve() else { return true };
         let whole = self.options.segment_bytes;
-        // A reserve that is smaller than that could never be used.
+        // A reserve that is smaller than `RECORDS_BYTES` could otherwise never be used.
         let kept = if whole > RECORDS_BYTES { RECORDS_BYTES } else { 0 };
         leaves_enough((left.saturating_sub(kept), whole), bytes_written(chunks) as u64, 8)
     }

@@ -1,5 +1,5 @@
-//! Where the entries of the log are on the disk, so that those unlikely to be read again need not
-//! stay in memory.
+//! [`Extents`] records where the entries of the log are on the disk, so that those unlikely to be
+//! read again need not stay in memory.
 //!
 //! An extent is a part of a segment that is read as a whole and contains consecutive entries. Where
 //! entries were replaced, a new extent begins: of everything in an extent, only the entries before
@@ -34,7 +34,7 @@ pub(super) struct Extents {
 struct Extent {
     first: Index,
     segment: u64,
-    /// Where it begins and ends in the segment.
+    /// Where the extent begins and ends in the segment.
     at: u64,
     end: u64,
     /// The sequence number of its last record.
@@ -90,7 +90,7 @@ impl Extents {
     /// All of them must be in the log and synced.
     ///
     /// # Errors
-    /// If they cannot be read any more.
+    /// If the entries cannot be read any more.
     pub(super) fn read(
         &self,
         disk: &impl DiskFiles,

@@ -1,4 +1,5 @@
-//! Recovery from arbitrary bytes, for `fuzz/` and for property tests.
+//! This fuzz target runs the recovery of the segment log on arbitrary bytes. Both `fuzz/` and the
+//! property tests call it.
 
 use bytes::Bytes;
 use jangada_raft::{

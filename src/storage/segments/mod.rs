@@ -1,8 +1,9 @@
-//! The log on a disk: term, vote, entries and snapshots are records of a single log, so that one
-//! sync covers them all. The chunks of the snapshots are stored beside it.
+//! [`SegmentLog`] is the write-ahead log that implements [`Storage`] on real and simulated disks.
+//! Term, vote, entries and snapshots are records of this one log, so that one sync covers them all.
+//! The chunks of the snapshots are stored beside it.
 //!
 //! A segment is a file of a fixed size that is written from front to back, never twice in the same
-//! place. The modules:
+//! place. The submodules divide the work:
 //!
 //! - `record.rs`: the format of a record, byte by byte; `payload.rs`: the payloads.
 //! - `recovery/`: how a log is read, and how damage is distinguished from a torn write.
@@ -114,8 +115,8 @@ pub struct Identity {
 pub(crate) struct Options {
     /// The size of a segment; a larger record gets a segment of its own.
     pub(crate) segment_bytes: u64,
-    /// The maximum number of bytes of the log that may wait for the disk, and also of chunks. Those
-    /// who put chunks wait for it, too.
+    /// The maximum number of bytes of the log that may wait for the disk. The same limit applies
+    /// separately to chunks, whose writers are expected to wait for the disk.
     pub(crate) backlog_bytes: u64,
     /// The size of a pack; a chunk that does not fit gets a pack of its own.
     pub(crate) pack_bytes: u64,
@@ -135,7 +136,7 @@ pub(crate) struct Options {
 pub(crate) struct SegmentLog<D> {
     disk: D,
     identity: Identity,
-    /// Set by a data directory.
+    /// Where the name of the state machine is kept. Only a data directory sets this.
     pub(crate) label: Option<Rc<dyn Label>>,
     options: Options,
     vote: Vote,
@@ -217,8 +218,8 @@ struct Batch {
 impl Default for Options {
     /// Segments of 8 KiB, packs of 256 KiB, backlogs of 128 MiB, 1 GiB of unreferenced chunks, and
     /// 16 KiB of the log in memory. Segments are small so that several fill up in a short
-    /// simulation, and faults interrupt their creation and removal. So are lists, so that its few
-    /// files make a tree.
+    /// simulation, and faults interrupt their creation and removal. Lists are short so that even
+    /// the few files of a simulation make a tree.
     fn default() -> Self {
         Self {
             segment_bytes: 8 << 10,
@@ -388,7 +389,7 @@ impl<D: Disk> SegmentLog<D> {
         self.packs.verify(&self.disk, self.snapshots.latest())
     }
 
-    /// Does the same, and returns all that are missing or damaged.
+    /// Reads every chunk of the snapshot, and returns those that are missing or damaged.
     #[cfg(feature = "disk")]
     pub(super) fn unreadable_chunks(&self) -> Vec<ChunkId> {
         self.packs.unreadable_chunks(&self.disk, self.snapshots.latest()).collect()
@@ -540,7 +541,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
         let location = self.payloads.find(&bytes);
         let write = self.packs.put(id, bytes.clone(), self.snapshots.generation(), location);
         if is_damaged {
-            // The state machine is about to drop these bytes.
+            // Repair the stored copy now, because the state machine is about to drop these bytes.
             return self.replace_chunk(id, bytes);
         }
         self.packs.log_synced(self.synced);

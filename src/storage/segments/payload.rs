@@ -1,5 +1,5 @@
-//! The payloads of the records in the log and in packs, byte by byte. All numbers are
-//! little-endian.
+//! This module encodes and decodes the payloads of the records in segments and packs. The table
+//! gives the size of each field in bytes. All numbers are little-endian.
 //!
 //! | kind | payload |
 //! |---|---|
@@ -27,15 +27,15 @@ use crate::Snapshot;
 use crate::lists::{is_named, listed};
 
 pub(super) const VOTE_LENGTH: usize = 24;
-/// Index of the first, count, four zeros.
+/// The bytes before the entries of a record: the first index, the count, and four zeros.
 const ENTRIES_HEAD: usize = 16;
-/// Term, length, kind.
+/// The bytes before the payload of an entry: its term, length and kind.
 const ENTRY_HEAD: usize = 16;
 const NO_OP: u32 = 0;
 const COMMAND: u32 = 1;
 const CONFIGURATION: u32 = 2;
 pub(super) const CHUNK_NAME: usize = 32;
-/// Segment, offset, length.
+/// The bytes that locate one chunk of a list in the log: segment, offset and length.
 const LISTED_PLACE: usize = 16;
 
 /// Where a chunk of a list is in the log: segment, offset and length.
@@ -91,7 +91,7 @@ impl SnapshotRecord {
         if self.in_log.is_empty() { RecordKind::Snapshot } else { RecordKind::SnapshotOnLog }
     }
 
-    /// Encodes it. Unlike that of other payloads, its length is not known beforehand.
+    /// Encodes the payload. Unlike that of other payloads, its length is not known beforehand.
     pub(super) fn encode(&self) -> Vec<u8> {
         let meta = postcard(&self.snapshot.meta);
         let chunks = self.snapshot.chunks.len() * CHUNK_NAME + self.in_log.len() * 32;
@@ -213,7 +213,7 @@ fn bytes_of(entry: &Entry) -> (u32, Cow<'_, [u8]>) {
     match &entry.payload {
         Payload::NoOp => (NO_OP, Cow::default()),
         Payload::Command(bytes) => (COMMAND, Cow::Borrowed(bytes)),
-        // Rare and short.
+        // Configurations are rare and short, so encoding one more than once costs little.
         Payload::Configuration(members) => (CONFIGURATION, Cow::Owned(postcard(&**members))),
     }
 }

@@ -1,4 +1,5 @@
-//! Finds where large payloads are on the disk, by their address in memory.
+//! [`PayloadIndex`] finds where a large payload is on the disk, given its address in memory. It
+//! lets a snapshot refer to bytes in the log instead of copying them.
 //!
 //! The state machine keeps the content of files as slices of the log's own buffers. When such a
 //! slice becomes a chunk of a snapshot, its bytes are on the disk already and need not be written
@@ -16,7 +17,7 @@ use crate::memory_log::LARGE_PAYLOAD_BYTES;
 /// The large payloads of the log.
 #[derive(Default)]
 pub(super) struct PayloadIndex {
-    /// By the address of the first byte.
+    /// The payloads, by the address of their first byte.
     by_address: BTreeMap<usize, StoredPayload>,
     /// The indexed entries in order, each with the address of its payload.
     order: VecDeque<(Index, usize)>,

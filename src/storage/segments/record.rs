@@ -1,5 +1,5 @@
-//! The records of the log, byte by byte. All numbers are little-endian; every record begins at a
-//! multiple of 8 bytes.
+//! Segments and packs consist of checksummed records, which this module writes and parses. All
+//! numbers are little-endian; every record begins at a multiple of 8 bytes.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -19,6 +19,22 @@
 //!
 //! The last [`LINK_BYTES`] of a segment are reserved for its link, which is not one of the numbered
 //! records.
+//!
+//! **The checksum** is a CRC-32 (IEEE). Its initial value is the CRC-32 of the cluster (16 bytes),
+//! the server (8), 0 for a segment or 1 for a pack (1), and the number of the file (8); in a
+//! segment, that value is XORed with the salt. For a header, the initial value is 0. The checksum
+//! then covers the offset of the record in its file (8), and the rest of the record.
+//!
+//! **The header** is the first record of every segment, and has this payload:
+//!
+//! | bytes | what |
+//! |---|---|
+//! | 8 | `jangada` and a line feed |
+//! | 4, 4 | the format, which is 1; the salt |
+//! | 16, 8 | the cluster; the server |
+//! | 8, 8 | the number of the file; its size |
+//! | 8, 8 | where the log begins: the number of that file; the sequence number of its header |
+//! | 8, 8 | the term and the index of the entry before the first one that is needed |
 
 use crc32fast::Hasher;
 use jangada_museum::{Bug, is_on};
@@ -32,8 +48,8 @@ pub(super) const HEAD: usize = 24;
 const ALIGNMENT: usize = 8;
 const MAGIC: [u8; 8] = *b"jangada\n";
 pub(super) const FORMAT: u32 = 1;
-/// Magic, format, salt, cluster, server, file, size, and where the log begins: file,
-/// sequence number, term, index.
+/// The size of a header's payload: magic, format, salt, cluster, server, file, size, and where the
+/// log begins: file, sequence number, term, index.
 const HEADER_PAYLOAD: usize = 8 + 8 + 16 + 8 + 8 + 8 + 8 + 8 + 16;
 pub(super) const HEADER_BYTES: usize = HEAD + HEADER_PAYLOAD;
 /// The size of a link, whose payload is the number of a file.
@@ -77,7 +93,7 @@ pub(crate) struct Record {
     pub(crate) sequence: u64,
     /// Every record up to this one was known to be synced when this one was written.
     pub(crate) synced: u64,
-    /// Where it begins and ends, including its padding.
+    /// Where the record begins and ends, including its padding.
     pub(crate) at: usize,
     pub(crate) end: usize,
     pub(super) length: usize,
@@ -114,7 +130,7 @@ pub(super) enum ParsedHeader {
 }
 
 impl CrcSeed {
-    /// For the records of a file, except for the header.
+    /// Returns the seed for the records of a file, except for the header.
     pub(super) fn new(identity: &Identity, file: FileId) -> Self {
         let mut crc = Hasher::new();
         crc.update(identity.cluster.as_bytes());
@@ -128,16 +144,16 @@ impl CrcSeed {
         Self { crc: crc.finalize(), start: 0 }
     }
 
-    /// For the records of a segment of a log with this salt.
+    /// Returns the seed for the records of a segment of a log with this salt.
     pub(super) fn for_segment(identity: &Identity, salt: u32, number: u64) -> Self {
         let crc_seed = Self::new(identity, FileId::Log(number));
         Self { crc: crc_seed.crc ^ salt, ..crc_seed }
     }
 
-    /// For headers.
+    /// The seed for headers.
     pub(super) const HEADER: Self = Self { crc: 0, start: 0 };
 
-    /// For the records in a part of the file that begins at `start`.
+    /// Returns the seed for the records in a part of the file that begins at `start`.
     pub(super) fn at_offset(self, start: u64) -> Self {
         Self { start, ..self }
     }
@@ -163,7 +179,7 @@ impl RecordKind {
         matches!(self, Self::Chunk | Self::List)
     }
 
-    /// Returns whether it carries data that a server wrote.
+    /// Returns whether such a record carries data that a server wrote.
     pub(crate) fn is_data(self) -> bool {
         matches!(self, Self::Vote | Self::Entries | Self::Snapshot | Self::SnapshotOnLog)
     }
@@ -292,8 +308,8 @@ impl Record {
         })
     }
 
-    /// Does the same as [`search`](Self::search), but finds whatever looks like the head of such a
-    /// record, whole or not. Also returns the checksum that the record has to have.
+    /// Finds whatever looks like the head of a record, whole or not, from `at` on and with a
+    /// sequence number of at least `least`. Also returns the checksum that the record has to have.
     pub(super) fn search_unverified(
         file: &[u8],
         at: usize,

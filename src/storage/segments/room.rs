@@ -1,4 +1,5 @@
-//! How much a disk can still take, and how the log saves space while that is little.
+//! The segment log measures its *room*, which is how many bytes of large entries still fit on the
+//! disk, and saves space when the room runs low.
 //!
 //! Whole segments and packs are a large part of a small disk, and so is what they keep of deleted
 //! contents. So while the room is less than [`LITTLE_ROOM`] segments:
@@ -7,7 +8,8 @@
 //!   the chunks that wait for it.
 //! - A file is rewritten when a quarter of it is dead (`packs/garbage.rs`).
 //! - An idle server leaves the segments of its log behind if they hold much that is dead. It
-//!   continues in a short segment, and saves a snapshot there. Then the log needs nothing before.
+//!   continues in a short segment, and saves a snapshot there. Then the log needs no earlier
+//!   segment.
 //!
 //! Large writes are refused while small ones still fit. So the disk may stay nearly full for good,
 //! and what a full one does to free space (`disk_full.rs`) would never happen.
@@ -18,15 +20,17 @@ use super::disk_full::PART;
 use crate::disk::Disk;
 use crate::{Reserve, Storage};
 
-/// Large entries leave this part of a disk to small ones, but at least a sixteenth of a segment, and
-/// at most two.
+/// Large entries leave `1 / HEADROOM_PART` of a disk to small ones, but at least a sixteenth of a
+/// segment, and at most two segments.
 const HEADROOM_PART: u64 = 64;
-/// Besides, this part of a segment stays outside the log. It is for packs, for other files on the
-/// disk, and for the entries in flight to a server that then catches up by a snapshot.
+/// In addition to the headroom, the log leaves `1 / SLACK_PART` of a segment's size unused. It is
+/// for packs, for other files on the disk, and for the entries in flight to a server that then
+/// catches up by a snapshot.
 const SLACK_PART: u64 = 2;
 /// With room for fewer segments than this, the log takes more trouble to save space.
 const LITTLE_ROOM: u64 = 16;
-/// Leaving the segments of the log behind has to gain this part of the room, and of a segment.
+/// The log leaves its segments behind only if that gains `1 / GAIN_PART` of the room, and of a
+/// segment.
 const GAIN_PART: u64 = 16;
 
 impl<D: Disk> SegmentLog<D> {
@@ -68,7 +72,7 @@ impl<D: Disk> SegmentLog<D> {
                 let left = free.saturating_sub(taken);
                 if left < whole { (left - left % part).max(part) } else { whole }
             }
-            // If not even a short one fits, it waits until a whole one does.
+            // If not even a short segment fits, the log waits until a whole one does.
             _ => whole,
         };
         bytes.max(needed)
@@ -96,7 +100,8 @@ impl<D: Disk> SegmentLog<D> {
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
         // The snapshot's record may have grown since the last one.
         let short = (whole / PART + 2 * self.snapshot_bytes).next_multiple_of(8);
-        // Without space for that, a pack and the next segment, writes would have to wait.
+        // Without space for the short segment, a pack and the next segment, writes would have to
+        // wait.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
         if !fits || gain < room.max(whole) / GAIN_PART + 2 * short {
             return false;

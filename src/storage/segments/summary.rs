@@ -1,4 +1,5 @@
-//! The contents of a log, record by record, for inspection without a server.
+//! This module describes a log for an operator who inspects a data directory: one line for each
+//! record or entry ([`LogDumpLine`]), and a summary of the whole ([`LogSummary`]).
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -117,7 +118,8 @@ impl LogSummary {
             self.records += 1;
             self.visit(file, bytes, record, on_line).is_some()
         })?;
-        // Recovery reads them again, which would take twice the memory that a server needs.
+        // Recovery reads the files again. Keeping these would take twice the memory that a server
+        // needs.
         drop(files);
         let found = recover(disk, identity)?;
         self.torn = found.torn;
@@ -203,7 +205,7 @@ impl LogSummary {
             };
             on_line(&line);
         }
-        // They replace all entries from the first on.
+        // The record's entries replace all others from `first` on.
         let mut start = first.0;
         while let Some(before) = self.entries.pop_if(|it| it.end().saturating_add(1) >= first.0) {
             start = start.min(*before.start());
@@ -238,7 +240,7 @@ impl fmt::Display for Vote {
     }
 }
 
-/// File and offset, then the record.
+/// Shows the file and the offset, then the record.
 impl fmt::Display for LogDumpLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, at, sequence, entry, kind, bytes, text } = self;
@@ -253,7 +255,7 @@ impl fmt::Display for LogDumpLine {
     }
 }
 
-/// One item per line.
+/// Shows one item of the summary in each line.
 impl fmt::Display for LogSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "log format  {FORMAT}")?;

@@ -1,4 +1,5 @@
-//! Processes that die after any system call, and directories that fail.
+//! These tests run the log's writer on a fake file system, where the process can die after any
+//! system call, and any call can fail. No durable write may be lost.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

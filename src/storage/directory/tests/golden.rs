@@ -1,11 +1,13 @@
-//! Data directories written by earlier versions, which every later version has to read.
+//! These tests open data directories that earlier versions have written, which every later version
+//! has to read.
 //!
 //! `tests/golden/storage/v1` was written by the first version that had real disks. It is never
 //! written again: a format that changes gets a number and a directory of its own, and this one is
 //! still read, or refused by its number. `v1-content` has the same format; of the chunks of its
-//! snapshot, one is in the log, and another was until its segment contained little else. So has
-//! `v1-old`, whose last segment reuses an older one. In `v1-link`, the segments are linked. The
-//! snapshot of `v3-lists` has a list of lists, and only these say where its contents are.
+//! snapshot, one is in the log, and another was until its segment contained little else. `v1-old`
+//! has that format, too, and its last segment reuses an older one. In `v1-link`, the segments are
+//! linked. The snapshot of `v3-lists` has a list of lists, and only these say where its contents
+//! are.
 
 use jangada_raft::ChunkId;
 

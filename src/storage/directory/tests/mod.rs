@@ -1,4 +1,5 @@
-//! Data directories: creating, opening, refusing and reformatting them.
+//! These tests create, open, salvage and reformat data directories on real files, and check which
+//! directories are refused.
 
 mod crashes;
 mod golden;

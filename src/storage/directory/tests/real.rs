@@ -1,4 +1,5 @@
-//! The random runs of the simulated disks, on real files.
+//! This test repeats the random runs of the simulated disks on real files, and checks that these
+//! keep every durable write, too.
 
 use super::*;
 use crate::tests::{DiskHarness, Run, identity};

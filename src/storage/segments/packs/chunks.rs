@@ -1,4 +1,5 @@
-//! Where each chunk is, and how often it is referenced.
+//! [`Chunks`] is the in-memory index of a storage's chunks. It records where each chunk is on the
+//! disk, and how often it is referenced.
 
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
@@ -13,7 +14,7 @@ type Shard = IndexMap<ChunkId, Chunk, BuildHasherDefault<DefaultHasher>>;
 #[derive(Default)]
 pub(super) struct Chunk {
     pub(super) references: u32,
-    /// `None` if it is not on the disk.
+    /// Where the chunk is; `None` if it is not on the disk.
     pub(super) place: Option<Place>,
 }
 
@@ -21,7 +22,7 @@ pub(super) struct Chunk {
 /// for each first byte of an ID.
 #[derive(Default)]
 pub(super) struct Chunks {
-    /// All of them, or none until a chunk is added.
+    /// All 256 shards, or none until the first chunk is added.
     shards: Vec<Shard>,
 }
 
@@ -56,7 +57,7 @@ impl Chunks {
         None
     }
 
-    /// Returns those that are not on the disk. Visits all.
+    /// Returns the chunks that are not on the disk. This scans the whole index.
     pub(super) fn without_place(&self) -> impl Iterator<Item = &ChunkId> {
         self.shards.iter().flatten().filter(|(_, it)| it.place.is_none()).map(|(id, _)| id)
     }

@@ -1,5 +1,6 @@
-//! The files that contain chunks, and how much of each is needed. A TiB takes 65,536 of them, so
-//! what garbage collection asks for is kept up to date, and never computed from all.
+//! [`Files`] tracks the files that contain chunks, and how many bytes of each are *live* (still
+//! needed) or *dead*. A TiB takes 65,536 files, so the totals that garbage collection needs are
+//! updated with each change, and never computed from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ impl Pack {
         Self { bytes, used: bytes, ..Self::default() }
     }
 
-    /// A segment that the log still needs. Its size is counted there.
+    /// A segment that the log still needs. Its size is counted as part of the log.
     pub(super) fn of_log() -> Self {
         Self { in_log: true, ..Self::default() }
     }
@@ -40,11 +41,12 @@ impl Pack {
     }
 }
 
-/// All of them. The sums and the sets leave out those that the log needs.
+/// All files that contain chunks. The sums and the sets leave out segments that the log still
+/// needs.
 #[derive(Default)]
 pub(super) struct Files {
     packs: BTreeMap<FileId, Pack>,
-    /// Those without live chunks.
+    /// The files without live chunks.
     empty: BTreeSet<FileId>,
     by_dead_bytes: BTreeSet<(u64, FileId)>,
     pub(super) bytes: u64,
@@ -61,12 +63,12 @@ impl Files {
         self.packs.iter().map(|(file, pack)| (*file, pack))
     }
 
-    /// Returns those without live chunks.
+    /// Returns the files without live chunks.
     pub(super) fn empty(&self) -> impl Iterator<Item = FileId> {
         self.empty.iter().copied()
     }
 
-    /// Returns them by their dead bytes, the most first.
+    /// Returns the files, beginning with the one that has the most dead bytes.
     pub(super) fn worst_first(&self) -> impl Iterator<Item = (FileId, &Pack)> {
         self.by_dead_bytes.iter().rev().map(|(_, file)| (*file, &self.packs[file]))
     }

@@ -1,4 +1,5 @@
-//! Counts the references to chunks, drops those that have none, and frees their space.
+//! Garbage collection counts the references to chunks, drops those that have none, and frees their
+//! space.
 //!
 //! A chunk is referenced by each snapshot that is kept, each stored list, and each set of incoming
 //! or pinned chunks that names it, and by each `put` until a later snapshot is durable. References
@@ -8,8 +9,9 @@
 //! contain more dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a
 //! batch at a time. When they are durable, the old pack is removed, and the next one follows.
 //!
-//! On a disk with little space, every file is rewritten of which more than a quarter is dead, if
-//! its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of packs.
+//! On a disk with little space, a file is rewritten as soon as more than a quarter of it is dead,
+//! if its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of
+//! packs.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +25,7 @@ use crate::lists::listed;
 /// How many references are removed in one step, which takes a millisecond or two.
 pub(in crate::segments) const RELEASE_STEP: usize = 4096;
 
-/// On a disk with little space, the open pack may waste this part of a whole one.
+/// On a disk with little space, the open pack may waste `1 / OPEN_WASTE_PART` of a whole pack.
 const OPEN_WASTE_PART: u64 = 16;
 
 impl Packs {
@@ -50,7 +52,7 @@ impl Packs {
         ids.into_iter().for_each(|id| self.chunks.entry(id).references += 1);
     }
 
-    /// Has a reference to each of these chunks [removed](Self::release_some).
+    /// Queues one reference to each of these chunks for [removal](Self::release_some).
     pub(in crate::segments) fn release(&mut self, ids: impl IntoIterator<Item = ChunkId>) {
         let ids: Vec<_> = ids.into_iter().collect();
         self.released.extend((!ids.is_empty()).then_some(ids));
@@ -94,7 +96,8 @@ impl Packs {
             }
             if let Some(bytes) = self.waiting.remove(&id) {
                 self.waiting_bytes -= bytes.len() as u64;
-                // If it is put again, it is written again: a list may state other places by then.
+                // If the chunk is put again, it is written again: a list may state other places by
+                // then.
                 for (in_flight, _) in &mut self.in_flight {
                     in_flight.take_if(|it| *it == id);
                 }

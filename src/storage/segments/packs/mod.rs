@@ -1,5 +1,5 @@
-//! Stores the chunks of snapshots in packs: files of records like those of the log, each with one
-//! chunk.
+//! The chunks of snapshots are stored in *packs*: files of records like those of the log, with one
+//! chunk in each record. [`Packs`] writes and reads them.
 //!
 //! A pack is written from front to back. Chunks are added to the batches of the log, at most
 //! [`BATCH_BYTES`] to each, so that the log never waits for more than that. Packs need no sync
@@ -59,7 +59,7 @@ pub(super) struct Packs {
     released: Vec<Vec<ChunkId>>,
     /// The chunks that are not on the disk, and those that are being moved to another pack.
     waiting: BTreeMap<ChunkId, Bytes>,
-    /// The order in which they are written.
+    /// The order in which the waiting chunks are written.
     queue: VecDeque<(ChunkId, ChunkWrite)>,
     waiting_bytes: u64,
     /// The chunks in the log whose record is not durable yet, with the number of that record.
@@ -74,7 +74,7 @@ pub(super) struct Packs {
     /// Whether chunks were dropped or moved since the last
     /// [`collect_garbage`](Self::collect_garbage).
     has_garbage: bool,
-    /// How many bytes of new files fit on the disk, while that is little.
+    /// How many bytes of new files fit on the disk, if space is short.
     little_space: Option<u64>,
     /// The first place found that contains no valid chunk, and may have contained one.
     unreadable: Option<(FileId, u64)>,
@@ -164,7 +164,8 @@ impl Packs {
         self.chunks.len()
     }
 
-    /// Advances a cursor through these, and returns the next one if it is on the disk.
+    /// Advances a cursor through all chunks and lists, and returns the next one if it is on the
+    /// disk.
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
         self.chunks.next(cursor).filter(|id| self.chunks.place(id).is_some())
     }
@@ -273,7 +274,8 @@ impl Packs {
         generation: u64,
         location: Option<LogLocation>,
     ) -> ChunkWrite {
-        // A list that references it already would not state its place in the log.
+        // A chunk that is referenced already goes to a pack: a list that names it would not state
+        // its place in the log.
         let location = location.filter(|_| self.chunks.get(&id).is_none() && !is_list(&id));
         if let Some(LogLocation { segment, at, sequence }) = location {
             let (pack, length) = (FileId::Log(segment), bytes.len());
@@ -310,7 +312,8 @@ impl Packs {
         }
     }
 
-    /// Returns a chunk that could not be read when it was to be rewritten, once.
+    /// Returns a chunk that could not be read when it was to be rewritten. Each such loss is
+    /// reported once.
     pub(super) fn take_lost_chunk(&mut self) -> Option<ChunkId> {
         self.lost_chunk.take()
     }
@@ -359,7 +362,7 @@ impl Packs {
         kept
     }
 
-    /// Has a chunk written, unless it is waiting for that already.
+    /// Queues a chunk for writing, unless it is queued already.
     fn enqueue(&mut self, id: ChunkId, bytes: Bytes) {
         let length = bytes.len() as u64;
         if self.waiting.insert(id, bytes).is_none() {
@@ -451,7 +454,7 @@ impl Packs {
     pub(super) fn on_batch_durable(&mut self) {
         for (id, place) in std::mem::take(&mut self.in_flight) {
             let Some((id, bytes)) = id.and_then(|id| self.waiting.remove_entry(&id)) else {
-                // It was dropped meanwhile.
+                // The chunk was dropped while it was being written.
                 self.has_garbage = true;
                 continue;
             };
@@ -473,7 +476,7 @@ impl Packs {
                 self.queue.push_front((id, write));
             }
         }
-        // Nothing follows their empty places.
+        // Nothing may be written after the gap that these chunks leave in the pack.
         self.close_open_pack();
         self.has_garbage = true;
         self.update_durable();

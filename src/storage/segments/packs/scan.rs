@@ -1,4 +1,4 @@
-//! Finds the chunks on a disk when a server starts.
+//! When a server starts, it scans its packs to rebuild the index of its chunks.
 //!
 //! Chunks are not read here, but [verified](Packs::read) whenever they are read later. The header of
 //! each record in a pack says where the next one begins, and the records of the snapshot and of its

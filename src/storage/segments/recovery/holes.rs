@@ -1,4 +1,5 @@
-//! Walks through a damaged log, and past the records that it has lost.
+//! [`DamagedLog`] walks through a damaged log and past the records that it has lost, so that an
+//! inspection or a salvage can use the rest.
 //!
 //! A *hole* is a run of sequence numbers without a valid record, although a later record states that
 //! the first of them was synced. The log goes on with the next valid record, unless that may be left
@@ -23,7 +24,7 @@ pub(in crate::segments) struct DamagedLog {
 
 /// What a walk through a damaged log finds.
 pub(in crate::segments) enum Step<'a> {
-    /// A valid record, with its file and the bytes of that.
+    /// A valid record, with the ID and the bytes of its file.
     Record(FileId, &'a Bytes, &'a Record),
     Hole(Hole),
 }
@@ -31,7 +32,7 @@ pub(in crate::segments) enum Step<'a> {
 /// Consecutive records that are lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::segments) struct Hole {
-    /// Where the first one began.
+    /// Where the first lost record began.
     pub(in crate::segments) file: FileId,
     pub(in crate::segments) at: u64,
     /// The sequence numbers of the first and of the last one.
@@ -109,7 +110,8 @@ impl DamagedLog {
     }
 
     /// Returns the sequence number from which on the records of a file may be left over from a torn
-    /// tail. A record is not if all before it were synced, or if it precedes the next header.
+    /// tail. A record is beyond doubt if all before it were synced, or if it precedes the next
+    /// header.
     fn first_doubtful(&self, place: usize, records: &[Record]) -> u64 {
         let files = &self.files.files;
         let header = |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);

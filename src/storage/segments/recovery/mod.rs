@@ -1,5 +1,5 @@
-//! Reads a log when a server starts: where it begins, where it ends, and whether what follows the
-//! end was never durable, or was durable and is damaged.
+//! Recovery reads the log when a server starts. It finds where the log begins and ends, and decides
+//! whether what follows the end was never durable, or was durable and is damaged.
 //!
 //! The header of each file states where the log began when the file was created; the last header
 //! counts. Files before that are left over from an unfinished removal, or kept for their chunks,
@@ -24,8 +24,9 @@
 //! The first file that is needed may begin with entries that follow others which are gone. All of
 //! them were replaced later, and are skipped until then.
 //!
-//! A server does not start from a damaged log. For a salvage, `worn.rs` reads what the disk still
-//! returns, `holes.rs` walks past the damage, and `rescue.rs` decides whether enough is left.
+//! A server does not start from a damaged log. For a salvage, `tolerant_reader.rs` reads what the
+//! disk still returns, `holes.rs` walks past the damage, and `rescue.rs` decides whether enough is
+//! left.
 
 mod holes;
 mod rescue;
@@ -78,7 +79,7 @@ pub(crate) struct LogFiles {
 pub(super) struct LogFile {
     pub(super) number: u64,
     bytes: Bytes,
-    /// For its records.
+    /// The seed for the checksums of the file's records.
     crc_seed: CrcSeed,
 }
 
@@ -151,8 +152,8 @@ impl LogFile {
 }
 
 impl Headers {
-    /// Reads the headers, from the last one back to where the log begins. The files before that may
-    /// be a million.
+    /// Reads the headers, from the last one back to where the log begins. Earlier files are
+    /// skipped, because there may be a million of them.
     ///
     /// # Errors
     /// If one that the log needs cannot be read, or if one belongs to another server or has another
@@ -216,7 +217,8 @@ impl LogFiles {
         Self::read_from(disk, identity, true)
     }
 
-    /// Does the same, but does without the first files of the log unless it `needs_first`.
+    /// Reads the files of the log. If its first files are missing, that is an error only with
+    /// `needs_first`.
     fn read_from(
         disk: &impl DiskFiles,
         identity: &Identity,
@@ -295,7 +297,7 @@ impl LogFiles {
     /// Determines what follows the end: nothing, or a torn tail.
     ///
     /// # Errors
-    /// If it is neither.
+    /// If what follows shows that the log is damaged, or was never formatted.
     fn check_tail(&self, end: LogEnd) -> Result<Option<TornTail>, StorageError> {
         let file = &self.files[end.place];
         let later = &self.files[end.place + 1..];
@@ -454,7 +456,7 @@ impl Replay {
 /// Recovers a log.
 ///
 /// # Errors
-/// If it is damaged or missing, or belongs to another server.
+/// If the log is damaged or missing, or belongs to another server.
 pub(super) fn recover(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -478,7 +480,7 @@ pub(super) fn recover(
             place = segments.partition_point(|segment| segment.number < number);
             segments[place].header = Some(record.sequence);
         }
-        // Before there were links, segments were filled to the end.
+        // A segment that an older version filled to its end has no space for a link.
         segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
         state.visit(number, bytes, record)
     })?;
@@ -496,7 +498,8 @@ pub(super) fn recover(
     }
     let LogFiles { files, beginning, mut obsolete, salt } = files;
     let last_segment = segments.last().map_or(1, |segment| segment.number);
-    // The others are kept: one of them may be the only one that states where the log begins.
+    // Later files with a header are kept: one of them may be the only one that states where the log
+    // begins.
     let unused = files[end.place + 1..].iter().filter(|file| file.header().is_none());
     let unused: Vec<_> = unused.map(|file| file.number).collect();
     segments.retain(|segment| !unused.contains(&segment.number));

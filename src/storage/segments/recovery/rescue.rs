@@ -1,8 +1,19 @@
-//! Recovers, for a salvage, what a damaged log has not lost.
+//! This module decides whether a damaged log can be salvaged, and recovers what it has not lost.
 //!
 //! A salvage needs the latest vote, the latest snapshot, and the entries after that. A hole casts
 //! doubt on each of the three that it may have changed, until a later record replaces that. If any
 //! doubt is left at the end, the log is refused. No server starts from what is recovered here.
+//!
+//! | what is lost | how that is known | a salvage accepts it |
+//! |---|---|---|
+//! | marks, or a header | by their size and place | always |
+//! | a vote | by its size | if a vote or a snapshot follows |
+//! | one record of entries | its lengths and first index fit | if the snapshot covers them |
+//! | a snapshot | it can still be decoded | if a later one follows, with all its entries |
+//! | anything else | | if a snapshot follows, and entries that show that none after it is lost |
+//!
+//! So damage that reaches the end of the log is refused, as is damage to the lengths in the last
+//! record of entries: nothing shows that no further entry was there.
 
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, Position, Term};
@@ -64,10 +75,10 @@ struct Replay {
 /// What is known about the last entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Tail {
-    /// It is the last one of [`Replay::log`].
+    /// The log ends with the last entry of [`Replay::log`].
     #[default]
     Known,
-    /// It has at most this index, or is the last one that a lost snapshot covers.
+    /// The last entry has at most this index, or is the last one that a lost snapshot covers.
     AtMost(Index),
     Unknown,
 }

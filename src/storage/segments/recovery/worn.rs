@@ -1,4 +1,5 @@
-//! Reads as much of the segments of a damaged log as the disk still returns.
+//! [`TolerantReader`] reads as much of a damaged log as the disk still returns, so that one bad
+//! sector does not cost a salvage the whole segment.
 
 use std::cell::Cell;
 

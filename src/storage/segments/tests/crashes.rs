@@ -1,4 +1,5 @@
-//! A run with everything in it, and a crash wherever there can be one.
+//! These tests write entries and snapshots to a log, compact it, and crash it at every possible
+//! point. The log must recover each time.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -1,4 +1,5 @@
-//! A disk with little space left.
+//! These tests check how the segment log uses its reserve and frees space on a disk that is full,
+//! or nearly so.
 
 use super::snapshots::{chunk, extend, put, save, snapshot};
 use super::*;

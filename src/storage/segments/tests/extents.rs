@@ -1,4 +1,5 @@
-//! Entries that are read from the disk, because they are no longer in memory.
+//! These tests check that entries which are no longer in memory are read back correctly from the
+//! disk.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};

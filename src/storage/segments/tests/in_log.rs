@@ -1,4 +1,5 @@
-//! Chunks that are in the log, and are not written a second time.
+//! A snapshot refers to chunks that are in the log already, instead of writing them again. These
+//! tests check that such chunks stay readable when the log is compacted.
 
 use super::snapshots::{chunk, put, snapshot};
 use super::*;

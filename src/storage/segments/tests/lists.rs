@@ -1,4 +1,5 @@
-//! Snapshots that are trees of lists.
+//! These tests check snapshots that are trees of chunk lists: what is written for them, and when
+//! their chunks are dropped.
 
 use super::snapshots::{chunk, extend, put, snapshot};
 use super::*;

@@ -1,4 +1,5 @@
-//! The log on a disk that does exactly what a test says.
+//! These tests run the segment log on a disk that does exactly what the test says, and check what
+//! is recovered after crashes, torn writes and damage.
 
 mod crashes;
 mod disk_full;

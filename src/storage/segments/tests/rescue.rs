@@ -1,4 +1,4 @@
-//! What a salvage reads from a damaged log: all that it needs, or nothing.
+//! These tests check that a salvage reads all that it needs from a damaged log, or refuses the log.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,5 @@
-//! Snapshots, their chunks, and the space they take.
+//! These tests check how the segment log saves and recovers snapshots and their chunks, and how
+//! much space they take.
 
 use jangada_raft::SnapshotMeta;
 
