@@ -1,4 +1,6 @@
-//! What servers send each other besides Raft messages.
+//! Servers send each other more than the messages of the Raft core. An [`Attachment`] carries the
+//! entries or the snapshot data that such a message only names. [`Audit`] messages compare states,
+//! report full disks, and repair lost chunks.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The payload that travels with a Raft message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Attachment {
-    /// None.
+    /// The message has no payload.
     Empty,
     /// The entries of an `AppendEntries`.
     Entries(Entries),
@@ -32,8 +34,8 @@ pub enum Audit {
     },
     /// The sender has the same state after this entry.
     Same(Index),
-    /// The sender has another state. Its hashes after its latest entries, of which this is the
-    /// first.
+    /// The sender has another state. The message has the hashes of its state after each of its
+    /// latest entries, and the index of the first of these.
     Differs(Index, Arc<[u64]>),
     /// From this entry on, a majority has another state than the receiver.
     Outvoted(Index),

@@ -1,4 +1,5 @@
-//! Calls from clients to a server, and their results.
+//! A client calls a server with a [`Request`], and gets a [`Response`] or a [`CallError`]. These
+//! types are the same in a sandbox and over TCP.
 
 use bytes::Bytes;
 use jangada_raft::{Index, Refusal};
@@ -17,16 +18,17 @@ pub enum Request {
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]
-// For the query parameters of HTTP. Frames have the number of the variant.
+// The names are for the query parameters of HTTP. Frames have the number of the variant.
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// It sees every write that was acknowledged before it began, whatever clocks do (thesis 6.4).
+    /// The read sees every write that was acknowledged before it began, whatever clocks do (thesis
+    /// 6.4).
     #[default]
     Linearizable,
-    /// The same without contacting a majority for each read, provided that no two servers' clocks
-    /// drift apart by more than a tenth and none jumps (thesis 6.4.1).
+    /// The read is linearizable without contacting a majority for each read, provided that no two
+    /// servers' clocks drift apart by more than a tenth and none jumps (thesis 6.4.1).
     Lease,
-    /// It sees what the contacted server has applied so far. The answer has the index of that
+    /// The read sees what the contacted server has applied so far. The answer has the index of that
     /// state.
     Stale,
 }

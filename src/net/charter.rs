@@ -1,5 +1,7 @@
-//! What tells two foundings of a cluster apart, although they have the same uuid, certificates and
-//! settings. `peers/founding/` says how servers agree on it.
+//! A cluster that is founded a second time has the same uuid, certificates and settings as before.
+//! Its [`Charter`] tells the two foundings apart: it lists a random number for the disk of each
+//! founder. This module has the data types, and `peers/founding/` says how servers agree on a
+//! charter.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,12 +36,13 @@ pub(crate) struct Standing {
 /// Whether an end may still change its charter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// It may, because it has nothing of any cluster yet.
+    /// The end may change its charter, because it has no data of any cluster yet.
     #[default]
     Open,
-    /// It has entries, an election or an answer under its charter, and keeps that.
+    /// The end keeps its charter, because it has entries, an election or an answer under it.
     Final,
-    /// It has told nothing, as the servers of older releases do. Its log may be empty or not.
+    /// The end has announced no status, like the servers of older releases. Its log may be empty or
+    /// not.
     Untold,
 }
 
@@ -66,7 +69,7 @@ impl Charter {
 }
 
 impl Standing {
-    /// The standing of a server that tells none.
+    /// The status that is assumed for a server that announces none.
     pub(crate) fn untold() -> Self {
         Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Untold }
     }

@@ -1,4 +1,5 @@
-//! Frames: a length of four bytes, big-endian, then that many bytes.
+//! The byte stream of a connection is divided into frames. Each frame is a length of four bytes,
+//! big-endian, followed by that many bytes.
 
 use std::io;
 
@@ -26,7 +27,8 @@ pub fn write_frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     });
 }
 
-/// Appends the front of a frame to `out`. Returns the rest, as `front` does.
+/// Appends the beginning of a frame to `out`. `front` writes the first part of the contents, and
+/// returns the remaining bytes, which this returns in turn for the caller to send without a copy.
 pub(super) fn write_frame_front<'a>(
     out: &mut Vec<u8>,
     front: impl FnOnce(&mut Vec<u8>) -> &'a [u8],
@@ -75,7 +77,7 @@ impl FrameReader {
     /// Returns the next frame, if it is complete.
     ///
     /// # Errors
-    /// If it is larger than allowed.
+    /// If the frame is larger than allowed.
     pub fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
         let frame = self.codec.decode(&mut self.buffer)?.map(BytesMut::freeze);
         Ok(frame.inspect(|frame| self.was_large = frame.len() > READ_BYTES))

@@ -1,17 +1,24 @@
-//! The handshake: how the two ends of a new connection identify themselves.
+//! Every connection begins with a handshake, in which the two ends identify themselves and agree on
+//! a wire version. This module has its messages and their encoding.
 //!
 //! The end that connected sends a greeting; the other accepts the connection or refuses it with a
 //! reason. Both frames begin with eight bytes of magic. A greeting continues with the oldest and
 //! the latest wire version that its sender speaks, two bytes each, little-endian. Up to here it is
 //! the same in every version. The rest is a [`Hello`], and a reply is a [`Reply`], in postcard's
-//! wire format. The `Hello` of a server is followed by the founders of its cluster, if it knows
-//! them. Then comes the newest feature level that it understands (`peers/level.rs`), after an empty
-//! list if there are no founders, and a welcome is followed by that of the other server. After
-//! the level, a greeting may name a state machine (`peers/machine.rs`); a client that is for any
-//! has an empty name there. Then a welcome, or a refusal for that reason, is followed by a level and
-//! a name, too. After the name, a greeting may have a standing (`peers/founding/`), and then so
-//! may the welcome; a refusal for that reason always has one. A name that is not UTF-8 stands for
-//! none there. Later versions may append more, which this one ignores.
+//! wire format.
+//!
+//! Optional fields follow, in this order. Later versions may append more, which this one ignores.
+//!
+//! 1. **The founders** of the cluster, in the greeting of a server that knows them. The list is
+//!    empty if the sender knows none, but more fields follow.
+//! 2. **The newest feature level** that the sender understands (`peers/level.rs`). A welcome is
+//!    followed by the level of the accepting server.
+//! 3. **The name of the state machine** (`peers/machine.rs`). A client that works with any machine
+//!    sends an empty name. If the greeting has a name, then a welcome, or a refusal because of the
+//!    machine, is followed by a level and a name, too.
+//! 4. **The founding status** (`peers/founding/`). If the greeting has one, so may the welcome; a
+//!    refusal because of the founding always has one. A sender with a status but without a name
+//!    puts bytes that are not UTF-8 in the name's place.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -27,7 +34,7 @@ use super::packet::WIRE_VERSION;
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.
 pub(super) const OLDEST_VERSION: u16 = 1;
-/// The feature level that a server understands if it names none, as those of release 0.1.0.
+/// The feature level that a server understands if it names none, like those of release a9fd7c1e.
 pub(super) const FIRST_LEVEL: u32 = 1;
 /// Takes the place of the name of a state machine if there is none, but something follows.
 const NO_NAME: &[u8] = &[0xff];
@@ -43,7 +50,7 @@ pub struct Hello {
     pub cluster: Uuid,
     /// What the connection is for.
     pub lane: Lane,
-    /// Where it can be reached itself.
+    /// Where the connecting end can be reached itself.
     pub advertise: AdvertisedAddresses,
     /// A client's token, for when certificates do not admit it.
     pub token: Option<String>,
@@ -61,7 +68,8 @@ pub enum Role {
     Client(String),
 }
 
-/// What a connection between servers carries. No heartbeat waits for bulk data, which has its own.
+/// What a connection between servers carries. No heartbeat waits for bulk data, which has its own
+/// connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Lane {
     /// Raft messages.
@@ -73,16 +81,16 @@ pub enum Lane {
 /// Where a server can be reached.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct AdvertisedAddresses {
-    /// By servers and native clients: `host:port`.
+    /// The address for servers and native clients, as `host:port`.
     pub peers: Option<String>,
-    /// Over HTTP: `host:port`.
+    /// The address for HTTP clients, as `host:port`.
     pub http: Option<String>,
 }
 
 /// What one end says about its state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Claim {
-    /// Nothing, as in release 0.1.0.
+    /// The end names no machine, as in release a9fd7c1e.
     Nothing,
     /// A client that compares the server's name with what each of its calls is for.
     Any,
@@ -117,9 +125,9 @@ pub enum ConnectionRefused {
          update the older of the two"
     )]
     Version {
-        /// The oldest that the refusing end speaks.
+        /// The oldest version that the refusing end speaks.
         oldest: u16,
-        /// The latest that it speaks.
+        /// The latest version that the refusing end speaks.
         latest: u16,
     },
     /// The refusing end belongs to this other cluster.
@@ -170,9 +178,9 @@ pub enum HandshakeError {
     /// The sender speaks no wire version that is supported here.
     #[error("it speaks wire versions {oldest} to {latest}, not {WIRE_VERSION}")]
     Version {
-        /// The oldest that the sender speaks.
+        /// The oldest version that the sender speaks.
         oldest: u16,
-        /// The latest that it speaks.
+        /// The latest version that the sender speaks.
         latest: u16,
     },
     /// The magic is right, but what follows cannot be decoded.

@@ -1,4 +1,5 @@
-//! Which addresses belong to one host, for limits per host.
+//! Limits per host need to know which IP addresses belong to the same host. This module maps all of
+//! them to one.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -1,4 +1,5 @@
-//! Faults of one directed link: delay, loss, duplication and reordering.
+//! In a sandbox, each directed link between two servers has a [`LinkRule`]. The rule decides at
+//! random whether a message is delayed, lost, duplicated or reordered.
 
 use std::time::Duration;
 
@@ -25,11 +26,11 @@ pub struct LinkRule {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum LinkOutcome {
-    /// It is lost, for this reason.
+    /// The message is lost, for this reason.
     Dropped(&'static str),
-    /// It arrives.
+    /// The message arrives.
     Delivered {
-        /// How long it takes.
+        /// How long the message takes.
         delay: Duration,
         /// Later messages may overtake it.
         reordered: bool,

@@ -1,4 +1,5 @@
-//! The contents of frames, byte by byte: wire version 1.
+//! After the handshake, each frame of a connection holds a [`Packet`] or a keepalive. This module
+//! encodes and decodes them in wire version 1.
 //!
 //! A frame holds a header in postcard's wire format, followed by raw bytes.
 //!
@@ -14,7 +15,7 @@
 //! | 8 | an answer: the call's number, its index | the answer |
 //! | 9 | a failed call: its number, the error | |
 //! | 10 | the addresses of other servers | |
-//! | 11 | a standing, only to an end that has told its own (`peers/founding/`) | |
+//! | 11 | a founding status, only to an end that has sent its own (`peers/founding/`) | |
 //!
 //! Decoding does not copy the raw bytes: they share the memory of their frame.
 
@@ -119,7 +120,7 @@ enum EntryHeader {
 }
 
 impl Packet {
-    /// The connection on which it travels between servers.
+    /// The connection on which the packet travels between servers.
     #[doc(hidden)]
     pub fn lane(&self) -> Lane {
         match self {
@@ -131,7 +132,7 @@ impl Packet {
         }
     }
 
-    /// The approximate memory it takes, for the limits of queues.
+    /// The approximate memory that the packet takes, for the limits of queues.
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         let payload = match self {
@@ -265,7 +266,7 @@ impl Packet {
     }
 }
 
-/// Returns the raw bytes that have to follow.
+/// Appends the header of an entry to `out`, and returns the raw bytes that have to follow it.
 fn write_entry_header<'a>(out: &mut Vec<u8>, entry: &'a Entry) -> &'a [u8] {
     let head = match &entry.payload {
         Payload::NoOp => EntryHeader::NoOp,

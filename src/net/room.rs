@@ -1,35 +1,37 @@
-//! How much more a server's disk can take, which each server tells all others.
+//! Each server tells all others its [`Room`], which is how much more its disk can take, so that a
+//! write that would not fit can be refused in advance.
 //!
-//! It travels as a ping whose number has the third highest bit set, and none above. Wire version 1
-//! allows any number, and an end that knows nothing of this just sends it back.
+//! The report travels as a ping whose number has the third highest bit set, and none above. Wire
+//! version 1 allows any number, and an end that knows nothing of this just sends it back.
 
 /// How many bytes of large writes fit on a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct Room {
-    /// What fits now.
+    /// The bytes that fit now.
     pub bytes: u64,
-    /// What was deleted, and will fit besides within seconds, at most.
+    /// At most this many more bytes will fit within seconds, when the space of deleted data is
+    /// freed.
     pub freeing: u64,
 }
 
 #[cfg(feature = "tcp")]
 impl Room {
-    /// Each number has this many bits, and counts in units of this many bytes: up to 64 TiB.
+    /// Each of the two numbers has `BITS` bits, and counts in units of `UNIT` bytes: up to 64 TiB.
     const BITS: u32 = 30;
     const UNIT: u64 = 64 << 10;
     const LARGEST: u64 = (1 << Self::BITS) - 1;
     /// The bits above the two numbers.
     const TAG: u64 = 0b0010;
 
-    /// Returns the number of the ping that tells it, rounded down.
+    /// Encodes the room as the number of a ping. Both values are rounded down.
     pub(crate) fn to_ping(self) -> u64 {
         let [bytes, freeing] =
             [self.bytes, self.freeing].map(|it| (it / Self::UNIT).min(Self::LARGEST));
         (Self::TAG << Self::BITS | freeing) << Self::BITS | bytes
     }
 
-    /// Returns what a ping with this number tells, if it is of this kind.
+    /// Decodes the number of a ping, if the ping reports room.
     pub(crate) fn from_ping(number: u64) -> Option<Self> {
         let [bytes, freeing] =
             [number, number >> Self::BITS].map(|it| (it & Self::LARGEST) * Self::UNIT);

@@ -1,4 +1,6 @@
-//! Accepts connections from servers and clients.
+//! A server accepts connections from other servers and from clients. This module limits the pending
+//! handshakes, decides from each greeting whether to admit its sender, and delivers the packets
+//! that follow.
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,8 +36,8 @@ use crate::tls::{certificate_name, explain};
 /// The most connections whose handshake is pending; more are not accepted until one of these is
 /// done.
 const MAX_PENDING: usize = 64;
-/// The most of them from one host. Anyone can connect again and again without a certificate, so
-/// some slots are kept for other hosts, such as the servers of the cluster.
+/// The most pending connections from one host. Anyone can connect again and again without a
+/// certificate, so some slots are kept for other hosts, such as the servers of the cluster.
 const MAX_PENDING_PER_HOST: usize = 48;
 /// How long a pending connection is safe from eviction. A handshake takes a round trip, and in a
 /// burst of connections the later ones must not evict the earlier ones.
@@ -78,7 +80,7 @@ struct Admission {
     /// The server that connected.
     peer: Option<Arc<Peer>>,
     level: Option<LinkLevel>,
-    /// Missing for a client of an older release.
+    /// The founding at the other end; `None` for a client of an older release.
     founding: Option<LinkFounding>,
     /// Counts the client that connected towards the limit.
     permit: Option<OwnedSemaphorePermit>,
@@ -87,7 +89,7 @@ struct Admission {
 /// The connections whose handshake is pending.
 struct PendingConnections {
     permits: Arc<Semaphore>,
-    /// The oldest in front.
+    /// The pending connections, oldest first.
     queue: VecDeque<PendingConnection>,
 }
 
@@ -233,7 +235,7 @@ async fn handshake(
     };
     let own = shared.machines.claim();
     let admission = admit(shared, hello, own, &other, address, certificate.as_ref());
-    // Each end is told only what it knows of.
+    // The reply has only those optional fields that the other end has shown that it understands.
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
     let appendix = |claim, standing| Appendix { level: NEWEST_LEVEL, claim, standing };
     match &admission {
@@ -253,7 +255,7 @@ async fn handshake(
             let appendix = appendix(Claim::Nothing, Standing::clone(&shared.founding.standing()));
             reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
-        // Of the refusals that release 0.1.0 can decode, this one tells it what to do.
+        // Of the refusals that release a9fd7c1e can decode, this one tells it what to do.
         Err(AcceptError::Behind { why, .. }) => {
             let (oldest, latest) = (why.current as u16, NEWEST_LEVEL as u16);
             refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
@@ -490,7 +492,7 @@ fn warn_of_duplicate_server(peer: &Peer, address: SocketAddr, other: SocketAddr)
 
 /// Logs why a connection was not accepted, with limited frequency.
 fn log_rejection(shared: &Shared, address: Option<SocketAddr>, error: &str) {
-    // The port differs each time.
+    // Leave out the port, which differs each time and would make every line look new.
     let line = format!("{:?}: {error}", address.map(|address| address.ip()));
     if let Some(left_out) = lock(&shared.rejection_log).allow_new(line) {
         let address = address.map_or_else(|| "-".to_owned(), |address| address.to_string());

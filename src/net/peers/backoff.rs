@@ -1,4 +1,5 @@
-//! Delays between attempts to connect.
+//! [`Backoff`] spaces out the attempts to connect to a server that does not answer, with delays
+//! that grow exponentially.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The sender of a received call.
+//! A server answers each call that it has received through a [`Caller`], which sends exactly one
+//! result back over the call's connection.
 
 use std::fmt;
 use std::sync::Arc;

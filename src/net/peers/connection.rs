@@ -1,4 +1,6 @@
-//! One connection after its handshake: reading, writing and keepalive.
+//! After its handshake, a [`Connection`] runs three loops until one of them fails. One reads
+//! frames, one writes what is queued, and one sends pings and notices when the other end falls
+//! silent.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use crate::packet::{Frame, Packet, PacketError};
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection may be silent before it is closed.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a link with long queues, it may be silent for four round trips, but no longer than this.
+/// On a link with long queues, a connection may be silent for four round trips, but no longer than
+/// this.
 const MAX_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a connection ended.
@@ -74,14 +77,14 @@ impl From<io::Error> for ConnectionError {
 /// A connection whose handshake is complete.
 pub(super) struct Connection {
     pub(super) stream: Box<dyn ByteStream>,
-    /// May already hold bytes that follow the handshake.
+    /// The reader of frames, which may already hold bytes that follow the handshake.
     pub(super) frames: FrameReader,
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     pub(super) load: Arc<LinkLoad>,
-    /// If both ends are servers.
+    /// The feature level of the link; `None` unless both ends are servers.
     pub(super) level: Option<LinkLevel>,
-    /// Unless the other end is a client of an older release.
+    /// The founding at the other end; `None` if that is a client of an older release.
     pub(super) founding: Option<LinkFounding>,
     /// If the other end is a client, it needs one of these slots for the rest of a large frame.
     pub(super) large_frames: Option<Arc<Semaphore>>,
@@ -97,7 +100,7 @@ const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The progress of reading and writing, as the keepalive loop sees it.
 struct Activity {
-    /// When it began.
+    /// When the connection began.
     start: Instant,
     /// Bytes received.
     received: AtomicU64,
@@ -130,8 +133,9 @@ impl Activity {
         }
     }
 
-    /// Records the level that the other end has told, once it is known to be of the same founding.
-    /// That of another one must not spread through a server that is connected to both.
+    /// Records the feature level that the other end has announced, once that end is known to be of
+    /// the same founding. The level of another founding must not spread through a server that is
+    /// connected to both.
     fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
         let is_own = |_: &mut u32| self.founding.as_ref().is_none_or(LinkFounding::is_joined);
         told.take_if(is_own).zip(self.level.as_ref()).map_or(Ok(()), |(told, it)| it.take(told))
@@ -141,7 +145,7 @@ impl Activity {
         Duration::from_nanos(self.round_trip.load(Ordering::Relaxed))
     }
 
-    /// The time since it began, in nanoseconds.
+    /// The time since the connection began, in nanoseconds.
     fn nanos(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -273,7 +277,8 @@ async fn write_loop(
     let (mut batch, mut buffer) = (Vec::new(), Vec::new());
     loop {
         outbox.next_batch(&mut batch).await;
-        // Only now: either may have changed just before the last of these was queued.
+        // Check the founding status and the feature level only after taking the batch: either may
+        // have changed just before its last frame was queued.
         if let Some(standing) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
             write_frame(&mut buffer, |out| out.extend(standing));
         }

@@ -1,4 +1,5 @@
-//! Connects to one server, and reconnects when the connection breaks.
+//! Each outgoing connection has a task that connects to its server, performs the handshake, and
+//! connects again whenever the connection breaks.
 
 use std::io;
 use std::sync::Arc;
@@ -180,11 +181,11 @@ async fn handshake(
     };
     let (reply, Appendix { level: understands, claim: other, standing }) =
         decode_reply_with_appendix(&reply)?;
-    // Only a refusal for the founding has a standing.
+    // A refusal carries a founding status only if the founding is its reason.
     if reply.is_err() && standing.stage != Stage::Untold {
         shared.founding.compare(Some(peer.id), &standing)?;
     }
-    // Only a refusal for the state machine has a name.
+    // A refusal carries the name of a state machine only if the machine is its reason.
     if reply.is_ok() || other != Claim::Nothing {
         shared.machines.admit(claim, Some(peer.id), other.name())?;
     }

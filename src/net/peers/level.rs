@@ -1,4 +1,6 @@
-//! Keeps data of a feature level away from servers that do not understand it.
+//! A *feature level* is the version of the commands and snapshots that a cluster may use. During a
+//! rolling upgrade, this module keeps the data of a level away from servers that do not understand
+//! it.
 //!
 //! Servers say in the handshake which level they understand. Each also has a *current* level, above
 //! which it holds nothing. Before it sends another server anything, it tells it that level, or ends
@@ -6,7 +8,7 @@
 //! before it reads on. So the level spreads ahead of the entries and snapshots that need it, and
 //! whoever has one of them refuses older servers, also after a crash.
 //!
-//! The level is told by a ping whose number has the second highest bit set.
+//! The level is announced by a ping whose number has the second highest bit set.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,7 +23,7 @@ use crate::lock;
 /// The newest feature level that this program understands.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
-/// The upper half of the number of a ping that tells a level, which is the lower half.
+/// The upper 32 bits of a ping that announces a level. The lower 32 bits are the level.
 const NOTICE: u64 = 1 << 30;
 
 /// Durably records a level, or says why it cannot.
@@ -32,7 +34,7 @@ type Record = Box<dyn FnMut(u32) -> Result<(), String> + Send>;
 pub struct Levels {
     current: AtomicU32,
     record: Mutex<Record>,
-    /// As of the latest handshake with each known server.
+    /// The level that each known server understood at its latest handshake.
     understood: Mutex<BTreeMap<ServerId, u32>>,
 }
 
@@ -49,12 +51,13 @@ pub(super) struct LinkLevel {
     levels: Arc<Levels>,
     /// The level that the other end understands.
     understands: u32,
-    /// The level that it has been told.
+    /// The level that was last announced to the other end.
     told: AtomicU32,
 }
 
 impl Levels {
-    /// Begins at the level that `record` has last been called with.
+    /// Begins at level `current`, which must be recorded already. `record` durably stores each
+    /// higher level.
     pub fn new(
         current: u32,
         record: impl FnMut(u32) -> Result<(), String> + Send + 'static,
@@ -94,7 +97,8 @@ impl Levels {
         lock(&self.understood).remove(&id);
     }
 
-    /// Returns the current level, unless a server that `understands` only this one is behind it.
+    /// Returns the current level, or an error if it is higher than what another server
+    /// `understands`.
     fn check(&self, understands: u32) -> Result<u32, Behind> {
         let current = self.current();
         if understands < current { Err(Behind { understands, current }) } else { Ok(current) }
@@ -115,12 +119,12 @@ impl LinkLevel {
         Ok(is_news.then_some(NOTICE << 32 | u64::from(current)))
     }
 
-    /// The level that the number of a ping from the other end tells, if it tells one.
+    /// Returns the level that a ping from the other end announces, if it announces one.
     pub(super) fn told_by(&self, number: u64) -> Option<u32> {
         (number >> 32 == NOTICE && self.understands > FIRST_LEVEL).then_some(number as u32)
     }
 
-    /// Takes over a level that the other end has told.
+    /// Raises this server's level to the one that the other end has announced.
     pub(super) fn take(&self, level: u32) -> Result<(), ConnectionError> {
         self.levels.raise(level).map_err(ConnectionError::Unrecorded)
     }

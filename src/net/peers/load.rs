@@ -1,8 +1,10 @@
-//! Whether data is moving between this process and a server, although no message arrives.
+//! On a slow link, a large frame can take so long that the other server seems to have failed.
+//! [`LinkLoad`] tracks whether bytes are still moving between this process and a server while no
+//! complete message arrives.
 //!
 //! Only the receiver of a large frame sees it move: the sender has long handed it to the system. So
-//! the receiver tells, with a ping whose number has the highest bit set. Wire version 1 allows any
-//! number, and an end that knows nothing of this just sends it back.
+//! the receiver reports it with a *notice*: a ping whose number has the highest bit set. Wire
+//! version 1 allows any number, and an end that knows nothing of this just sends it back.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -33,7 +35,7 @@ pub(super) struct BusyUntil(Mutex<Option<Instant>>);
 /// Watches the frames that arrive over one connection.
 #[derive(Default)]
 pub(super) struct FrameWatch {
-    /// When the frame began to arrive that is not complete.
+    /// When the incomplete frame began to arrive.
     began: Option<Instant>,
     noticed_at: Option<Instant>,
 }
@@ -56,13 +58,13 @@ impl LinkLoad {
     }
 }
 
-/// Whether a ping tells of the load or of [room](crate::Room), and measures no round trip.
+/// Whether a ping reports the load or [room](crate::Room), and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
     number & NOTICE != 0 || Room::from_ping(number).is_some()
 }
 
 impl BusyUntil {
-    /// Whether it is busy, or was at most this long ago.
+    /// Whether this direction is busy, or was at most this long ago.
     pub(super) fn is_within(&self, within: Duration) -> bool {
         lock(&self.0).is_some_and(|until| until.elapsed() <= within)
     }

@@ -1,4 +1,5 @@
-//! Limits how often a repeated event is logged.
+//! [`LogLimiter`] limits how often a repeated event is logged, so that a peer that keeps failing
+//! cannot flood the log.
 
 use std::time::Duration;
 
@@ -36,7 +37,8 @@ impl LogLimiter {
         Some(std::mem::take(&mut self.left_out))
     }
 
-    /// As `allow`, but leaves out a line that was allowed within the last minute.
+    /// Decides whether to log `line`. Returns `None` if the limit is reached or the same line was
+    /// allowed within the last minute, and otherwise how many lines were left out before it.
     pub fn allow_new(&mut self, line: String) -> Option<u64> {
         let now = Instant::now();
         self.latest.retain(|(at, _)| now - *at < REPEAT_TIME);

@@ -1,4 +1,5 @@
-//! Keeps the servers and clients of different state machines apart.
+//! Servers and clients of different state machines must not talk to each other, because neither
+//! understands the other's commands. [`Machines`] refuses such connections.
 //!
 //! Both ends of a connection say in the handshake which machine they are for ([`Claim`]).
 //!
@@ -7,8 +8,8 @@
 //! | a named machine | accepted | refused | refused |
 //! | `files`, `unnamed` | accepted | refused | accepted, with a warning for a server |
 //!
-//! Release 0.1.0 gives no name, and may run either of the latter two. The server judges such a peer
-//! by its commands, and says here if they are those of another machine.
+//! Release a9fd7c1e gives no name, and may run either `files` or `unnamed`. The server judges such
+//! a peer by its commands, and reports it to [`Machines`] if they are those of another machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,7 +21,7 @@ use super::MAX_PEERS;
 use crate::handshake::{Claim, ConnectionRefused, Role};
 use crate::lock;
 
-/// The machine of a process, and what it knows of those of the servers.
+/// The state machine of this process, and what it knows about the machines of the servers.
 #[doc(hidden)]
 pub struct Machines {
     own: watch::Sender<Option<MachineName>>,
@@ -30,9 +31,9 @@ pub struct Machines {
 
 #[derive(Default)]
 struct Servers {
-    /// The names that they gave in their latest handshakes, accepted or not.
+    /// The names that servers gave in their latest handshakes, accepted or not.
     names: BTreeMap<ServerId, Option<MachineName>>,
-    /// Those without a name whose commands are not for this machine.
+    /// The servers without a name whose commands are not for this machine.
     suspects: BTreeSet<ServerId>,
 }
 
@@ -52,8 +53,9 @@ pub(super) struct OtherMachine {
 }
 
 impl OtherMachine {
-    /// The refusal on the wire. It is followed by the name, for an end that knows of names. Any
-    /// other can show only the refusals of release 0.1.0, and this is the one with a text.
+    /// Returns the refusal to send. For an end that understands names, the name follows it. Any
+    /// other end can show only the refusals of release a9fd7c1e, of which only `Certificate`
+    /// carries free text.
     pub(super) fn refusal(&self) -> ConnectionRefused {
         ConnectionRefused::Certificate(format!(
             "{}, which the other end runs: this program is not for it, and no certificate helps",
@@ -73,7 +75,7 @@ impl Machines {
         *self.own.borrow()
     }
 
-    /// Names it. Connections that were made without a name are made again.
+    /// Sets the machine of this process. Connections that were made without a name are made again.
     pub fn set_own(&self, machine: MachineName) {
         self.own.send_replace(Some(machine));
     }
@@ -108,7 +110,7 @@ impl Machines {
         self.compare(self.own(), self.of(id)?).err().map(|why| why.to_string())
     }
 
-    /// The same for all servers.
+    /// All servers that count as running another machine, each with the reason.
     pub fn mismatches(&self) -> Vec<(ServerId, String)> {
         let all: Vec<_> = lock(&self.servers).names.keys().copied().collect();
         all.into_iter().filter_map(|id| Some((id, self.mismatch(id)?))).collect()
@@ -163,7 +165,7 @@ impl Machines {
         }
     }
 
-    /// Returns whether this is news.
+    /// Records the name that a server gave. Returns whether that changes what was known.
     fn remember(&self, id: ServerId, name: Option<MachineName>) -> bool {
         let Servers { names, suspects } = &mut *lock(&self.servers);
         if name.is_some() {
@@ -180,12 +182,13 @@ impl Machines {
         suspects.remove(&id);
     }
 
-    /// Returns when a server that has claimed nothing has a name.
+    /// Completes when this server, which `claimed` no machine in a handshake, has named one. Never
+    /// completes after any other claim.
     pub(super) async fn named_since(&self, claimed: Claim) {
         if claimed != Claim::Nothing {
             return std::future::pending().await;
         }
-        // It cannot fail: `self` has the sender.
+        // Waiting cannot fail: `self` has the sender.
         let _ = self.own.subscribe().wait_for(Option::is_some).await;
     }
 }

@@ -1,5 +1,5 @@
-//! The connections of one process: from a server to its peers, from peers and clients to a server,
-//! and from a client to the servers.
+//! [`Peers`] manages all connections of one process: from a server to its peers, from peers and
+//! clients to a server, and from a client to the servers.
 //!
 //! **Each connection carries the messages and calls of the end that made it**, and the answers to
 //! these calls. So there are four between two servers: each connects to the other twice, once for
@@ -18,9 +18,9 @@
 //! irreproducible.
 //!
 //! Entries and heartbeats share a connection, because a heartbeat that overtook its entries would
-//! look like a loss. On a slow link it is late then, and [`Peers::is_receiving`] and
-//! [`Peers::is_sending`] tell that from a failure. A writer encodes everything in its queue into
-//! one buffer, while the next batch gathers.
+//! look like a loss. On a slow link the heartbeat is therefore late, and [`Peers::is_receiving`]
+//! and [`Peers::is_sending`] tell that from a failure. A writer encodes everything in its queue
+//! into one buffer, while the next batch gathers.
 
 mod accept;
 mod backoff;
@@ -88,9 +88,10 @@ pub struct PeersConfig {
     pub cluster: Uuid,
     /// Who this process is.
     pub role: Role,
-    /// Where it listens: `host:port`, port 0 for any free one. `None` for a client.
+    /// Where this process listens: `host:port`, port 0 for any free one. `None` for a client.
     pub listen: Option<String>,
-    /// Where it tells others to reach it. The address for peers defaults to where it listens.
+    /// Where this process tells others to reach it. The address for peers defaults to where it
+    /// listens.
     pub advertise: AdvertisedAddresses,
     /// The addresses of the servers, as `host:port`.
     pub peers: BTreeMap<ServerId, String>,
@@ -216,9 +217,9 @@ struct Shared {
 /// One other server.
 struct Peer {
     id: ServerId,
-    /// Where it is reached, if that is known.
+    /// Where the server is reached, if that is known.
     address: Mutex<Option<String>>,
-    /// Where it says that it can be reached.
+    /// Where the server says that it can be reached.
     advertise: Mutex<AdvertisedAddresses>,
     lanes: [Outgoing; 2],
     incoming: [Incoming; 2],
@@ -237,7 +238,7 @@ struct Outgoing {
     retry_now: Notify,
     /// When the current connection was made.
     connected_since: Mutex<Option<Instant>>,
-    /// Why there is none although the server was reached.
+    /// Why there is no connection although the server was reached.
     refusal: Mutex<Option<String>>,
 }
 
@@ -255,7 +256,7 @@ struct CloseGuard {
 }
 
 impl PeersConfig {
-    /// The defaults: no peers, TCP, at most 1 s between attempts.
+    /// Creates a configuration with the defaults: no peers, TCP, at most 1 s between attempts.
     pub fn new(cluster: Uuid, role: Role, security: Security) -> Self {
         Self {
             cluster,
@@ -289,7 +290,7 @@ impl Peers {
         Self::start_with_levels(config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
     }
 
-    /// Does the same for a server that keeps its feature level on a disk.
+    /// [Starts](Self::start) the connections of a server that keeps its feature level on a disk.
     #[doc(hidden)]
     pub async fn start_with_levels(
         config: PeersConfig,
@@ -300,8 +301,8 @@ impl Peers {
         Self::start_with(None, config, levels, founding, inbound).await
     }
 
-    /// Does what [`start`](Self::start) does, and refuses the servers and clients of other state
-    /// machines. `Replica::connect` sees to that for a server.
+    /// Starts the connections like [`start`](Self::start), and refuses the servers and clients of
+    /// other state machines. `Replica::connect` sees to that for a server.
     ///
     /// # Errors
     /// If the configured address cannot be listened on.
@@ -315,7 +316,8 @@ impl Peers {
         Self::start_with(Some(machine), config, levels, founding, inbound).await
     }
 
-    /// Does the same for a server that keeps its feature level and its founding on a disk.
+    /// [Starts](Self::start_for) the connections of a server that keeps its feature level and its
+    /// founding on a disk.
     #[doc(hidden)]
     pub async fn start_with(
         machine: Option<MachineName>,
@@ -366,22 +368,25 @@ impl Peers {
         let listener = lock(&self.guard.listener).take();
         if let Some(listener) = listener {
             listener.abort();
-            // The result only says that it was aborted.
+            // The result only says that the listener was aborted.
             let _ = listener.await;
         }
         self.known().into_iter().for_each(|id| self.remove(id));
     }
 
+    /// The feature level of this process, and the levels that its peers understand.
     #[doc(hidden)]
     pub fn levels(&self) -> &Levels {
         &self.shared.levels
     }
 
+    /// The founding of the cluster that this process belongs to.
     #[doc(hidden)]
     pub fn founding(&self) -> &Founding {
         &self.shared.founding
     }
 
+    /// The state machine of this process, and the machines that its peers have named.
     #[doc(hidden)]
     pub fn machines(&self) -> &Machines {
         &self.shared.machines
@@ -392,7 +397,7 @@ impl Peers {
         self.shared.local
     }
 
-    /// Sends a Raft message. It may be lost. Not for clients.
+    /// Sends a Raft message, which may be lost. Only servers may call this.
     pub fn send(&self, to: ServerId, message: Message, attachment: Attachment) {
         let packet = Packet::Message { message, attachment };
         self.shared.send(to, packet.lane(), packet);
@@ -470,7 +475,7 @@ impl Peers {
         Some(stats)
     }
 
-    /// Tells all servers how much room this one's disk has. It may be lost.
+    /// Tells all servers how much room this one's disk has. The report may be lost.
     #[doc(hidden)]
     pub fn tell_room(&self, room: Room) {
         *lock(&self.shared.room) = Some(room);
@@ -479,7 +484,8 @@ impl Peers {
         }
     }
 
-    /// What this server or a connected one has last told of its room. Released ones tell nothing.
+    /// The room that this server, or a connected one, has last reported. Servers of releases
+    /// a9fd7c1e and cfe76432 report none.
     #[doc(hidden)]
     pub fn room_of(&self, id: ServerId) -> Option<Room> {
         match self.shared.config.role == Role::Server(id) {
@@ -499,13 +505,15 @@ impl Peers {
         self.shared.peer(from).is_some_and(|peer| peer.load.incoming.is_within(within))
     }
 
-    /// The same for the other direction, as the server reports it. Those of release 0.1.0 do not.
+    /// Whether a message or an answer to a server is arriving there bit by bit, or was at most
+    /// `within` ago. This relies on that server's reports, which release a9fd7c1e does not send.
     pub fn is_sending(&self, to: ServerId, within: Duration) -> bool {
         self.shared.peer(to).is_some_and(|peer| peer.load.outgoing.is_within(within))
     }
 
     /// Why the latest attempt to connect to a server failed although it was reached: one of the two
-    /// refused the other. Or why it counts as a server of another state machine.
+    /// refused the other. If the server is taken to run another state machine, this returns the
+    /// reason for that instead.
     pub fn refusal(&self, id: ServerId) -> Option<String> {
         self.shared.machines.mismatch(id).or_else(|| {
             self.shared.peer(id)?.lanes.iter().find_map(|lane| lock(&lane.refusal).clone())

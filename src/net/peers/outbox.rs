@@ -1,4 +1,5 @@
-//! The send queue of one connection: bounded, and adding to it never blocks.
+//! An [`Outbox`] is the send queue of one connection. It is bounded, and adding to it never blocks:
+//! when it is full, the oldest messages are dropped, and new calls are refused.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -20,12 +21,12 @@ const MAX_CALLS: usize = 1 << 16;
 const MAX_CALL_BYTES: usize = 64 << 20;
 /// While this many bytes of answers are queued, no more calls are read.
 const ANSWERS_HIGH_WATER: usize = 1 << 20;
-/// The most bytes of answers to calls that clients had sent before that, for all clients together.
+/// The most bytes of queued answers beyond [`ANSWERS_HIGH_WATER`], for all clients together.
 /// Otherwise, each could have [`MAX_CALL_BYTES`] by reading much at once and taking no answer.
 pub(super) const MAX_CLIENT_ANSWER_BYTES: usize = 256 << 20;
 /// The approximate number of bytes written at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// Reserved in each frame for its header and those of its entries.
+/// The bytes reserved in each frame for its header and those of its entries.
 const FRAME_OVERHEAD: usize = 1 << 20;
 
 /// The send queue of one connection. Raft messages have priority over calls and answers.
@@ -57,7 +58,7 @@ struct Queue {
     unanswered: BTreeSet<u64>,
     /// Received calls whose answers were not written yet.
     unsent_answers: usize,
-    /// For the answers beyond [`ANSWERS_HIGH_WATER`], if they need permits.
+    /// The permits for the answers beyond [`ANSWERS_HIGH_WATER`], if they need any.
     answer_permits: Option<OwnedSemaphorePermit>,
     /// Messages dropped because the queue was full or there was no connection.
     dropped: u64,
@@ -212,7 +213,8 @@ impl Outbox {
 
     fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
         let queue = &mut *lock(&self.queue);
-        // First: an older server answers it, and only the last of several pings.
+        // The report of room goes before the keepalive ping. An older server takes it for an
+        // ordinary ping, and answers only the last of several.
         batch.extend(queue.room.take().map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));

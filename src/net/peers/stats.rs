@@ -1,4 +1,5 @@
-//! Statistics of the connections to one server.
+//! Connections count their bytes and measure their round trips. [`PeerStats`] sums these up for one
+//! other server.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,20 +7,21 @@ use std::time::Duration;
 /// Statistics of the connections with one server, over both directions and both lanes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerStats {
-    /// How long the connection to it has existed; `None` if there is none. Between servers, the one
-    /// for Raft messages counts, if it exists.
+    /// How long the connection to the server has existed; `None` if there is none. Between servers,
+    /// the one for Raft messages counts, if it exists.
     pub connected: Option<Duration>,
-    /// The latest round-trip time over it.
+    /// The latest round-trip time over that connection.
     pub round_trip: Option<Duration>,
-    /// Bytes received from it.
+    /// Bytes received from the server.
     pub bytes_in: u64,
-    /// Bytes sent to it.
+    /// Bytes sent to the server.
     pub bytes_out: u64,
-    /// Messages to it that were dropped here: without a connection, or because the queue was full.
+    /// Messages to the server that were dropped here: without a connection, or because the queue
+    /// was full.
     pub dropped: u64,
-    /// The approximate number of bytes queued for it.
+    /// The approximate number of bytes queued for the server.
     pub queued_bytes: usize,
-    /// How many connections to it were made.
+    /// How many connections to the server were made.
     pub connections: u64,
 }
 
@@ -29,7 +31,7 @@ pub(super) struct Counters {
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
     connections: AtomicU64,
-    /// In nanoseconds; 0 if unknown.
+    /// The latest round-trip time in nanoseconds; 0 if unknown.
     round_trip: AtomicU64,
 }
 

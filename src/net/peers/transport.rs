@@ -1,4 +1,5 @@
-//! The transport below connections: TCP, or what a test replaces it with.
+//! Connections get their byte streams from a [`Transport`]. Real processes use [`Tcp`], and tests
+//! can put a simulated network in its place.
 
 use std::fmt::Debug;
 use std::future::Future;

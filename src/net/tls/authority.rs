@@ -1,4 +1,5 @@
-//! A cluster's own certificate authority, which signs the certificates of its servers and clients.
+//! Each cluster has its own certificate authority, which signs the certificates of its servers and
+//! clients. `jangada cert` creates the authority and issues certificates through [`Authority`].
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -123,7 +124,7 @@ impl Authority {
         };
         let (pem, key) = (text(&certificate)?, KeyPair::from_pem(&text(&key)?)?);
         let foreign = || CertError::Foreign(certificate.display().to_string());
-        // While a cluster changes its authority, the file has both.
+        // While a cluster changes its authority, the file has the old and the new certificate.
         let own = files::certificate_for(&key.subject_public_key_info(), &pem);
         let own = own.ok_or_else(foreign)?;
         let info = files::info(&own).ok_or_else(foreign)?;
@@ -207,7 +208,7 @@ pub fn is_host(host: &str) -> bool {
     is_name || host.parse::<IpAddr>().is_ok()
 }
 
-/// Whether this is `*.` before a domain. Clients match none before a single label.
+/// Whether this is `*.` before a domain. Clients accept no wildcard before a single label.
 fn is_wildcard(host: &str) -> bool {
     let is_domain = |it: &str| it.contains('.') && is_host(it) && it.parse::<IpAddr>().is_err();
     host.strip_prefix("*.").is_some_and(is_domain)

@@ -1,4 +1,6 @@
-//! The path from a process's own certificate to its authority, and what others would object to.
+//! A [`Chain`] is the path from a process's own certificate to its authority. The process examines
+//! it in order to warn the operator of whatever would make others refuse it, such as a certificate
+//! that expires soon.
 
 use std::path::PathBuf;
 
@@ -22,7 +24,7 @@ pub(super) struct Chain {
 
 #[derive(Debug)]
 struct Link {
-    /// The file that has it.
+    /// The file that contains the certificate.
     path: String,
     subject: String,
     validity: x509_parser::certificate::Validity,
@@ -59,7 +61,8 @@ impl Chain {
         let trusted = trusted.iter().filter_map(|it| Some((true, parse(it)?)));
         let candidates: Vec<_> = sent.chain(trusted).collect();
         while issuers.len() <= MAX_INTERMEDIATES && !has_signed(&last, &last) {
-            // A verifier succeeds if any path does.
+            // Choose the best of the possible issuers, because a verifier succeeds if any path
+            // does.
             let merit = |(is_trusted, it): &&(bool, X509Certificate<'_>)| {
                 (Link::new(path, it).is_valid_at(now), *is_trusted, it.validity().not_after)
             };
@@ -164,7 +167,8 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
-/// The name alone does not tell: the old and the new authority of a cluster have the same.
+/// Whether `issuer` has signed the certificate. Comparing names is not enough: the old and the new
+/// authority of a cluster have the same name.
 fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     issuer.subject().as_raw() == certificate.issuer().as_raw()
         && matches!(

@@ -1,4 +1,5 @@
-//! The files that TLS needs, and the contents of certificates.
+//! TLS needs PEM files with the trusted authorities, a certificate and its key. This module locates
+//! and reads them, and describes a certificate for people ([`CertificateInfo`]).
 
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
@@ -61,7 +62,7 @@ pub struct CertificateInfo {
     pub not_before: String,
     /// The end of its validity.
     pub not_after: String,
-    /// The days until then; negative if it has expired.
+    /// The days until the certificate expires; negative if it has expired.
     pub days_left: i64,
 }
 
@@ -88,7 +89,7 @@ impl TlsFiles {
     /// The cluster in the process's own certificate, if it has one that names a cluster.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the certificate cannot be read.
     #[doc(hidden)]
     pub fn cluster(&self) -> Result<Option<Uuid>, TlsError> {
         let Some(identity) = &self.identity else { return Ok(None) };

@@ -1,4 +1,6 @@
-//! The certificate of a server's HTTPS port: that of the cluster, or one of its own.
+//! A server's HTTPS port presents either the server's certificate in the cluster, or a separate one
+//! that the operator supplies. [`Https`] loads the latter, and chooses between the two for each
+//! connection.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +28,8 @@ pub struct Https {
 }
 
 impl Https {
-    /// Reads the certificate of its `own`, if there is one. `None` if there is no certificate.
+    /// Reads the separate certificate for HTTPS from `own`, if that is given. Returns `None` if the
+    /// server has neither that nor a certificate of the cluster.
     ///
     /// # Errors
     /// If a file cannot be read, or the certificate is not for servers, not for this key, or not
@@ -40,10 +43,10 @@ impl Https {
         Ok((cluster.is_some() || own.is_some()).then(|| Arc::new(Self { cluster, own })))
     }
 
-    /// Reads the certificate of its own again.
+    /// Reads the separate certificate for HTTPS again.
     ///
     /// # Errors
-    /// As [`load`](Self::load). The previous certificate stays in use then.
+    /// In the same cases as [`load`](Self::load). The previous certificate stays in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
         if let Some((files, current)) = &self.own {
             let read = read(files)?;
@@ -57,8 +60,8 @@ impl Https {
         self.own().map(|own| own.chain.valid_until())
     }
 
-    /// Why clients that connect to these hosts would refuse the certificate. What is wrong with
-    /// that of the cluster for everybody is among [`Tls::warnings`].
+    /// Why clients that connect to these hosts would refuse the certificate. General problems of
+    /// the cluster's certificate are reported by [`Tls::warnings`].
     pub fn warnings(&self, hosts: &[String]) -> Vec<String> {
         let Some(presented) = self.presented() else { return Vec::new() };
         let refused = hosts.iter().filter(|host| !self.is_valid_for(host)).map(|host| {
@@ -95,7 +98,7 @@ impl Https {
     }
 
     /// The host name and the configuration with which to ask another server. Without certificates
-    /// of the cluster, servers do not prove to each other who they are, and here neither.
+    /// of the cluster, servers do not prove to each other who they are, over HTTPS or otherwise.
     pub fn client_of(&self, server: ServerId) -> (String, Arc<ClientConfig>) {
         if let Some(tls) = &self.cluster {
             return (tls.server_name(server), tls.current().connector.config().clone());

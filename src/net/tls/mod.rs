@@ -1,4 +1,5 @@
-//! TLS in which certificates prove the identity of both ends. A client may have a token instead.
+//! Connections are secured by mutual TLS, in which certificates prove the identity of both ends. A
+//! client may have a token instead of a certificate.
 //!
 //! A cluster has its own authority ([`Authority`]). Every certificate names the cluster and its
 //! owner: `server3.CLUSTER.jangada`, or `NAME.client.CLUSTER.jangada`. The end that connects
@@ -60,9 +61,9 @@ pub struct Tls {
 /// What new connections use.
 struct Current {
     connector: TlsConnector,
-    /// `None` without a certificate of its own: such a client accepts no connections.
+    /// Accepts connections. It is `None` for a client without a certificate, which accepts none.
     acceptor: Option<TlsAcceptor>,
-    /// Its own certificate.
+    /// The process's own certificate.
     identity: Option<Arc<Certified>>,
 }
 
@@ -90,7 +91,7 @@ pub enum TlsError {
     Content {
         /// The file.
         path: String,
-        /// What it should hold.
+        /// What the file should hold.
         what: &'static str,
     },
     /// The certificate is not valid, or does not match its key or its authority.
@@ -186,7 +187,8 @@ impl Tls {
         Self::load_quietly(files, cluster, role).inspect(|tls| tls.warn())
     }
 
-    /// As [`load`](Self::load), for a caller that logs the [`warnings`](Self::warnings) itself.
+    /// Reads the certificates like [`load`](Self::load), for a caller that logs the
+    /// [`warnings`](Self::warnings) itself.
     #[doc(hidden)]
     pub fn load_quietly(files: TlsFiles, cluster: Uuid, role: Role) -> Result<Arc<Self>, TlsError> {
         let current = Current::read(&files, cluster, &role, UnixTime::now())?;
@@ -197,7 +199,7 @@ impl Tls {
     /// Reads the files again. Existing connections continue; new ones use what was read.
     ///
     /// # Errors
-    /// As [`load`](Self::load). The previous certificates stay in use then.
+    /// In the same cases as [`load`](Self::load). The previous certificates stay in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.reload_quietly()?;
         log::info!(authority:% = self.files.authority.display(); "certificates reloaded");
@@ -205,7 +207,7 @@ impl Tls {
         Ok(())
     }
 
-    /// As [`reload`](Self::reload), but logs nothing.
+    /// Reads the files again like [`reload`](Self::reload), but logs nothing.
     #[doc(hidden)]
     pub fn reload_quietly(&self) -> Result<(), TlsError> {
         let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;

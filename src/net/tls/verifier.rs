@@ -1,4 +1,6 @@
-//! Verifiers of the certificates that the other end sends.
+//! These verifiers check the certificates that the other end sends. [`ShortChains`] limits the
+//! length of a chain before rustls verifies it. [`AnyServer`] accepts any certificate, for HTTPS
+//! between servers whose cluster has no certificates.
 
 use std::sync::Arc;
 

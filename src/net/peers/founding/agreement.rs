@@ -1,9 +1,10 @@
-//! How the founders come to one charter, and how other servers learn it. This knows no connections:
-//! it is told the standings of the others, and asked whether each of their messages may pass.
+//! The founders of a cluster agree on one charter, and the other servers learn it from them.
+//! [`Agreement`] is one server's part in that protocol. It knows no connections: it is given the
+//! founding status of each other server, and asked whether each of their messages may be delivered.
 //!
 //! A founder that has not voted signs the latest charter that it sees, and begins a new round if it
 //! sees a disk that the charter lacks. Raft's first election then makes one charter final, because
-//! votes pass only between servers that have signed the same, and that it names.
+//! votes pass only between servers that have signed the same charter, and that this charter names.
 //!
 //! **No founding has two ids.** The first leader has the votes of a majority under its charter. A
 //! voter keeps that charter unless it sees that no majority can vote under it. It cannot see that
@@ -28,23 +29,23 @@ pub(super) struct Agreement {
     keep: Keep,
     /// This server and all founders, if it is a founder with an empty log.
     founders: Option<(ServerId, Vec<ServerId>)>,
-    /// The latest standings of the other founders that are connected.
+    /// The latest status of each other founder that is connected.
     others: BTreeMap<ServerId, Arc<Standing>>,
-    /// Whether it may have voted in a first election.
+    /// Whether this server may have voted in a first election.
     has_voted: bool,
-    /// The latest term in which it has got votes, and from whom. They are void if it has signed
-    /// another charter since.
+    /// The latest term in which this server has received votes, and from whom. They are void if it
+    /// has signed another charter since.
     votes: (Term, Option<BTreeSet<ServerId>>),
 }
 
 impl Agreement {
-    /// For an end that founds nothing.
+    /// Creates the state of an end that is not a founder.
     pub(super) fn new(own: Standing, keep: Keep) -> Self {
         let (others, votes) = (BTreeMap::new(), (Term(0), None));
         Self { own: Arc::new(own), keep, founders: None, others, has_voted: false, votes }
     }
 
-    /// Makes it one of these founders. A sole founder has nobody to agree with.
+    /// Makes `server` one of these founders. A sole founder has nobody to agree with.
     pub(super) fn found(
         &mut self,
         server: ServerId,
@@ -64,7 +65,7 @@ impl Agreement {
         &self.own
     }
 
-    /// Takes the standing of another server, or `None` when the last connection with it has ended.
+    /// Records the status of another server, or `None` when the last connection with it has ended.
     pub(super) fn see(
         &mut self,
         id: ServerId,
@@ -78,8 +79,8 @@ impl Agreement {
         self.settle()
     }
 
-    /// Whether Raft may have this message of a server whose standing does not conflict with this
-    /// one's. What is refused counts as lost.
+    /// Whether this message may be delivered to Raft. Its sender's status must not conflict with
+    /// this server's. A message that is refused counts as lost.
     pub(super) fn passes(
         &mut self,
         (from, sender): (ServerId, &Standing),
@@ -88,10 +89,12 @@ impl Agreement {
         let is_open = self.own.is_open();
         Ok(match message {
             _ if self.own.stage == Stage::Untold => true,
-            // These bind nobody. By them, Raft finds out whether the cluster exists.
+            // Pre-votes and refusals bind nobody. By them, Raft finds out whether the cluster
+            // exists.
             Message::RequestVote(request) if request.pre_vote => true,
             Message::RequestVoteReply(reply) if reply.vote.is_err() => true,
-            // With enough of these, a server votes for itself.
+            // With enough granted pre-votes, a server votes for itself, so it needs a charter
+            // first.
             Message::RequestVoteReply(reply) if reply.pre_vote => self.own.charter.is_some(),
             Message::RequestVote(request) if request.last_log == Position::default() => {
                 let may_vote = self.own.founds_with(sender);
@@ -109,8 +112,9 @@ impl Agreement {
         })
     }
 
-    /// The absent founders that this one waits for. It has voted under a charter for which the
-    /// others that it sees are too few, and cannot leave that while an absent one may have won.
+    /// Returns the absent founders that this one waits for. It waits if it has voted under a
+    /// charter for which too few founders are present: it cannot leave that charter while an absent
+    /// one may have won.
     pub(super) fn awaited(&self) -> Vec<ServerId> {
         let (Some((server, _)), Some(charter)) = (&self.founders, &self.own.charter) else {
             return Vec::new();
@@ -166,7 +170,7 @@ impl Agreement {
         self.next_charter().map_or(Ok(()), |charter| self.sign(charter))
     }
 
-    /// The charter that this founder is to sign, if that is another than it has.
+    /// The charter that this founder is to sign, if that differs from its current one.
     fn next_charter(&self) -> Option<Charter> {
         let ((server, _), own) = (self.founders.as_ref()?, self.own.charter.as_ref());
         if !self.own.is_open() || self.has_voted && own.is_some_and(|it| self.is_viable(it)) {
@@ -191,8 +195,8 @@ impl Agreement {
         self.staying(charter).count() >= self.majority()
     }
 
-    /// The founders that may have voted under a charter, or may still. Those cannot that have lost
-    /// the disk that it names, or have gone on to another charter.
+    /// The founders that may have voted under a charter, or may still. That excludes those that
+    /// have lost the disk that it names, or have gone on to another charter.
     fn staying(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
         let stays = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
             self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {

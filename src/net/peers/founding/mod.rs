@@ -1,16 +1,18 @@
-//! Keeps two foundings of a cluster apart.
+//! If a cluster is founded a second time, as after the loss of its disks, servers of the first
+//! founding may still exist. This module keeps the servers and clients of two foundings apart.
 //!
 //! A cluster that is founded again has the same uuid, and its log has the same indexes and terms:
 //! Raft would take one log for the other. So the founders agree on a [`Charter`] before the first
 //! vote ([`agreement`]), from which the *founding id* follows. Every other server records the
 //! charter before it takes its first entry, and a client when it gets its first answer.
 //!
-//! Both ends of a connection tell their [`Standing`] in the handshake. While it is open, they tell
-//! each change in a frame of its own, ahead of whatever they send after it. Ends with different
-//! final ids refuse each other. An end with an open standing is connected to everybody, but only
-//! pre-votes pass, by which Raft finds out whether the cluster exists.
+//! Both ends of a connection announce their [`FoundingStatus`] in the handshake. A status is *open*
+//! while its charter may still change, and each change is announced in a frame of its own, ahead of
+//! whatever is sent after it. Ends with different final ids refuse each other. An end with an open
+//! status is connected to everybody, but only pre-votes pass, by which Raft finds out whether the
+//! cluster exists.
 //!
-//! A server of an older release tells nothing, and counts as one of a cluster without an id.
+//! A server of an older release announces no status, and counts as one of a cluster without an id.
 //!
 //! [`Charter`]: crate::charter::Charter
 
@@ -36,12 +38,13 @@ use crate::handshake::{ConnectionRefused, Role};
 use crate::lock;
 use crate::packet::Packet;
 
-/// The first byte of a frame that tells a standing.
+/// The first byte of a frame that announces a founding status.
 const NOTICE: u8 = 11;
 /// For how long a refused server is remembered. One that runs tries again every second.
 const MEMORY: Duration = Duration::from_secs(10);
 
-/// The founding that a process belongs to, and the servers that it has refused for theirs.
+/// The founding that a process belongs to, and the servers that it has refused for belonging to
+/// another.
 #[doc(hidden)]
 pub struct Founding {
     is_client: bool,
@@ -55,7 +58,7 @@ struct State {
     /// How many connections there are with each server.
     links: BTreeMap<ServerId, usize>,
     strangers: BTreeMap<ServerId, (Instant, OtherFounding)>,
-    /// The founders of which the log says already that this one waits for them.
+    /// The absent founders about which a warning has been logged already.
     awaited: BTreeSet<ServerId>,
 }
 
@@ -63,9 +66,9 @@ struct State {
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum FoundingError {
-    /// Its record is not valid.
+    /// The record on the server's disk is not valid.
     Unreadable,
-    /// Its record cannot be written, for this reason.
+    /// The record cannot be written, for this reason.
     Unrecorded(String),
 }
 
@@ -74,7 +77,7 @@ pub enum FoundingError {
 pub(super) struct OtherFounding {
     own: Option<Uuid>,
     other: Option<Uuid>,
-    /// The other end has told no standing.
+    /// Whether the other end has announced no status.
     is_untold: bool,
     is_client: bool,
 }
@@ -84,25 +87,28 @@ pub(super) struct LinkFounding {
     founding: Arc<Founding>,
     /// The server at the other end; `None` for a client.
     peer: Option<ServerId>,
-    /// Both ends have the same id for good, and know it. Nearly nothing needs a look then.
+    /// Whether both ends have the same final id, and know it. Only requests for votes are checked
+    /// then.
     is_settled: AtomicBool,
     ends: Mutex<Ends>,
 }
 
 struct Ends {
-    /// What the other end was told last.
+    /// The status that was last announced to the other end.
     told: Arc<Standing>,
     other: Arc<Standing>,
 }
 
 impl Founding {
-    /// For a server with a disk, whose state is given as `empty` if it has no entries. `record` is
-    /// what it has last been asked to `keep`. Before that, it is `new` for a founder, `salvaged` for
-    /// the only server of a cluster that begins with a log, and missing for all others and in the
+    /// Creates the founding of a server with a disk. `empty` is the server's state if its log has
+    /// no entries. `persist` durably stores a record, and `record` is the last one that it stored.
+    ///
+    /// Before the first is stored, `record` is `new` for a founder, and `salvaged` for the only
+    /// server of a cluster that begins with a log. It is missing for all others, and in the
     /// directories of older releases.
     ///
     /// # Errors
-    /// As [`FoundingError`] says.
+    /// If the record is not valid, or cannot be written.
     pub fn of_server(
         server: ServerId,
         empty: Option<&PersistentState>,
@@ -116,7 +122,8 @@ impl Founding {
         };
         let founds = founders.contains(&server);
         let (disk, charter) = match record {
-            // It is drawn only now, because a directory that never ran may have been copied.
+            // The disk's number is drawn only now, because a directory that never ran may have been
+            // copied.
             Some("new" | "salvaged") => (founds.then(Uuid::new_v4), None),
             Some(text) => {
                 let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
@@ -140,8 +147,9 @@ impl Founding {
         Ok(Self::new(agreement, false))
     }
 
-    /// For a client, or for a server that keeps no record. Such a server acts like one of an older
-    /// release, until it meets a server that has an id: then it takes that for its own.
+    /// Creates the founding of a client, or of a server that keeps no record. Such a server acts
+    /// like one of an older release, until it meets a server that has an id: then it takes that for
+    /// its own.
     pub(super) fn in_memory(role: &Role) -> Arc<Self> {
         let is_client = matches!(role, Role::Client(_));
         let own = if is_client { Standing::default() } else { Standing::untold() };
@@ -170,7 +178,7 @@ impl Founding {
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
-    /// Whether this server is one of them.
+    /// Whether this server was refused lately for being of another founding.
     pub fn is_stranger(&self, id: ServerId) -> bool {
         lock(&self.state).strangers.get(&id).is_some_and(|(at, _)| at.elapsed() < MEMORY)
     }
@@ -179,7 +187,8 @@ impl Founding {
         lock(&self.state).agreement.own().clone()
     }
 
-    /// Compares the standing of the other end with this one's. Returns this one's.
+    /// Checks that the other end's status does not conflict with this end's, and returns this
+    /// end's. A server that conflicts is remembered as refused.
     pub(super) fn compare(
         &self,
         peer: Option<ServerId>,
@@ -206,7 +215,8 @@ impl Founding {
         Err(why)
     }
 
-    /// Admits a connection to an end with the `other` standing, which has been `told` this one's.
+    /// Admits a connection to an end whose status is `other`, and to which this end has announced
+    /// the status `told`.
     pub(super) fn admit(
         self: &Arc<Self>,
         peer: Option<ServerId>,
@@ -245,12 +255,12 @@ impl State {
 }
 
 impl LinkFounding {
-    /// The standing that the other end is told in the handshake.
+    /// The status that is announced to the other end in the handshake.
     pub(super) fn told(&self) -> Standing {
         Standing::clone(&lock(&self.ends).told)
     }
 
-    /// Whether both ends have a final standing, which is the same as long as the connection lasts.
+    /// Whether both ends have a final status, which is the same as long as the connection lasts.
     pub(super) fn is_joined(&self) -> bool {
         self.is_settled.load(Relaxed)
             || !lock(&self.ends).other.is_open() && !self.founding.standing().is_open()
@@ -275,7 +285,7 @@ impl LinkFounding {
         Ok((other.stage != Stage::Untold).then(frame))
     }
 
-    /// Takes a frame from the other end. Returns whether it told a standing.
+    /// Handles a frame from the other end if it announces a status. Returns whether it did.
     pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
         let [NOTICE, standing @ ..] = frame else { return Ok(false) };
         let other = &mut lock(&self.ends).other;
@@ -306,7 +316,7 @@ impl LinkFounding {
         let passes = match (packet, self.peer) {
             (Packet::Message { message, .. }, Some(id)) => agreement.passes((id, &other), message),
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
-            // By the time that it is carried out, this server may be of another founding.
+            // By the time that the call is carried out, this server may be of another founding.
             (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
             // An answer may open a session, which means something in this founding only.
             (Packet::Answer { answer: Ok(_), .. }, _) => agreement.follow(&other).map(|_| true),
@@ -330,7 +340,8 @@ impl Drop for LinkFounding {
 }
 
 impl OtherFounding {
-    /// The refusal on the wire. It is followed by the standing; older releases show only this.
+    /// Returns the refusal to send. The founding status follows it, but older releases show only
+    /// the refusal.
     pub(super) fn refusal(&self, cluster: Uuid) -> ConnectionRefused {
         ConnectionRefused::Cluster(self.own.unwrap_or(cluster))
     }

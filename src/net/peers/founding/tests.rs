@@ -1,4 +1,5 @@
-//! Founders hold elections over connections that break, while they crash and lose their disks.
+//! In these tests, founders hold elections over connections that break, while they crash and lose
+//! their disks. Each founding must get exactly one id of its own.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
