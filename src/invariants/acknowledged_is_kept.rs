@@ -1,5 +1,5 @@
-//! An acknowledged command is committed, and remains on the disks of a majority forever (section 8:
-//! the leader responds once the command is committed and applied).
+//! The monitor checks that an acknowledged command is committed, and remains on the disks of a
+//! majority forever (section 8: the leader responds once the command is committed and applied).
 
 use jangada_raft::{Index, ServerId};
 

@@ -1,4 +1,5 @@
-//! The cluster according to the facts: its servers, its members and its committed entries.
+//! [`Cluster`] is the monitor's model of the cluster: its servers, its members and its committed
+//! entries. It is built from the reported facts alone, and the properties are checked against it.
 
 use std::sync::Arc;
 

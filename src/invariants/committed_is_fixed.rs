@@ -1,5 +1,6 @@
-//! The first server to commit an entry determines the entry at that index: no server ever commits a
-//! different one, and no server that knows of the commit removes it (section 5.4).
+//! The monitor checks that a committed entry never changes. The first server to commit an entry
+//! determines the entry at that index: no server ever commits a different one, and no server that
+//! knows of the commit removes it (section 5.4).
 
 use jangada_raft::{Index, Position, ServerId};
 

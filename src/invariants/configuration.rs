@@ -1,5 +1,5 @@
-//! Only voters lead, and any two quorums that can make decisions at the same time intersect
-//! (section 6).
+//! The monitor checks that only voters lead, and that any two quorums that can make decisions at
+//! the same time intersect (section 6).
 //!
 //! The second part is checked whenever a configuration is appended. The previous configuration must
 //! be committed. The quorums of the new one must intersect with those of the previous one, and with

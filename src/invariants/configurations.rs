@@ -1,5 +1,6 @@
-//! The configurations in the logs, and their quorums. These are counted independently of the core,
-//! because the code under test must not check itself.
+//! The monitor keeps every membership configuration that has been in any log, and computes their
+//! quorums here. It does not use the Raft core's code for that, because the code under test must
+//! not check itself.
 
 use std::sync::Arc;
 

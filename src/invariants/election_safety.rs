@@ -1,4 +1,5 @@
-//! At most one server can be elected leader in a given term (section 5.2).
+//! *Election Safety* (figure 3 of the Raft paper) says that at most one server can be elected
+//! leader in a given term (section 5.2).
 
 use std::collections::BTreeMap;
 

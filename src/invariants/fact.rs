@@ -1,4 +1,5 @@
-//! The facts that a cluster reports to the monitor.
+//! A cluster reports whatever its servers do to the monitor, as a stream of [`Fact`] values. The
+//! monitor knows nothing else about the servers.
 
 use jangada_raft::{
     Configuration, Entry, Index, Message, Payload, Position, RoleKind, ServerId, Term, Ticket,
@@ -13,25 +14,50 @@ use super::cluster::Vote;
 #[doc(hidden)]
 pub enum Fact<'a> {
     /// A server starts from the state of its disk.
-    Started { server: ServerId, disk: DiskState<'a> },
+    Started {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// What the server has found on its disk.
+        disk: DiskState<'a>,
+    },
     /// The server is not observed until it [starts](Self::Started) again, or, if it is recovering
     /// then, until it has recovered. In the meantime, claims that depend on it are accepted.
-    Unobserved { server: ServerId },
+    Unobserved {
+        /// The server that the fact is about.
+        server: ServerId,
+    },
     /// A server terminated, by a crash or in an orderly shutdown.
-    Ended { server: ServerId },
+    Ended {
+        /// The server that the fact is about.
+        server: ServerId,
+    },
     /// A server wrote its term and its vote; they are not durable yet.
     WroteVote {
+        /// The server that the fact is about.
         server: ServerId,
         /// The number of the write. It increases with every write until the server restarts.
         write: u64,
+        /// The server's current term.
         term: Term,
+        /// The candidate that the server has voted for in that term.
         voted_for: Option<ServerId>,
     },
     /// A server replaced its log from `first` on with these entries; they are not durable yet.
-    WroteEntries { server: ServerId, write: u64, first: Index, entries: &'a [EntryDigest] },
+    WroteEntries {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The number of the write.
+        write: u64,
+        /// The index of the first new entry.
+        first: Index,
+        /// The new entries, in order.
+        entries: &'a [EntryDigest],
+    },
     /// A server replaced its entire log with its leader's snapshot; that is not durable yet.
     WroteSnapshot {
+        /// The server that the fact is about.
         server: ServerId,
+        /// The number of the write.
         write: u64,
         /// The last entry that the snapshot covers.
         last_included: Position,
@@ -39,21 +65,60 @@ pub enum Fact<'a> {
         configuration: (Index, &'a Configuration),
     },
     /// A recovering server wrote that it has recovered; that is not durable yet.
-    WroteRecovered { server: ServerId, write: u64 },
+    WroteRecovered {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The number of the write.
+        write: u64,
+    },
     /// A server appended a configuration, which it uses from now on.
-    AppendedConfiguration { server: ServerId, at: Index, configuration: &'a Configuration },
+    AppendedConfiguration {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The index of the configuration's entry.
+        at: Index,
+        /// The new configuration.
+        configuration: &'a Configuration,
+    },
     /// A server knows that all writes up to this one are durable.
-    Durable { server: ServerId, write: u64 },
+    Durable {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The number of the last durable write.
+        write: u64,
+    },
     /// A server sent a message.
-    Sent { server: ServerId, to: ServerId, message: Message },
+    Sent {
+        /// The sender.
+        server: ServerId,
+        /// The receiver.
+        to: ServerId,
+        /// The message, without its entries or snapshot data.
+        message: Message,
+    },
     /// A server changed its role or its term.
-    Became { server: ServerId, role: RoleKind, term: Term },
+    Became {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The server's role from now on.
+        role: RoleKind,
+        /// The server's current term.
+        term: Term,
+    },
     /// A server knows that all entries up to this one are committed.
-    Committed { server: ServerId, index: Index },
+    Committed {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The server's new commit index.
+        index: Index,
+    },
     /// A server's state machine applied an entry.
     Applied {
+        /// The server that the fact is about.
         server: ServerId,
+        /// The index of the applied entry.
         index: Index,
+        /// The term and the payload hash of that entry.
         entry: EntryDigest,
         /// The state machine's response.
         answer: &'a [u8],
@@ -63,35 +128,93 @@ pub enum Fact<'a> {
     },
     /// A server's state machine starts over from the latest snapshot, which covers the entries up
     /// to `index`, because its disk had lost some of the state.
-    Reset { server: ServerId, index: Index },
+    Reset {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The last entry that the snapshot covers.
+        index: Index,
+    },
     /// A server's state machine has restored a snapshot, which covers the entries up to `index`.
     /// The digest is that of the state, if known.
-    Restored { server: ServerId, index: Index, digest: Option<[u8; 32]> },
+    Restored {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The last entry that the snapshot covers.
+        index: Index,
+        /// The hash of the restored state.
+        digest: Option<[u8; 32]>,
+    },
     /// The digest of a server's entire state, right after it has applied the entry at `index`.
-    Digest { server: ServerId, index: Index, digest: [u8; 32] },
+    Digest {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The last entry that the state includes.
+        index: Index,
+        /// The hash of the state.
+        digest: [u8; 32],
+    },
     /// A client received this server's response that its command, at this index, was executed.
-    Answered { server: ServerId, index: Index },
+    Answered {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The index of the client's command.
+        index: Index,
+    },
     /// A linearizable read began at a server.
-    ReadBegan { server: ServerId, ticket: Ticket },
+    ReadBegan {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// Identifies the read on that server.
+        ticket: Ticket,
+    },
     /// A read was confirmed: the answer will include the entries up to `index`. `None` if the read
     /// was refused.
-    ReadEnded { server: ServerId, ticket: Ticket, index: Option<Index> },
+    ReadEnded {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// Identifies the read on that server.
+        ticket: Ticket,
+        /// The index that the state machine must apply before it answers.
+        index: Option<Index>,
+    },
     /// A fault of this server's disk was simulated that may make it lose data.
-    DiskHarmed { server: ServerId },
+    DiskHarmed {
+        /// The server that the fact is about.
+        server: ServerId,
+    },
     /// A server had to fail, or to get data from the others, because its own was lost or wrong.
-    Lost { server: ServerId, how: &'a str },
+    Lost {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// What happened, in words for the report of a violation.
+        how: &'a str,
+    },
     /// A server was turned into a cluster of its own, based on its own state. From here on there
     /// are two diverging clusters, and committed entries may be lost. Nothing more is checked.
-    Salvaged { server: ServerId },
+    Salvaged {
+        /// The server that the fact is about.
+        server: ServerId,
+    },
     /// How much a server uses of a bounded resource, which is named in the plural.
-    ResourceUsage { server: ServerId, what: &'static str, count: u64, limit: u64 },
+    ResourceUsage {
+        /// The server that the fact is about.
+        server: ServerId,
+        /// The name of the resource.
+        what: &'static str,
+        /// How much of the resource is in use.
+        count: u64,
+        /// How much of the resource may be in use.
+        limit: u64,
+    },
 }
 
 /// The state of a server's disk when it starts.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct DiskState<'a> {
+    /// The server's current term.
     pub term: Term,
+    /// The candidate that the server has voted for in that term.
     pub voted_for: Option<ServerId>,
     /// The last entry that the snapshot covers; 0 without one.
     pub snapshot: Index,
@@ -99,6 +222,7 @@ pub struct DiskState<'a> {
     pub configuration: (Index, &'a Configuration),
     /// The entry before the first of `log`.
     pub base: Position,
+    /// The entries after `base`.
     pub log: &'a [EntryDigest],
     /// The server does not know what it voted for or acknowledged before its disk was formatted.
     pub recovering: bool,

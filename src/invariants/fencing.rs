@@ -1,6 +1,6 @@
-//! Only the holder of a lock renews it, releases it, or makes a change that depends on it; and each
-//! token is higher than all before it. So the changes of two holders never interleave, whatever the
-//! clocks do, and however long a holder is paused.
+//! The monitor checks that only the holder of a lock renews it, releases it, or makes a change that
+//! depends on it, and that each fencing token is higher than all before it. So the changes of two
+//! holders never interleave, whatever the clocks do, and however long a holder is paused.
 
 use jangada_raft::Index;
 

@@ -1,7 +1,8 @@
-//! A linearizable read includes everything that was committed when it began (thesis 6.4).
+//! The monitor checks that a linearizable read includes everything that was committed when it began
+//! (thesis 6.4).
 //!
-//! The history of the clients reveals a stale read only if that very file has just changed. Here
-//! any entry does, even the no-op of the next leader.
+//! The history of the clients reveals a stale read only if that very file has just changed. In this
+//! check, any missing entry reveals it, even the no-op of the next leader.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use jangada_raft::{Index, ServerId, Ticket};
 
 use super::violation::{Check, Property};
 
-/// What was committed when each read began that has not ended yet.
+/// The cluster's commit index at the beginning of each read that has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct FreshReads {
     open: BTreeMap<(ServerId, Ticket), Index>,

@@ -1,4 +1,5 @@
-//! The calls of clients to the file store, and the responses that they received.
+//! A [`History`] records the calls of clients to the file store, with their times and the responses
+//! that they received. It is the input of the linearizability check.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -117,7 +118,7 @@ pub struct Call {
 /// All calls of all clients, timed by one clock. It grows with every call, including the contents;
 /// the recorder has to limit the number of calls.
 ///
-/// One that is [read from JSON lines](Self::read_lines) may have calls on locks, too.
+/// A history that is [read from JSON lines](Self::read_lines) may have calls on locks, too.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct History {
     calls: Vec<Call>,
@@ -165,7 +166,7 @@ impl History {
     /// Adds a recorded call on a lock.
     ///
     /// # Errors
-    /// If it is answered before it is invoked.
+    /// If the call is answered before it is invoked.
     #[doc(hidden)]
     pub fn add_lock_call(&mut self, call: LockCall) -> Result<(), AnsweredBeforeInvoked> {
         let answered = call.answer.as_ref().map_or(call.invoked, |answer| answer.at);
@@ -232,7 +233,8 @@ impl Operation {
         }
     }
 
-    /// Performs it on a single copy of the files. To its clients, a cluster must look like one.
+    /// Performs the operation on a single copy of the files. To its clients, a cluster must look
+    /// like one.
     pub(super) fn perform(&self, files: &mut BTreeMap<String, Vec<u8>>) -> Outcome {
         let exists = files.contains_key(self.name());
         match self {
@@ -304,8 +306,8 @@ impl TryFrom<String> for Content {
 }
 
 impl fmt::Display for Content {
-    /// Quoted and escaped. A long content is shown as its length and its end, where appends are
-    /// visible.
+    /// Shows the content quoted and escaped. A long content is shown as its length and its end,
+    /// where appends are visible.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 48;
         match self.0.len().checked_sub(SHOWN) {

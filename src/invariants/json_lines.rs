@@ -1,5 +1,5 @@
-//! Histories as text, for storage and separate checks: JSON lines with one call each, in any order.
-//! Blank lines are skipped. For example:
+//! A history can be saved as text, and checked later. The format is JSON lines, with one call in
+//! each line, in any order. Blank lines are skipped. For example:
 //!
 //! ```json
 //! {"client":1,"operation":{"append":{"name":"a","content":"x"}},"invoked":5,"answer":{"at":9,"outcome":"done"}}
@@ -42,7 +42,7 @@ const EXAMPLE: &str = concat!(
     r#""answer":{"at":9,"outcome":"no_such_file"}}"#
 );
 
-/// What a line has.
+/// The call in one line, which is on a file or on a lock.
 enum AnyCall {
     File(Call),
     Lock(LockCall),
@@ -74,7 +74,8 @@ impl History {
         Self::read_within(Lines::new(input, LIMITS), MAX_CALLS)
     }
 
-    /// As [`read_lines`](Self::read_lines), from a file, or from standard input for `-`.
+    /// Reads a history like [`read_lines`](Self::read_lines), from a file, or from standard input
+    /// for `-`.
     #[doc(hidden)]
     pub fn read_file(path: &Path) -> io::Result<Self> {
         Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)

@@ -1,4 +1,5 @@
-//! A leader never overwrites or deletes entries in its log; it only appends (section 5.3).
+//! *Leader Append-Only* (figure 3 of the Raft paper) says that a leader never overwrites or deletes
+//! entries in its log; it only appends (section 5.3).
 
 use jangada_raft::{Index, RoleKind};
 

@@ -1,5 +1,6 @@
-//! If a log entry is committed in a given term, then that entry will be present in the logs of
-//! the leaders for all higher-numbered terms (section 5.4).
+//! *Leader Completeness* (figure 3 of the Raft paper) says that if a log entry is committed in a
+//! given term, then that entry will be present in the logs of the leaders for all higher-numbered
+//! terms (section 5.4).
 
 use std::collections::BTreeMap;
 

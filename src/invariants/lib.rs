@@ -1,9 +1,16 @@
-//! The properties that must always hold, one per file.
+//! This crate checks that a cluster behaves correctly. It has the properties that must always hold,
+//! one in each file, a checker of linearizability, and the [`blackbox`], which records the inputs
+//! of a Raft core so that it can be run again.
 //!
-//! A `Monitor` checks the servers. It observes every `Fact` about them, and reports a [`Violation`]
-//! as soon as a fact breaks a [`Property`]: one of the five in figure 3 of the Raft paper, or one
-//! that these rely on. Any driver of a cluster can supply the facts: the actors, the replay of a
-//! recording, or an exploration of the core alone.
+//! A `Monitor` checks the servers. It observes every `Fact` that they report (what was written,
+//! sent, committed, applied and answered), and reports a [`Violation`] as soon as a fact breaks a
+//! [`Property`]: one of the five in figure 3 of the Raft paper, or one that these rely on. Any
+//! driver of a cluster can supply the facts: the actors, the replay of a recording, or an
+//! exploration of the core alone.
+//!
+//! What a server has sent and written counts, not what it remembers or believes. A violation fails
+//! the scenario, and so does the panic of an actor. The monitor remembers every entry, so its
+//! memory grows without bound, and sessions in real time go without it.
 //!
 //! The clients' view is checked separately:
 //!
@@ -55,7 +62,7 @@ pub use linearizable::{
 };
 pub use violation::{Property, Violation};
 
-// For the other crates of the workspace: hidden, and not promised to programs.
+// The items below serve the other crates of the workspace, and are not part of the public API.
 pub use fact::{DiskState, EntryDigest, Fact};
 pub use lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};
 pub use locks::{LockEvent, LockFact};

@@ -1,4 +1,5 @@
-//! The calls of clients on locks, and the responses that they received.
+//! A history may contain calls on locks beside those on files. A [`LockCall`] records one of them,
+//! with the response that the client received.
 //!
 //! An expiry is no call: a lock may expire at any moment after it was taken. Whether it did so too
 //! early is a matter of clocks, not of order ([`Property::NeverEarly`](crate::Property)).
@@ -7,20 +8,40 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{Answer, Call, Content, Operation, Outcome};
 
-/// A client's request that involves a lock. A token is one that the answer to a take has told.
+/// A client's request that involves a lock. Each token comes from the answer to an earlier take.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 #[doc(hidden)]
 pub enum LockOperation {
     /// Takes the lock, unless it is held.
-    Take { lock: String },
-    /// Begins its time to live again.
-    Renew { lock: String, token: u64 },
-    /// Gives it up.
-    Release { lock: String, token: u64 },
+    Take {
+        /// The name of the lock.
+        lock: String,
+    },
+    /// Restarts the lock's time to live.
+    Renew {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+    },
+    /// Releases the lock.
+    Release {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+    },
     /// Makes a change if the lock still has this token, atomically.
-    Fenced { lock: String, token: u64, change: Operation },
+    Fenced {
+        /// The name of the lock.
+        lock: String,
+        /// The token with which the client has taken the lock.
+        token: u64,
+        /// The operation on files that depends on the lock.
+        change: Operation,
+    },
 }
 
 /// The result of a call on a lock, as far as the client knows.
@@ -33,7 +54,8 @@ pub enum LockOutcome {
     Token(u64),
     /// Refused because the token is not, or no longer, that of the lock.
     LockLost,
-    /// As for any call. A take of a lock that is held has [`Outcome::NameExists`].
+    /// An outcome that calls on files can have, too. A take of a lock that is held has
+    /// [`Outcome::NameExists`].
     #[serde(untagged)]
     Other(Outcome),
 }
@@ -43,7 +65,9 @@ pub enum LockOutcome {
 #[serde(deny_unknown_fields)]
 #[doc(hidden)]
 pub struct LockAnswer {
+    /// When the client received it, in nanoseconds since the beginning of the history.
     pub at: u64,
+    /// The result that the client was told.
     pub outcome: LockOutcome,
 }
 
@@ -52,9 +76,13 @@ pub struct LockAnswer {
 #[serde(deny_unknown_fields)]
 #[doc(hidden)]
 pub struct LockCall {
+    /// The number of the client that made the call.
     pub client: u64,
+    /// What the client asked for.
     pub operation: LockOperation,
+    /// When the call was invoked, in nanoseconds since the beginning of the history.
     pub invoked: u64,
+    /// The response. Without one, the outcome is unknown.
     pub answer: Option<LockAnswer>,
 }
 
@@ -62,7 +90,7 @@ impl LockOperation {
     /// The names of the operations in JSON.
     pub(super) const NAMES: [&str; 4] = ["take", "renew", "release", "fenced"];
 
-    /// The change that it fences.
+    /// The change that the operation fences, if any.
     pub fn change(&self) -> Option<&Operation> {
         match self {
             Self::Fenced { change, .. } => Some(change),
@@ -87,8 +115,8 @@ impl LockCall {
         self.answer.as_ref().map_or(unknown, |answer| &answer.outcome)
     }
 
-    /// What it did to the lock, as a call on the file `NAME (lock)`, whose content is the token.
-    /// Errors are made of calls on files.
+    /// Expresses this call as a call on the file `NAME (lock)`, whose content is the token. The
+    /// checker's errors can show only calls on files.
     pub(super) fn on_lock_file(&self) -> Call {
         use LockOperation::{Fenced, Release, Renew, Take};
         let name = format!("{} (lock)", self.operation.lock());

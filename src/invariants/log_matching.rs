@@ -1,5 +1,6 @@
-//! If two logs contain an entry with the same index and term, then the logs are identical in all
-//! entries up through the given index (section 5.3).
+//! *Log Matching* (figure 3 of the Raft paper) says that if two logs contain an entry with the same
+//! index and term, then the logs are identical in all entries up through the given index (section
+//! 5.3).
 
 use jangada_raft::{Index, Term};
 use smallvec::{SmallVec, smallvec};
@@ -57,7 +58,7 @@ impl LogMatching {
             return true;
         }
         if place > self.seen.len() {
-            // Forgotten, but still in another log.
+            // The entries before this one were forgotten, but are still in another log.
             self.seen.resize(place + 1, SmallVec::new());
         }
         let seen = &mut self.seen[place];

@@ -1,4 +1,4 @@
-//! Every queue and buffer respects its bound (docs/limits.md lists them).
+//! The monitor checks that no queue or buffer of a server grows beyond its limit.
 
 use jangada_raft::ServerId;
 

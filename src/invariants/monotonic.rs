@@ -1,5 +1,6 @@
-//! `current_term` increases monotonically. So do `commit_index` and `last_applied` between restarts
-//! of a server, beginning at the end of its snapshot, or at 0 (figure 2).
+//! The monitor checks that a server's `current_term` never decreases. Neither do `commit_index` and
+//! `last_applied` between restarts of a server, beginning at the end of its snapshot, or at 0
+//! (figure 2).
 
 use jangada_raft::{Index, Term};
 

@@ -1,5 +1,5 @@
-//! A lock does not expire before its time to live has passed since its last renewal, nor while its
-//! guard believes that it holds it.
+//! The monitor checks that no lock expires early: not before its time to live has passed since its
+//! last renewal, nor while its *guard*, the client's handle to it, believes that it holds it.
 //!
 //! The time counts from when the renewal was first applied, which is after it was sent. It is
 //! measured by the *fastest clock*, which runs as fast as the fastest server's, never slower than

@@ -1,5 +1,6 @@
-//! Each server votes for at most one candidate in a given term (section 5.2), regardless of crashes
-//! and of what its disk remembers: what counts is what it told other servers.
+//! The monitor checks that each server votes for at most one candidate in a given term (section
+//! 5.2), regardless of crashes and of what its disk remembers: what counts is what it told other
+//! servers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A server according to the facts: its vote, its log, and which parts are on its disk.
+//! [`Server`] is the monitor's model of one server: its vote, its log, and which parts of them are
+//! on its disk. It is built from the facts that the server reports.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,17 +18,17 @@ pub(super) struct Server {
     pub(super) runs: bool,
     /// The server is not observed, or was not before it lost its disk.
     pub(super) unobserved: bool,
-    /// As written, whether durable or not.
+    /// The term and vote as written, whether durable or not.
     pub(super) vote: Vote,
-    /// As on disk.
+    /// The term and vote that are on disk.
     pub(super) durable_vote: Vote,
     pub(super) role: RoleKind,
     pub(super) commit_index: Index,
     pub(super) last_applied: Index,
     /// The latest configuration in its log.
     pub(super) configuration: IndexedConfiguration,
-    /// As on disk: the server does not know what it voted for or acknowledged before its disk was
-    /// formatted.
+    /// Whether the disk says that the server does not know what it voted for or acknowledged before
+    /// its disk was formatted.
     pub(super) recovering: bool,
     /// The disk may have lost data, at any time.
     pub(super) disk_harmed: bool,
@@ -105,7 +106,7 @@ impl Server {
         self.durable_index
     }
 
-    /// Whether it has written that it has recovered, durable or not.
+    /// Whether the server has written that it has recovered, durable or not.
     pub(super) fn may_have_recovered(&self) -> bool {
         !self.recovering || self.unsynced.iter().any(|(_, write)| *write == Write::Recovered)
     }

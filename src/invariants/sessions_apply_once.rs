@@ -1,5 +1,5 @@
-//! A request of a session is executed once, however often it is in the log (section 8; thesis,
-//! section 6.3).
+//! The monitor checks that a request of a client's session is executed once, however often it is in
+//! the log (section 8; thesis, section 6.3).
 
 use std::collections::BTreeMap;
 

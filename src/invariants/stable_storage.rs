@@ -1,5 +1,5 @@
-//! Term, vote and log are on stable storage before any message that relies on them is sent (figure
-//! 2), and they stay there.
+//! The monitor checks that term, vote and log are on stable storage before any message that relies
+//! on them is sent (figure 2), and that they stay there.
 
 use jangada_raft::{AppendOutcome, Message, ServerId};
 
@@ -65,7 +65,7 @@ pub(super) fn lost(server: &Server, how: &str) -> Check {
 /// server must not start, unless the disk has lost everything, and the server recovers from a
 /// quorum.
 pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) -> Check {
-    // It may have lost everything, and written more since, without being observed.
+    // The server may have lost everything, and written more since, without being observed.
     if disk.recovering && (disk.is_formatted() || server.unobserved) {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! The same entries lead to the same responses and the same state on all servers (section 2:
-//! replicated state machines are deterministic).
+//! The monitor checks that the same entries lead to the same responses and the same state on all
+//! servers (section 2: replicated state machines are deterministic).
 
 use std::collections::BTreeMap;
 

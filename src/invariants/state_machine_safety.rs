@@ -1,5 +1,6 @@
-//! If a server has applied a log entry at a given index to its state machine, no other server
-//! will ever apply a different log entry for the same index (section 5.4.3).
+//! *State Machine Safety* (figure 3 of the Raft paper) says that if a server has applied a log
+//! entry at a given index to its state machine, no other server will ever apply a different log
+//! entry for the same index (section 5.4.3).
 
 use jangada_raft::Index;
 

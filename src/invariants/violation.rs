@@ -1,4 +1,5 @@
-//! Properties and their violations.
+//! [`Property`] names each invariant that the monitor checks, and a [`Violation`] reports how one
+//! was broken.
 
 use std::any::Any;
 use std::fmt;

@@ -1,6 +1,9 @@
-//! The cluster as seen in the recordings: the monitor, the trace, and which messages were sent.
+//! During a replay, all servers report what they do to one [`ClusterView`]. It passes their facts
+//! to the monitor, writes the trace, and remembers which messages were sent.
 //!
-//! Durable copies are counted only once all recordings cover a second.
+//! After a gap in a recording, a server may depend on facts that the replay has not seen. So the
+//! monitor counts the durable copies of entries only once all recordings have covered one more
+//! second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -23,10 +26,10 @@ pub(super) struct ClusterView<'a> {
     /// The servers that have a recording.
     recorded: BTreeSet<ServerId>,
     monitor: Option<Monitor>,
-    /// The index from which the monitor counts, so that it need not remember every one before.
+    /// The index from which the monitor counts, so that it need not remember every entry before it.
     origin: u64,
-    /// Up to this time by the clock of every server, one may depend on what another did and is not
-    /// replayed yet.
+    /// Until the clocks of all servers have reached this time, a server may depend on something
+    /// that another did, and that has not been replayed.
     unclear_until: u64,
     clear: bool,
     /// Servers whose facts the monitor does not get, because too many are missing.
@@ -88,8 +91,8 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Starts or restarts the monitor with the current state of all servers; what happened before
-    /// is not checked. Nothing is known about members without a recording, except that `newborn`
-    /// ones have done nothing.
+    /// is not checked. Nothing is known about members without a recording, except that the
+    /// `new_servers` have done nothing.
     pub(super) fn restart_monitor(
         &mut self,
         replayers: &[(&NodeReplayer, bool)],
@@ -121,7 +124,7 @@ impl<'a> ClusterView<'a> {
         let behind = known.range(Index(self.origin).next()..);
         let behind: Vec<_> = behind.map(|(at, it)| (self.shift(*at), it.clone())).collect();
         let mut monitor = Monitor::from_committed(founding, &committed, &behind);
-        // Until `advance_to` decides.
+        // The view counts as partial until `advance_to` decides otherwise.
         monitor.set_partial_view(true);
         self.monitor = Some(monitor);
         self.muted.clear();
@@ -280,7 +283,7 @@ impl<'a> ClusterView<'a> {
         if let (Fact::AppendedConfiguration { configuration, .. }, Some(monitor)) =
             (fact, &mut self.monitor)
         {
-            // New members may be among them.
+            // The configuration may have new members without a recording.
             let members = configuration.members().into_iter();
             members
                 .filter(|id| !self.recorded.contains(id))

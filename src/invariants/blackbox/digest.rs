@@ -1,4 +1,5 @@
-//! A hash of the effects of a step, by which a replayed step is compared with the recorded one.
+//! The black box records only a hash of the effects of each step. A replay computes the same hash,
+//! and so notices when the core behaves differently.
 
 use std::hash::{Hash, Hasher};
 
@@ -42,7 +43,7 @@ impl Hasher for Fold {
         self.take(number);
     }
 
-    // The same on every machine, whatever the width of its words.
+    // The hash must be the same on every machine, whatever the width of its words.
     fn write_usize(&mut self, number: usize) {
         self.take(number as u64);
     }

@@ -1,6 +1,6 @@
-//! Encodes records: the bytes that postcard would make of a [`Record`](super::record), directly
-//! from what they contain. Whatever comes with every write is encoded by hand, which is several
-//! times as fast; the rest is left to postcard.
+//! The recorder encodes each [`Record`](super::record::Record) directly from its parts, into the
+//! same bytes that postcard would produce. The records that accompany every write are encoded by
+//! hand, which is several times as fast; the rest is left to postcard.
 
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Entry, Index, Input, Message, Payload,
@@ -30,8 +30,8 @@ pub(super) fn record(out: &mut Vec<u8>, record: &impl Serialize) {
     *out = bytes.expect("invariant: numbers and lists can be written to memory");
 }
 
-/// Encodes the beginning of a step, which is known before it. Sets `hashes` to those of the
-/// payloads.
+/// Encodes the beginning of a step, which is known before the core runs. Sets `hashes` to those of
+/// the payloads.
 #[inline]
 pub(super) fn step_begins(
     out: &mut Vec<u8>,

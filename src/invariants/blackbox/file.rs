@@ -1,4 +1,6 @@
-//! A file of a recording, byte by byte: formats 2 and 3. All numbers are little-endian.
+//! A recording is stored in files, each with a header and checksummed blocks of records. This
+//! module writes and reads formats 2 and 3, in which all numbers are little-endian. The header has
+//! these fields:
 //!
 //! | bytes | what |
 //! |---|---|
@@ -15,7 +17,7 @@
 //! | 8 | records that were lost between the previous file and this one |
 //! | 16 | the version that wrote it, padded with zeros |
 //!
-//! Then blocks, each of
+//! Blocks follow the header, each with these fields:
 //!
 //! | bytes | what |
 //! |---|---|
@@ -36,7 +38,8 @@ use super::record::{Checkpoint, Record};
 
 const MAGIC: [u8; 8] = *b"jangabox";
 const FORMAT: u32 = 2;
-/// The same layout, for a core that sends more at a time and would not replay without knowing.
+/// The same layout as [`FORMAT`], for a core whose driver watches the links. Such a core sends more
+/// at a time, so a replay has to know.
 const FORMAT_WITH_WATCHED_LINKS: u32 = 3;
 const VERSION_BYTES: usize = 16;
 pub(super) const HEADER_BYTES: usize = 104;
@@ -66,7 +69,7 @@ pub(super) struct Seal(u32);
 /// Records to be written to a file.
 #[derive(Debug)]
 pub(super) struct Block {
-    /// Begins with room for the head.
+    /// The encoded records, after space for the block's head.
     bytes: Vec<u8>,
     pub(super) count: u64,
 }
@@ -184,7 +187,7 @@ impl Block {
         self.bytes.truncate(length);
     }
 
-    /// Empties it, but keeps its memory. Returns how many records it had.
+    /// Empties the block, but keeps its memory. Returns how many records it had.
     pub(super) fn clear(&mut self) -> u64 {
         self.bytes.truncate(HEAD);
         std::mem::take(&mut self.count)
@@ -247,7 +250,7 @@ impl Records {
     /// Opens a file whose whole content is `bytes`.
     ///
     /// # Errors
-    /// If it has no valid header.
+    /// If the file has no valid header.
     pub(super) fn of(bytes: Vec<u8>) -> Result<(Header, Self), FileError> {
         let (header, seal) = Header::decode(&bytes)?;
         let (at, end) = (HEADER_BYTES, HEADER_BYTES);
@@ -258,7 +261,7 @@ impl Records {
     /// Returns the next record and its number; `None` at the end.
     ///
     /// # Errors
-    /// If it cannot be used. Then neither can anything after it.
+    /// If the record cannot be used. Then neither can anything after it.
     pub(super) fn next(&mut self) -> Option<Result<(u64, Record), FileError>> {
         if self.at == self.bytes.len() {
             return None;

@@ -1,4 +1,5 @@
-//! Replays arbitrary bytes as a recording, for `fuzz/` and for the property tests.
+//! This fuzz target replays arbitrary bytes as a recording. Both `fuzz/` and the property tests
+//! call it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

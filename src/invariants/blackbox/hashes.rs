@@ -1,4 +1,5 @@
-//! The hashes of the payloads in a log. The core does not know the payloads.
+//! The Raft core does not know the payloads of its entries, but the monitor has to tell entries
+//! apart. So the black box keeps a hash of each payload beside the core's log.
 
 use std::collections::VecDeque;
 
@@ -35,7 +36,7 @@ impl Hashes {
         self.hashes.truncate((last - self.base) as usize);
     }
 
-    /// Whether there is one for every entry of the node's log.
+    /// Whether there is a hash for every entry of the node's log.
     pub(super) fn fit(&self, node: &Node) -> bool {
         let (base, last) = (node.log_base().index, node.last_log().index);
         self.base == base && self.hashes.len() as u64 == last - base

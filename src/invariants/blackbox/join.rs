@@ -1,4 +1,5 @@
-//! Joins the recordings of a cluster: one order of all events, sends before receives.
+//! A replay merges the recordings of a cluster's servers into one order of events, and runs each
+//! server's core through them.
 //!
 //! Each server's events keep the order in which they were recorded. Between servers, Unix time
 //! decides, but no message is received before it was sent, so clocks need not agree. A message that
@@ -59,11 +60,11 @@ pub fn replay(
     replay_watched(recordings, trace, &mut |_, _, _| {})
 }
 
-/// As [`replay`], and calls `watch` after each record with the time of the trace, the core of the
-/// record's server, and the time by that server's clock.
+/// Replays the recordings like [`replay`], and calls `watch` after each record with the time of the
+/// trace, the core of the record's server, and the time by that server's clock.
 ///
 /// # Errors
-/// As [`replay`].
+/// If the recordings do not belong together, or cannot be read.
 #[doc(hidden)]
 pub fn replay_watched(
     recordings: &[Recording],
@@ -176,13 +177,13 @@ impl Participant {
         }
     }
 
-    /// Returns since when the message that it receives next may have been in flight.
+    /// Returns since when the message that the server receives next may have been in flight.
     fn hears_from(&self) -> u64 {
         let (stopped, went_on) = self.pause;
         if self.due <= went_on.saturating_add(LATE) { stopped } else { self.due }
     }
 
-    /// Returns the message that it receives next, and the sender.
+    /// Returns the message that the server receives next, and the sender.
     fn awaits(&self) -> Option<(ServerId, &Message)> {
         match &self.next {
             Some(Event::Record(_, record)) if !self.lost => sender(record),
@@ -206,9 +207,9 @@ impl Join<'_> {
         first.or_else(|| there().min_by_key(earliest)).map(|(place, _)| place)
     }
 
-    /// Whether it receives a message next that has not been sent yet in the replay. If the
-    /// recording of the sender had a gap just before, the message may be missing, so it is waited
-    /// for only if the sender is going to send it.
+    /// Whether the participant receives a message next that has not been sent yet in the replay. If
+    /// the recording of the sender had a gap just before, the message may be missing, so it is
+    /// waited for only if the sender is going to send it.
     fn waits(&self, participant: &Participant) -> bool {
         let is_coming = |(sender, (_, message)): (usize, (ServerId, &Message))| {
             self.participants[sender].scout.has_seen(participant.server, message)
@@ -217,7 +218,8 @@ impl Join<'_> {
             || self.possible_sender(participant).zip(participant.awaits()).is_some_and(is_coming)
     }
 
-    /// Returns who may yet send the message that it receives next, unless it was sent in a gap.
+    /// Returns who may yet send the message that the participant receives next, unless it was sent
+    /// in a gap.
     fn possible_sender(&self, participant: &Participant) -> Option<usize> {
         let (from, _) = participant.awaits()?;
         if self.is_known(from, participant.hears_from()) || self.has_been_sent(participant) {
@@ -230,7 +232,7 @@ impl Join<'_> {
         (sees && sender.due <= participant.due.saturating_add(SKEW)).then_some(place)
     }
 
-    /// Sends the scouts as far as [`waits`](Self::waits) needs them.
+    /// Advances the lookaheads as far as [`waits`](Self::waits) needs them.
     fn look_ahead(&mut self) -> Result<(), RecordingError> {
         for receiver in 0..self.participants.len() {
             let until = self.participants[receiver].due.saturating_add(SKEW);
@@ -247,8 +249,8 @@ impl Join<'_> {
         participant.awaits().is_none_or(sent)
     }
 
-    /// Whether it receives a message next that was never sent, by a server whose messages are all
-    /// known.
+    /// Whether the participant receives a message next that was never sent, by a server whose
+    /// messages are all known.
     fn never_sent(&self, participant: &Participant) -> bool {
         let sent_from = participant.hears_from();
         let known = participant.awaits().is_some_and(|(from, _)| self.is_known(from, sent_from));
@@ -391,7 +393,7 @@ impl Join<'_> {
             self.cluster_view.line(format_args!("{server} stopped"));
             self.cluster_view.tell(&Fact::Ended { server });
         } else {
-            // Unless it was killed, it may have gone on.
+            // Unless the server was killed, it may have kept running.
             let what = if *why == Gap::Killed { "crashed" } else { "has a gap in its recording" };
             self.cluster_view.line(format_args!("{server} {what}"));
             self.cluster_view.tell(&Fact::Unobserved { server });

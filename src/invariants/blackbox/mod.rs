@@ -1,4 +1,6 @@
-//! The black box: records the inputs of a server's core, and replays them.
+//! The black box is a flight recorder for a server. It records the inputs of the server's Raft
+//! core, so that what happened in a real cluster can be replayed and checked later. A server never
+//! waits for its black box.
 //!
 //! The core is a pure function of its inputs, so a recording of these (messages, proposals, disk
 //! reports, the time by the server's clock, random draws) is all that it takes to reproduce what it
@@ -52,7 +54,7 @@ pub use reader::{Recording, RecordingError};
 pub use recorder::BlackBox;
 pub use report::Report;
 
-// For the other crates of the workspace: hidden, and not promised to programs.
+// The items below serve the other crates of the workspace, and are not part of the public API.
 pub use join::replay_watched;
 pub use record::Payloads;
 

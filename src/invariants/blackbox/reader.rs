@@ -1,4 +1,5 @@
-//! Reads a recording: its files one after the other, and what is missing between them.
+//! A [`Recording`] is the files that one server's black box has written. This module reads them in
+//! order as one stream of events, and reports the gaps between them.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -42,12 +43,12 @@ pub enum RecordingError {
         /// The error.
         error: io::Error,
     },
-    /// No file of it can be used.
+    /// No file of the recording can be used.
     #[error("no file of the recording in {} can be used: {why}", .folder.display())]
     Unusable {
         /// The folder of the recording.
         folder: PathBuf,
-        /// What is wrong with the first.
+        /// What is wrong with the first file.
         why: String,
     },
     /// A file of another server or cluster is among the others.
@@ -209,7 +210,7 @@ impl Stream {
                     self.unusable.push(format!("{}: {fault}", name(&path)));
                     continue;
                 }
-                // As above: nothing after the header, or only a part of the checkpoint.
+                // The process was killed before the file's checkpoint was completely on the disk.
                 _ => continue,
             };
             let before = self.latest.replace(header.clone());

@@ -1,4 +1,5 @@
-//! The records of a recording: formats 2 and 3.
+//! A recording consists of records: the inputs of the core, and the checkpoints and summaries of
+//! its state with which a replay is compared. This module defines them for formats 2 and 3.
 //!
 //! A record is a [`Record`] in the wire format of postcard; the order of the variants and of their
 //! fields is the format. `file.rs` defines how records are stored in a file.
@@ -114,8 +115,11 @@ pub(super) struct StateSummary {
 /// The payloads that belong to an input.
 #[doc(hidden)]
 pub enum Payloads<'a> {
+    /// The input has no payloads.
     None,
+    /// The entries that an `AppendEntries` carries.
     Entries(&'a Entries),
+    /// The commands that clients propose.
     Commands(&'a [Bytes]),
 }
 

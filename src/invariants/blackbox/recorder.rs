@@ -1,4 +1,5 @@
-//! The recorder, which runs on the thread of the core and does not wait for the disk.
+//! [`BlackBox`] wraps each step of a server's Raft core, and records its input. It runs on the
+//! core's thread and only encodes into memory, so it never waits for the disk.
 
 use std::io;
 use std::path::Path;

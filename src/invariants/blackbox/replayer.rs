@@ -1,4 +1,5 @@
-//! Replays one server: its core is given the recorded inputs, and must do the same as then.
+//! A [`NodeReplayer`] replays one server. It gives the recorded inputs to a Raft core, checks that
+//! the core has the recorded effects, and reports these as facts.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,7 +25,7 @@ use crate::{EntryDigest, Fact, panic_message};
 pub(super) struct NodeReplayer {
     pub(super) node: Node,
     pub(super) hashes: Hashes,
-    /// How many writes it has asked for, and how many of them are durable.
+    /// How many writes the core has asked for, and how many of them are durable.
     writes: u64,
     durable: u64,
     /// The write of a vote that is not durable yet, and the messages that wait for it.
@@ -81,7 +82,7 @@ impl NodeReplayer {
         (node.term(), node.voted_for(), node.last_log(), hashes)
     }
 
-    /// Returns the last write that it has asked for, if that is not durable.
+    /// Returns the last write that the core has asked for, if that is not durable.
     pub(super) fn under_way(&self) -> Option<u64> {
         (self.writes > self.durable).then_some(self.writes)
     }

@@ -1,4 +1,5 @@
-//! The report of a replay.
+//! A [`Report`] is the outcome of a replay. It says how much of each recording was checked, where
+//! the replay differed from it, and which invariant was violated, if any.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ pub struct Report {
     pub(super) server_reports: Vec<ServerReport>,
     /// The first differences between the replayed cores and the recordings.
     pub(super) differences: Vec<Difference>,
-    /// How many more there are.
+    /// How many further differences were found.
     pub(super) more: u64,
     /// The first violation of an invariant.
     pub(super) violation: Option<Difference>,
@@ -31,7 +32,7 @@ pub struct Report {
 pub(super) struct ServerReport {
     pub(super) server: ServerId,
     pub(super) folder: PathBuf,
-    /// How often it was started, as far as its recording goes back.
+    /// How often the server was started, as far as its recording goes back.
     pub(super) lives: u64,
     /// Inputs that entered the core.
     pub(super) steps: u64,
@@ -55,7 +56,7 @@ pub(super) struct ServerReport {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Difference {
     pub(super) server: ServerId,
-    /// When, since the first record of all recordings.
+    /// When it happened, counted from the first record of all recordings.
     pub(super) at: Time,
     pub(super) file: u64,
     pub(super) record: u64,

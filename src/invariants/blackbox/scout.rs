@@ -1,4 +1,5 @@
-//! Looks ahead in the recording of a server, to learn whether it will send a message.
+//! A [`Lookahead`] reads ahead in the recording of a server, so that the replay can learn whether
+//! that server will send a certain message.
 //!
 //! After a gap, a message that has not been sent in the replay was either sent during the gap, or
 //! will be sent soon by a server whose clock is ahead. Waiting for one of the first kind would date
@@ -17,7 +18,7 @@ pub(super) struct Scout {
     replayer: Option<NodeReplayer>,
     /// The Unix time that it has reached, in nanoseconds.
     reached: u64,
-    /// It has no monitor and no trace, and only notes the messages.
+    /// A view without a monitor or a trace, which only notes the messages that are sent.
     view: ClusterView<'static>,
 }
 
@@ -27,7 +28,8 @@ impl Scout {
         Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
     }
 
-    /// Goes beyond this Unix time. Files before the one with the number `file` are skipped.
+    /// Replays the recording beyond this Unix time. Files before the one with the number `file` are
+    /// skipped.
     pub(super) fn advance(&mut self, file: u64, wall: u64) -> Result<(), RecordingError> {
         while self.reached <= wall {
             match (self.stream.next()?, &mut self.replayer) {
@@ -54,7 +56,7 @@ impl Scout {
         Ok(())
     }
 
-    /// Whether the server has sent this message, as far as the scout has come.
+    /// Whether the server has sent this message, as far as the lookahead has come.
     pub(super) fn has_seen(&self, to: ServerId, message: &Message) -> bool {
         self.view.was_sent(self.server, to, message)
     }

@@ -1,4 +1,6 @@
-//! The ring of files, and the thread that writes them.
+//! A thread of the black box writes its records to a ring of files. When the ring reaches its size
+//! limit, the oldest file is removed. When the disk is slow or fails, records are dropped and
+//! counted.
 
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -142,7 +144,7 @@ impl WriterHandle {
         self.put(&mut records);
         let (end, written) = channel();
         self.send(Item::End { _written: end });
-        // It fails in any case: the sender is dropped, or the time is over.
+        // Nothing is ever sent: the wait ends when the sender is dropped, or the time is over.
         let _ = written.recv_timeout(LAST);
     }
 
@@ -189,7 +191,7 @@ impl Writer {
             self.shared.metrics.lost_records.inc_by(records);
             self.ring.lost += records;
         }
-        // The recorder needs one at a time.
+        // Offer the block for reuse. The recorder needs only one spare block at a time.
         let _ = self.spare.try_send(block);
         kept.map(drop)
     }
@@ -263,7 +265,7 @@ impl Ring {
     fn remove_unfinished(&mut self, number: u64) {
         self.current = None;
         self.files.pop_back();
-        // If it cannot be removed, it will be rejected when it is read.
+        // If the file cannot be removed, it will be rejected when it is read.
         let _ = fs::remove_file(self.path_of(number));
     }
 
@@ -271,7 +273,7 @@ impl Ring {
         self.folder.join(format!("{number:08}{SUFFIX}"))
     }
 
-    /// Returns `false` if there is no file to write to.
+    /// Appends a block to the current file. Returns `false` if there is no file to write to.
     fn write(&mut self, block: &mut Block) -> io::Result<bool> {
         let Some(current) = &mut self.current else { return Ok(false) };
         let bytes = current.seal.seal(current.block, block);

@@ -1,5 +1,6 @@
-//! What the search keeps track of as it places calls and takes them back, in the reverse order. No
-//! operation takes longer because the history is long.
+//! The search for a linearization places calls one by one, and takes them back in reverse order
+//! when it backtracks. These data structures track its state, so that no step has to scan the whole
+//! history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

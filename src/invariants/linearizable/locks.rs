@@ -1,4 +1,5 @@
-//! Locks, reduced to what the search has to compare.
+//! The linearizability checker models a lock by its latest token and its holder. This module says
+//! what each call does to that state, and what its response reveals about it.
 //!
 //! A lock may expire at any moment, so nothing is lost by letting it expire only when a call needs
 //! that: right before the next take, or before the call that finds it lost. Expiries therefore need
@@ -28,16 +29,16 @@ enum Holder {
 /// What a call does to a lock, and reveals about it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LockEffect {
-    /// Takes it, with this token if the client was told.
+    /// Takes the lock, with this token if the client was told.
     Take(Option<u64>),
-    /// Reveals that somebody holds it.
+    /// Reveals that somebody holds the lock.
     Busy,
-    /// Reveals that it has this token.
+    /// Reveals that the lock has this token.
     Holds(u64),
-    /// Reveals that it does not have this token.
+    /// Reveals that the lock does not have this token.
     Lost(u64),
     Release(u64),
-    /// Nothing that an expiry could not do as well.
+    /// Does nothing that an expiry could not do as well.
     Nothing,
     /// A response that is impossible in any state.
     Impossible,
@@ -53,7 +54,7 @@ pub(super) struct LockUse {
 }
 
 impl LockUse {
-    /// Returns nothing for a call that never entered the log.
+    /// Reduces a call to its effect. Returns `None` for a call that never entered the log.
     pub(super) fn of(call: &LockCall) -> Option<Self> {
         use LockOperation::{Fenced, Release, Renew, Take};
         use LockOutcome::{LockLost, Other, Token};
@@ -80,7 +81,8 @@ impl LockUse {
 }
 
 impl LockEffect {
-    /// The state after it; `None` if the call cannot have had its outcome in this one.
+    /// Returns the lock's state after this effect; `None` if the call cannot have had its outcome
+    /// in the state `lock`.
     pub(super) fn apply(self, lock: Lock) -> Option<Lock> {
         let holds = |token| lock == Lock { latest: Some(token), holder: Holder::Latest };
         let free = Lock { holder: Holder::Nobody, ..lock };
@@ -104,7 +106,7 @@ impl LockEffect {
 }
 
 impl Lock {
-    /// The content of its file in an error, if it is held.
+    /// The content of the file that stands for the lock in an error, if the lock is held.
     pub(super) fn content(self) -> Option<Content> {
         match self.holder {
             Holder::Nobody => None,
@@ -117,7 +119,7 @@ impl Lock {
     pub(super) fn numbers(self) -> [usize; 3] {
         let latest = self.latest.unwrap_or_default();
         let kind = 2 * self.holder as usize + usize::from(self.latest.is_some());
-        // In halves, because a `usize` of WebAssembly has 32 bits.
+        // The token is split into halves, because a `usize` of WebAssembly has 32 bits.
         [kind, (latest >> 32) as usize, latest as u32 as usize]
     }
 }

@@ -1,10 +1,13 @@
-//! Checks linearizability: searches for an order of all calls that explains every response.
+//! A history is *linearizable* if every call seems to take effect at one instant between its
+//! invocation and its response. The checker decides that by searching for an order of all calls
+//! that explains every response.
 //!
 //! The search is that of Wing and Gong (1993) with the improvements of Lowe (2017): it places the
 //! calls one by one, each time one that no unplaced call precedes, and does not enter the same
-//! configuration twice. The history is partitioned first, because files are independent unless a
-//! call involves two of them (the locality of Herlihy and Wing). Properties of files keep the
-//! search short (see `search`). If it takes too long anyway, it ends with the verdict "undecided".
+//! *configuration* (the placed calls, and the state of the files after them) twice. The history is
+//! partitioned first, because files are independent unless a call involves two of them (the
+//! locality of Herlihy and Wing). Properties of files keep the search short (see `search`). If it
+//! takes too long anyway, it ends with the verdict "undecided".
 
 mod books;
 mod locks;
@@ -67,7 +70,7 @@ pub struct Undecided {
 /// Why a history was not found to be linearizable.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LinearizabilityError {
-    /// It is not linearizable.
+    /// The history is not linearizable.
     #[error(transparent)]
     Violated(#[from] NotLinearizable),
     /// The check was inconclusive.

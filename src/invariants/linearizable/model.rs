@@ -1,4 +1,5 @@
-//! Calls and contents, reduced to what the search has to compare.
+//! [`Model`] is the linearizability checker's model of the file store. It reduces calls and file
+//! contents to what the search has to compare.
 //!
 //! Two contents that no read observed, and that are no prefix of an observed one, cannot be
 //! distinguished by the history. So the observed contents are sorted, and the content of a file is
@@ -21,7 +22,7 @@ pub(super) enum Slot {
     Unobserved,
     /// Its content is the first `len` bytes of the observed contents `first..end`.
     Prefix { first: usize, end: usize, len: usize },
-    /// It is a lock that some call has involved.
+    /// The name is that of a lock that some call has involved.
     Lock(Lock),
 }
 
@@ -255,24 +256,24 @@ impl<'h> From<&'h LockUse> for Recorded<'h> {
 }
 
 impl<'h> Recorded<'h> {
-    /// What it does to files, as opposed to locks.
+    /// What the call does to files, as opposed to locks.
     pub(super) fn on_files(&self) -> Option<&'h Call> {
         self.lock.map_or(Some(self.call), |lock| lock.change.as_ref())
     }
 
-    /// The calls that stand for it in an error.
+    /// The calls that stand for this one in an error.
     pub(super) fn evidence(&self) -> impl Iterator<Item = &'h Call> + use<'h> {
         self.lock.map(|lock| &lock.on_lock).into_iter().chain(self.on_files())
     }
 
-    /// The files and the lock that it changes or reveals something about.
+    /// The files and the lock that the call changes or reveals something about.
     pub(super) fn touched(&self) -> impl Iterator<Item = &'h str> + use<'h> {
         self.evidence().flat_map(touched)
     }
 }
 
 impl<'h> Step<'h> {
-    /// Calls of the same kind are interchangeable.
+    /// The effect and the fence of the call. Calls that agree in both are interchangeable.
     pub(super) fn kind(&self) -> (Effect<'h>, Option<Fence>) {
         (self.effect, self.fence)
     }
@@ -282,7 +283,7 @@ impl<'h> Step<'h> {
         self.effect.names().chain(self.fence.map(|(name, _)| name))
     }
 
-    /// Whether it involves several names.
+    /// Whether the call involves several names.
     pub(super) fn ties(&self) -> bool {
         self.fence.is_some()
             || matches!(self.effect, Effect::Rename { .. } | Effect::AppendBoth { .. })
@@ -309,7 +310,7 @@ impl Effect<'_> {
         std::iter::once(name).chain(other)
     }
 
-    /// Whether all it can do is hide a content from reads.
+    /// Whether all that the call can do is hide a content from reads.
     pub(super) fn hides(&self) -> bool {
         matches!(
             self,
@@ -331,7 +332,7 @@ impl Effect<'_> {
         matches!(self, Self::Append { .. } | Self::AppendIf { .. } | Self::AppendBoth { .. })
     }
 
-    /// Whether it leaves every state unchanged.
+    /// Whether the effect leaves every state unchanged.
     pub(super) fn changes_nothing(&self) -> bool {
         match self {
             Self::Exists { .. } | Self::Read { .. } | Self::Impossible { .. } => true,

@@ -1,4 +1,5 @@
-//! Determines which calls an observed content requires.
+//! The search for a linearization can give up on an order early if it knows which calls must have
+//! happened before a read could see its content. [`RequiredCalls`] works that out in advance.
 //!
 //! An observed content was produced by one create and a sequence of appends. So it can be split
 //! into the pieces that creates and appends add, usually in only one way, because clients rarely

@@ -1,4 +1,5 @@
-//! The search for an order of the calls: depth-first, without recursion.
+//! [`Search`] looks for an order of a history's calls that explains every response. It is a
+//! depth-first search with backtracking, without recursion.
 //!
 //! A configuration consists of the calls placed so far and the resulting state of the files. The
 //! next call must have been invoked before any unplaced call was answered. These rules keep the
@@ -26,8 +27,9 @@
 //!   before a call on the same files, or on files linked to them by a rename. A configuration that
 //!   was reached before with fewer of them is not entered again.
 //!
-//! The work for one configuration does not grow with the history. So the rules that abandon one look
-//! at no more than [`SIGHT`] contents, calls or files: overlooking something only costs time.
+//! The work for one configuration does not grow with the history. So the rules that abandon one
+//! look at no more than [`PRUNING_LIMIT`] contents, calls or files: overlooking something only
+//! costs time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,7 +41,8 @@ use super::books::{Counters, Events, Unknowns, Visited, set};
 use super::model::{Effect, Model, Slot, Step};
 use super::required_calls::RequiredCalls;
 
-/// How many things of a kind are looked at to abandon a configuration.
+/// The most contents, calls or files that are examined to decide whether to abandon a
+/// configuration.
 const SIGHT: usize = 64;
 
 pub(super) struct Search<'m, 'h> {
@@ -63,7 +66,7 @@ pub(super) struct Search<'m, 'h> {
     renames_to: Vec<Open>,
     /// For each rank, how many unplaced answered calls observed that content.
     awaited_by: Vec<usize>,
-    /// The ranks for which that is not zero.
+    /// The ranks whose count in `awaited_by` is not zero.
     awaited: BTreeSet<usize>,
     /// For each rank, how many unplaced creates produce a prefix of that content.
     sources: Counters,
@@ -78,7 +81,7 @@ pub(super) struct Search<'m, 'h> {
     visited: Visited,
     /// How many calls of the trail had been placed before.
     repeated: usize,
-    /// The longest trail without those, and how much of it the current one begins with.
+    /// The longest trail without repeated calls, and how much of it the current one begins with.
     longest: Vec<usize>,
     shared: usize,
 }
@@ -89,7 +92,7 @@ type Open = BTreeSet<(u64, usize)>;
 /// How often a call with unknown outcome may be placed.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Multiplicity {
-    /// Once, which is correct.
+    /// At most once, as linearizability requires.
     Once,
     /// Any number of times, unless reads can observe its effect: deletes, renames, and creates with
     /// an unobserved content can be repeated. They need not be remembered then, so that far fewer
@@ -106,7 +109,7 @@ pub(super) struct Linearization {
 
 struct Placed {
     step: usize,
-    /// Whether it had been placed before.
+    /// Whether the call had been placed before.
     again: bool,
     before: [Option<(usize, Slot)>; 2],
 }
@@ -555,7 +558,7 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 }
 
-/// Whether one of the first [`SIGHT`] items is such, or there are more of them.
+/// Whether one of the first [`PRUNING_LIMIT`] items matches, or there are more items than that.
 fn may_have<T>(mut items: impl Iterator<Item = T>, is_such: impl FnMut(T) -> bool) -> bool {
     items.by_ref().take(SIGHT).any(is_such) || items.next().is_some()
 }

@@ -1,4 +1,5 @@
-//! What the monitor is told about locks, and what it keeps of them.
+//! The monitor learns about locks through [`LockFact`] values. This module tracks which locks are
+//! held, and checks the properties `fencing` and `never_early` against them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,13 +17,31 @@ use super::violation::Check;
 #[doc(hidden)]
 pub enum LockFact<'a> {
     /// A state machine applied an entry that did this, in this order.
-    Applied { index: Index, events: &'a [LockEvent] },
+    Applied {
+        /// The index of the entry.
+        index: Index,
+        /// What the entry did to locks.
+        events: &'a [LockEvent],
+    },
     /// A server's clock counts this many seconds in one from now on.
-    ClockRate { server: ServerId, rate: f64 },
+    ClockRate {
+        /// The server whose clock has changed.
+        server: ServerId,
+        /// Seconds on that clock for each second of true time.
+        rate: f64,
+    },
     /// A server's clock was set forward.
-    ClockJump { by: Duration },
+    ClockJump {
+        /// How far the clock has jumped.
+        by: Duration,
+    },
     /// A client's guard began, or ceased, to tell its owner that it holds the lock.
-    Guard { token: u64, believes: bool },
+    Guard {
+        /// The fencing token of the lock.
+        token: u64,
+        /// Whether the guard now says that it holds the lock.
+        believes: bool,
+    },
 }
 
 /// What an entry did, according to its command and its answer.
@@ -30,15 +49,34 @@ pub enum LockFact<'a> {
 #[doc(hidden)]
 pub enum LockEvent {
     /// Created a file with a time to live.
-    Taken { file: Uuid, token: u64, ttl: Duration },
+    Taken {
+        /// The uuid of the file.
+        file: Uuid,
+        /// The fencing token of the lock.
+        token: u64,
+        /// How long the lock lasts without a renewal.
+        ttl: Duration,
+    },
     /// Confirmed a renewal.
-    Renewed { token: u64 },
+    Renewed {
+        /// The fencing token of the lock.
+        token: u64,
+    },
     /// Carried out a command that depends on this token.
-    Passed { token: u64 },
+    Passed {
+        /// The fencing token of the lock.
+        token: u64,
+    },
     /// Deleted or replaced a file, which need not be a lock.
-    Removed { file: Uuid },
+    Removed {
+        /// The uuid of the file.
+        file: Uuid,
+    },
     /// Removed a file because its time was over.
-    Expired { token: u64 },
+    Expired {
+        /// The fencing token of the lock.
+        token: u64,
+    },
 }
 
 /// The locks that are held after the last entry that any server has applied.
@@ -65,7 +103,8 @@ impl Locks {
     pub(super) fn observe(&mut self, now: Time, fact: &LockFact<'_>) -> Check {
         let now = self.never_early.advance(now);
         match *fact {
-            // That the other servers do the same is the property `state_hash`.
+            // Only the first server to apply an entry counts. The property `state_hash` checks that
+            // the others do the same.
             LockFact::Applied { index, .. } if index <= self.applied => {}
             LockFact::Applied { index, events } => {
                 self.applied = index;

@@ -1,4 +1,5 @@
-//! For each property of locks, runs that violate it, and the most similar ones that do not.
+//! For each property of locks, these tests show the monitor runs that violate it, and the most
+//! similar runs that do not.
 
 use super::LockEvent::{Expired, Passed, Removed, Renewed, Taken};
 use super::*;

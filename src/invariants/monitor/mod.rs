@@ -1,4 +1,5 @@
-//! The monitor, which checks all properties after every fact.
+//! The [`Monitor`] receives every fact about a cluster, updates its model of the servers, and
+//! checks each property that the fact could violate.
 //!
 //! Logs are compared by one number: each entry has a hash over itself and the hash of the entry
 //! before. A crash does not take back a vote or an answer that was sent. Durable copies are counted
@@ -45,7 +46,7 @@ pub struct Monitor {
     state_hash: StateHash,
     /// Boxed, because the exploration keeps millions of monitors, and none has locks.
     locks: Option<Box<Locks>>,
-    /// A server was salvaged.
+    /// Whether checking has stopped, because a server was salvaged.
     disabled: bool,
 }
 
@@ -114,7 +115,7 @@ impl Monitor {
     /// Observes a fact about locks, at the true time `now`.
     ///
     /// # Errors
-    /// As [`observe`](Self::observe).
+    /// The violated property. Results for later facts are not meaningful.
     pub fn observe_lock(&mut self, now: Time, fact: &LockFact<'_>) -> Result<(), Violation> {
         if self.disabled { Ok(()) } else { self.locks.get_or_insert_default().observe(now, fact) }
     }

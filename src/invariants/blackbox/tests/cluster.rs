@@ -1,4 +1,5 @@
-//! Three cores that talk to each other in virtual time, each with a black box.
+//! The tests of the black box get their recordings from this cluster: three Raft cores that talk to
+//! each other in virtual time, each with a black box.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Recordings with gaps: without their beginnings, as when a ring has wrapped around, without parts
-//! in the middle, or without their ends; of servers whose clocks differ.
+//! These tests replay recordings with gaps, of servers whose clocks differ. A recording may lack
+//! its beginning, as when its ring has wrapped around, a part in the middle, or its end.
 
 use std::time::Duration;
 

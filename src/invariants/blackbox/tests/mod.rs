@@ -1,3 +1,6 @@
+//! These tests record a small cluster and replay it. An intact recording must replay exactly, and
+//! one that was changed or damaged must be reported.
+
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};

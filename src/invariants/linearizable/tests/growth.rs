@@ -1,4 +1,5 @@
-//! Ten times the calls take about ten times the work.
+//! These tests check that the work of the linearizability checker grows linearly: ten times the
+//! calls take about ten times the work.
 
 use std::cell::Cell;
 

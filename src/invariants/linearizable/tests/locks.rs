@@ -1,4 +1,5 @@
-//! Histories with locks, and a checker that tries every order and every moment of expiry.
+//! These tests give the linearizability checker histories with locks. They compare its verdicts
+//! with those of a checker that tries every order and every moment of expiry.
 
 use super::*;
 use crate::LockOutcome::{LockLost, Other, Token};

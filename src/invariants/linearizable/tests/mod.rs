@@ -1,5 +1,5 @@
-//! Hand-written and random histories, both valid and invalid, and a checker that is simple enough
-//! to be obviously correct.
+//! These tests give the linearizability checker fixed and random histories, both valid and invalid.
+//! They compare its verdicts with those of a checker that is simple enough to be obviously correct.
 
 mod growth;
 mod locks;

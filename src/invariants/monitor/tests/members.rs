@@ -1,4 +1,5 @@
-//! Snapshots, membership changes, lost disks, and invalid facts.
+//! These tests check the monitor's verdicts on snapshots, membership changes, lost disks, and
+//! invalid facts.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! For each property, runs that violate it, and the most similar ones that do not.
+//! For each property, these tests show the monitor runs that violate it, and the most similar runs
+//! that do not.
 
 mod members;
 mod unobserved;

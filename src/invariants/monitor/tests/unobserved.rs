@@ -1,4 +1,5 @@
-//! Servers that are not fully observed: only claims that depend on them are accepted without proof.
+//! These tests check the monitor with servers that are not fully observed. Only claims that depend
+//! on such servers may be accepted without proof.
 
 use super::*;
 
