@@ -1,4 +1,6 @@
-//! What separates words, and the items of a list.
+//! Text that was pasted from a web page or a word processor often has unusual spaces. These
+//! functions treat them like plain ones when they trim a text, or split it into words or the items
+//! of a list.
 
 /// Whether a character looks like a space or like nothing: the space and the tab, and what comes
 /// along from web pages and word processors, such as no-break and zero-width spaces.

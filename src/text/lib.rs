@@ -1,13 +1,14 @@
-//! The one way to read what people write or save: scenarios, settings, tokens, histories, traces.
+//! This crate reads whatever text people write or save for jangada: scenarios, settings, tokens,
+//! histories and traces. Every input has a limit on its size.
 //!
 //! Editors, shells and chat programs change a text without showing it. Whatever has only one
 //! reading gives the result of the clean text; whatever has two gives a message that names the
 //! cause. The contents of stored files never pass through here.
 //!
-//! - [`Lines`] and [`read`]: encodings, line endings, and limits on size.
-//! - [`is_blank`], [`list`] and their neighbours: what separates words.
-//! - [`duration`], [`size`], [`boolean`]: values.
-//! - [`expand_home`], [`is_standard`]: `~` and `-`.
+//! - [`Lines`] and [`read`] handle encodings, line endings, and limits on size.
+//! - [`is_blank`], [`words`] and [`list`] split a text into words or items.
+//! - [`duration`], [`size`] and [`boolean`] parse values.
+//! - [`expand_home`] and [`is_standard`] interpret `~` and `-` in paths.
 
 #![forbid(unsafe_code)]
 

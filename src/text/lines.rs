@@ -1,4 +1,5 @@
-//! Text from a file or a pipe, in whatever encoding it was saved, up to a limit.
+//! [`Lines`] reads text from a file or a pipe, line by line. It detects the encoding and the line
+//! endings, and refuses an input that exceeds its [`Limits`].
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,7 +12,7 @@ use super::{expand_home, is_standard};
 /// How many bytes are read at a time.
 const CHUNK: usize = 16 << 10;
 
-/// How much is read before an input is refused. Both count the text as UTF-8.
+/// How much is read before an input is refused. Both limits count the text as UTF-8.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// The bytes of the whole input.
@@ -27,8 +28,8 @@ pub struct Line {
     pub number: usize,
     /// Its text.
     pub text: String,
-    /// Whether it is not UTF-8 and was read as Latin-1 (Windows-1252). That is good enough for a
-    /// comment, but not for data.
+    /// Whether the line is not UTF-8 and was read as Latin-1 (Windows-1252). That is good enough
+    /// for a comment, but not for data.
     pub guessed: bool,
     /// Whether the input ends in the middle of it, without a line ending.
     pub unfinished: bool,
@@ -38,10 +39,10 @@ pub struct Line {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The system cannot open or read it.
+    /// The system cannot open or read the input.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It has more bytes than this limit.
+    /// The input has more bytes than this limit.
     #[error("it is larger than {}, which is the limit", bytes(*.0))]
     TooLarge(u64),
     /// The line with this number has more bytes than this limit.
@@ -90,15 +91,15 @@ impl From<Error> for io::Error {
 /// ends with `\n`.
 ///
 /// # Errors
-/// If it cannot be read, is too large, or is not text.
+/// If the input cannot be read, is too large, or is not text.
 pub fn read(path: &Path, limit: u64) -> Result<String, Error> {
     Lines::open(path, Limits { bytes: limit, line: usize::MAX })?.join()
 }
 
-/// Does what [`read`] does, with an input that is open already.
+/// Reads at most `limit` bytes like [`read`], but from an input that is open already.
 ///
 /// # Errors
-/// If it cannot be read, is too large, or is not text.
+/// If the input cannot be read, is too large, or is not text.
 pub fn read_from(input: impl Read, limit: u64) -> Result<String, Error> {
     Lines::new(input, Limits { bytes: limit, line: usize::MAX }).join()
 }
@@ -130,7 +131,7 @@ impl Lines<Box<dyn Read + Send>> {
     /// Opens a file or a pipe, or standard input for `-`. A leading `~` is the home directory.
     ///
     /// # Errors
-    /// If it cannot be opened, or its size shows that it is too large.
+    /// If the input cannot be opened, or its size shows that it is too large.
     pub fn open(path: &Path, limits: Limits) -> Result<Self, Error> {
         if is_standard(path) {
             return Ok(Self::new(Box::new(io::stdin()), limits));
@@ -266,7 +267,7 @@ fn utf16_of(start: &[u8]) -> Option<&'static Encoding> {
 }
 
 fn decode(number: usize, mut bytes: Vec<u8>, unfinished: bool) -> Line {
-    // Files that were joined have marks in the middle.
+    // Files that were joined have byte order marks in the middle.
     const MARK: &[u8] = "\u{feff}".as_bytes();
     if bytes.starts_with(MARK) {
         bytes.drain(..MARK.len());

@@ -1,4 +1,5 @@
-//! Paths that no shell has seen: `~` and `-`.
+//! A path from a settings file or the prompt has not been expanded by a shell. These functions give
+//! `~` (the home directory) and `-` (standard input or output) their usual meanings.
 
 use std::borrow::Cow;
 use std::env;

@@ -1,8 +1,9 @@
-//! Names that look the same and are other bytes: `é` is one character in Unicode's composed form
-//! (NFC), and two in the decomposed form (NFD) that macOS writes.
+//! Two file names can look the same and still differ in their bytes: `é` is one character in
+//! Unicode's composed form (NFC), and two in the decomposed form (NFD) that macOS writes. This
+//! module finds such *twins* of a name, so that an error message can point them out.
 //!
-//! This is for messages only. Its tables change with Unicode, so no replicated state may depend on
-//! it.
+//! Use it for messages only. The tables change with each version of Unicode, so no replicated state
+//! may depend on them.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Durations, sizes and switches. Letter case, and blanks before a unit, make no difference.
+//! These functions parse durations, sizes and booleans as people write them, and say how to correct
+//! a text that they refuse. Letter case, and blanks before a unit, make no difference.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ pub fn is_unit_of_time(word: &str) -> bool {
 /// [`Duration::MAX`]; the caller sets the limit.
 ///
 /// # Errors
-/// What is wrong, and how to write it.
+/// If the text is not a duration. The message says how to write one.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = trim(text);
     let (mut rest, mut total, mut previous) = (text, 0_u128, u64::MAX);
@@ -80,7 +81,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// Parses two durations: `150ms..300ms` or `150-300 ms`. The caller checks their order.
 ///
 /// # Errors
-/// What is wrong, and how to write it.
+/// If the text is not a range of durations. The message says how to write one.
 pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
     // Three dots come first: `1...5s` does not end at half a second.
     let bounds = ["...", "..", "…", "-", "–"].iter().find_map(|dots| text.split_once(dots));
@@ -100,7 +101,7 @@ pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
 /// fraction of a byte is dropped.
 ///
 /// # Errors
-/// What is wrong, and how to write it.
+/// If the text is not a size. The message says how to write one.
 pub fn size(text: &str) -> Result<u64, String> {
     let text = trim(text);
     let malformed = || format!("expected a size, such as `64MiB`, found {}", quoted(text));
@@ -125,7 +126,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 /// Parses a switch: `true`, `yes`, `on`, `1`, or their opposites.
 ///
 /// # Errors
-/// What would be valid.
+/// If the text is none of these.
 pub fn boolean(text: &str) -> Result<bool, String> {
     match trim(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
