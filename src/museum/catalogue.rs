@@ -1,4 +1,5 @@
-//! The bugs, ordered by topic.
+//! The catalogue defines every [`Bug`] of the museum, ordered by topic. Each entry says what goes
+//! wrong, in which crate, where the bug was seen, and which property it violates.
 
 use super::BugInfo;
 

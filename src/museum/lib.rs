@@ -1,15 +1,18 @@
-//! Known bugs of Raft implementations, and those that students make, which can be put back on
-//! purpose: what the simulation does not catch, it does not check.
+//! The museum is a catalogue of bugs that real Raft implementations have had, or that students
+//! make. Each can be switched on in jangada's own code, to teach what a rule is for, and to prove
+//! that the simulation would catch its violation.
 //!
-//! The code asks wherever a bug would change its behaviour. Without a feature, the answer is a constant
-//! `false`, and the check is compiled out.
+//! Wherever a bug would change the behaviour, the code asks whether it is on, which reads a
+//! thread-local variable. Without one of two Cargo features, the answer is a constant `false`, and
+//! the check is compiled out.
 //!
-//! - With the feature `lessons`, the order `bug` of a sandbox in virtual time enables one bug for that run
-//!   alone. Nothing else does, so no server that has a real clock can have one.
+//! - With the feature `lessons`, which `jangada-lab` turns on, the order `bug` enables one bug for
+//!   one run. Only the supervisor of a sandbox in virtual time sets the variable, so no server that
+//!   has a real clock can have one.
 //! - With the feature `museum`, each thread can have one bug enabled, too. The environment variable
 //!   `JANGADA_BUG` sets the initial one, `switch_on` another.
 //!
-//! [`Bug`] lists them. "TRAPS 8" refers to a known mistake of other implementations, which the
+//! [`Bug`] lists the bugs. "TRAPS 8" refers to a known mistake of other implementations, which the
 //! tests named `trap_08_...` would catch.
 
 #![forbid(unsafe_code)]
@@ -29,7 +32,7 @@ pub struct BugInfo {
     pub what: &'static str,
     /// The module that contains the bug.
     pub module: &'static str,
-    /// Where it was seen, or the rule that it violates.
+    /// Where the bug was seen, or the rule that it violates.
     pub source: &'static str,
     /// The property that is expected to be violated first, by its name in reports;
     /// [`FOUND_BY_TEST`] if the simulation would need too many seeds, and a test of the module
@@ -115,7 +118,8 @@ mod switch {
         ON.set(None);
     }
 
-    /// Panics on an unknown name, so that the build does not pass for a correct one.
+    /// Reads the bug that `JANGADA_BUG` names. Panics on an unknown name, because a run without the
+    /// bug would otherwise pass for one with it.
     fn from_environment() -> Option<Bug> {
         let name = std::env::var("JANGADA_BUG").ok()?;
         match name.parse() {
