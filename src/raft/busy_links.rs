@@ -81,7 +81,7 @@ impl Node {
 
     /// How long a quorum may take to answer a round before the windows of the peers stop growing.
     /// On a link whose round trip is longer than this, they never grow.
-    pub(super) fn window_patience(&self) -> Duration {
+    pub(super) fn late_reply_threshold(&self) -> Duration {
         let shortest = self.options.timing.election_timeout_min;
         if self.links_watched { shortest } else { shortest / 5 }
     }

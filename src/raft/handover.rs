@@ -236,11 +236,11 @@ impl Node {
     ) {
         let Role::Follower(follower) = &self.role else { return };
         // The order comes too late if the leader has resumed since, or may have.
-        let led_on = match &follower.leader {
+        let has_resumed = match &follower.leader {
             Some(leader) => leader.round > order.round,
             None => self.earlier_promise_broken_by(from, context.now).is_some(),
         };
-        if led_on || !self.may_campaign() || self.log.last() < order.last_log {
+        if has_resumed || !self.may_campaign() || self.log.last() < order.last_log {
             return;
         }
         let why = RoleChangeReason::HandedOver(from);

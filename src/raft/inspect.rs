@@ -82,8 +82,8 @@ impl Node {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
-    /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any other
-    /// server.
+    /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any
+    /// other server.
     #[doc(hidden)]
     pub fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
         self.live_peers(now).find(|peer| peer.id == server).map_or(0, |peer| {

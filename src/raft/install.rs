@@ -193,7 +193,8 @@ impl Node {
         self.compact_unless_needed(tail, before, context);
     }
 
-    /// Removes the entries up to `to`, except those needed by live peers that have all up to `from`.
+    /// Removes the entries up to `to`, except those needed by live peers that have all up to
+    /// `from`.
     fn compact_unless_needed(&mut self, to: Index, from: Index, context: &mut Context<'_>) {
         let patience = self.options.timing.election_timeout_max;
         let needed = match &self.role {

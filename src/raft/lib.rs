@@ -115,7 +115,6 @@
 #![forbid(unsafe_code)]
 
 mod busy_links;
-mod by_hand;
 mod configuration;
 mod election;
 mod entry;
@@ -127,6 +126,7 @@ mod inspect;
 mod install;
 mod log;
 mod machine_name;
+mod manual_control;
 mod membership;
 mod message;
 mod node;

@@ -99,7 +99,7 @@ impl Node {
             _ => return self.earlier_promise_broken_by(candidate, now),
         };
         // The request comes too late if the leader has resumed since: it may have a lease again.
-        let led_on = self.options.check_quorum && latest > round;
-        led_on.then_some(VoteRefusal::LeaderAlive(leader))
+        let has_resumed = self.options.check_quorum && latest > round;
+        has_resumed.then_some(VoteRefusal::LeaderAlive(leader))
     }
 }

@@ -371,14 +371,14 @@ impl Node {
         if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
             return; // Nobody has entries of this term that its leader lacks: treated as lost.
         }
-        let patience = self.window_patience();
+        let patience = self.late_reply_threshold();
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
         let mut answered = reply.round;
         if is_on(Bug::EarlierRoundConfirms) {
             answered = latest_round;
         }
-        let late = leader.hears_late(patience, context.now);
+        let late = leader.is_quorum_late(patience, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
         let (counted, in_flight) = (peer.counts_for_quorum(), peer.bytes_in_flight());
         peer.on_reply(&reply, last, committed, context.now);

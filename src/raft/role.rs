@@ -154,7 +154,7 @@ impl Leader {
     }
 
     /// Whether a quorum takes longer than `patience` to answer a round.
-    pub(crate) fn hears_late(&self, patience: Duration, now: Time) -> bool {
+    pub(crate) fn is_quorum_late(&self, patience: Duration, now: Time) -> bool {
         self.rounds.front().is_some_and(|(_, began)| now.since(*began) > patience)
     }
 

@@ -37,8 +37,8 @@ impl Node {
         let had = peer.match_index;
         // If the peer still had that entry, its hint would be that entry or a later one.
         let lacks = hint.index < had || self.log.term_at(had) > Some(hint.term);
-        let knows_better = !peer.counts_for_quorum() || reply.recovering;
-        if !lacks || knows_better || reply.round <= peer.matched_round {
+        let is_recovering = !peer.counts_for_quorum() || reply.recovering;
+        if !lacks || is_recovering || reply.round <= peer.matched_round {
             return false;
         }
         peer.reset(last);

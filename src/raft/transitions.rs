@@ -54,7 +54,7 @@ impl Node {
             reads: Default::default(),
         });
         self.role = Role::Follower(Follower { election_deadline, leader });
-        self.report(why, context);
+        self.report_role(why, context);
     }
 
     /// Becomes a follower that knows no leader, in the same term.
@@ -75,7 +75,7 @@ impl Node {
         let campaign = self.new_campaign(forced, context);
         self.record_promise(context.now);
         self.role = Role::PreCandidate(campaign);
-        self.report(why, context);
+        self.report_role(why, context);
         self.request_votes(context);
     }
 
@@ -96,7 +96,7 @@ impl Node {
         self.record_promise(context.now);
         self.save_vote(self.current_term.next(), Some(self.id), context);
         self.role = Role::Candidate(campaign);
-        self.report(why, context);
+        self.report_role(why, context);
         self.request_votes(context);
     }
 
@@ -153,7 +153,7 @@ impl Node {
         if let Role::Leader(leader) = &mut self.role {
             leader.peers.iter_mut().for_each(Progress::become_replicate);
         }
-        self.report(RoleChangeReason::VotesWon, context);
+        self.report_role(RoleChangeReason::VotesWon, context);
         self.append_no_op(context);
         self.begin_round(context);
     }
@@ -169,7 +169,7 @@ impl Node {
         (deposes && self.options.leases).then(|| now + lease)
     }
 
-    fn report(&self, why: RoleChangeReason, context: &mut Context<'_>) {
+    fn report_role(&self, why: RoleChangeReason, context: &mut Context<'_>) {
         let (role, term, leader) = (self.role.kind(), self.current_term, self.leader());
         context.effects.push(Effect::Became { role, term, leader, why });
     }

@@ -24,7 +24,7 @@
 //! | `join S4` | start a server that the cluster does not know, or whose disk was lost |
 //! | `propose S1 x y`, `read S1 [lease]` | calls of clients |
 //! | `change S1 add S4`, `remove S2`, `learner S4` | ask S1 to change the members |
-//! | `change S1 members "S1 S2"`, `priority S3 2` | ask S1 to replace the voters; to set a priority |
+//! | `change S1 members "S1 S2"`, `priority S3 2` | ask S1 for other voters, or a priority |
 //! | `handover S1 [S3]`, `snapshot S2` | ask S1 to transfer leadership; S2 takes a snapshot |
 //! | `stall_apply S1` | the state machine reports no progress any more |
 //! | `status [S1 ...]` | show one line per server |

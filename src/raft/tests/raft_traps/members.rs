@@ -429,8 +429,8 @@ fn trap_34_no_bootstrap_while_a_founder_has_a_log() {
     assert_eq!(cluster.applied(S3), ["x"]);
 }
 
-/// 34: S2, one of four reinitialized founders, has got the log of S1, but has not recovered yet. The
-/// others cannot reach S1. They must not take S2 for a server that has nothing.
+/// 34: S2, one of four reinitialized founders, has got the log of S1, but has not recovered yet.
+/// The others cannot reach S1. They must not take S2 for a server that has nothing.
 #[test]
 fn trap_34_no_bootstrap_while_a_recovering_founder_has_a_log() {
     let mut cluster = led(5);

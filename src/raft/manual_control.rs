@@ -6,8 +6,8 @@ use super::node::{Context, Node, RandomSource};
 use super::{Options, Time};
 
 impl Node {
-    /// Replaces the options, except for the timings. Parts of the protocol may only be switched off,
-    /// and on all servers at once: a lease relies on promises that the others made before.
+    /// Replaces the options, except for the timings. Parts of the protocol may only be switched
+    /// off, and on all servers at once: a lease relies on promises that the others made before.
     #[doc(hidden)]
     pub fn set_options(&mut self, options: Options) {
         self.options = Options { timing: self.options.timing, ..options };
